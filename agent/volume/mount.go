@@ -61,6 +61,35 @@ func parseMountOptions(text string) (flags uintptr, data string) {
 	return flags, strings.Join(others, ",")
 }
 
+// mountTimeout limits the wait for the server of a network file system. The kernel itself waits for minutes.
+const mountTimeout = 20 * time.Second
+
+// limitMount runs attach. It rejects the task if the file system of the volume is not mounted in time: attach then continues and
+// keeps the lock of the volume until the kernel returns.
+func (m *Manager) limitMount(ctx context.Context, name string, v exec.Volume, attach func(context.Context) error) error {
+	options := v.Options
+	if r, err := m.read(name); err == nil && options["device"] == "" {
+		options = r.Options
+	}
+	if options["device"] == "" {
+		return attach(ctx)
+	}
+	ctx, stop := context.WithTimeout(ctx, mountTimeout)
+	defer stop()
+	attached := make(chan error, 1)
+	go func() { attached <- attach(ctx) }()
+	var err error
+	select {
+	case err = <-attached:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return exec.Rejected(fmt.Errorf("mount %s (type %s): no answer within %v", options["device"], options["type"], mountTimeout))
+	}
+	return err
+}
+
 // mount mounts the file system that the options of a volume name, unless it is mounted. Errors never
 // contain the option "o", which can have a password.
 func (m *Manager) mount(ctx context.Context, name string, options map[string]string) error {

@@ -83,9 +83,20 @@ func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string
 	if err := errors.Join(exec.ValidateVolumeName(name), exec.ValidateVolumeDriver("", v.Options)); err != nil {
 		return "", exec.Rejected(err)
 	}
+	err := m.limitMount(ctx, name, v, func(ctx context.Context) error { return m.attach(ctx, task, name, v) })
+	if errors.Is(err, exec.ErrRejected) {
+		return "", exec.Rejected(fmt.Errorf("volume %s: %w", name, err))
+	}
+	if err != nil {
+		return "", fmt.Errorf("volume %s: %w", name, err)
+	}
+	return m.path(name, dataDir), nil
+}
+
+func (m *Manager) attach(ctx context.Context, task id.ID, name string, v exec.Volume) error {
 	leave, err := m.locks.Lock(ctx, name)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer leave()
 	r, err := m.open(name, v)
@@ -99,13 +110,7 @@ func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string
 		r.Unused = false
 		err = m.write(name, r)
 	}
-	if errors.Is(err, exec.ErrRejected) {
-		return "", exec.Rejected(fmt.Errorf("volume %s: %w", name, err))
-	}
-	if err != nil {
-		return "", fmt.Errorf("volume %s: %w", name, err)
-	}
-	return m.path(name, dataDir), nil
+	return err
 }
 
 // open returns the record of a volume. It creates the volume if it does not exist and the task does not
