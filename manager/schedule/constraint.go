@@ -150,7 +150,9 @@ func (c Constraint) Match(n *Node) bool {
 // isKnown reports whether the managers know the attribute of n. It is not known while the agent of n has not reported it.
 func (c Constraint) isKnown(n *Node) bool {
 	switch c.attribute {
-	case attributeHostname, attributeIP, attributeOS, attributeArchitecture, attributeEngineLabel:
+	case attributeIP:
+		return n.Address != "" && !n.AddressObserved
+	case attributeHostname, attributeOS, attributeArchitecture, attributeEngineLabel:
 		return c.attribute.of(n, c.label) != ""
 	}
 	return true

@@ -145,13 +145,21 @@ func TestAValueThatTheNodeHasNotReportedEvictsNoTask(t *testing.T) {
 	}
 }
 
-// TestANodeWithoutAnAddressOfItsOwnHasThatOfItsSession: only some nodes are started with --advertise-addr.
+// TestANodeWithoutAnAddressOfItsOwnHasThatOfItsSession: only some nodes are started with --advertise-addr. Another manager can see
+// another address, so a new session stops no task.
 func TestANodeWithoutAnAddressOfItsOwnHasThatOfItsSession(t *testing.T) {
 	t.Parallel()
 	for observed, want := range map[string]string{"10.1.2.3:41000": "10.1.2.3", "[fd00::1]:41000": "fd00::1", "": ""} {
 		n := NodeOf(&modelv1.Node{Id: id.New().Bytes(), Status: &modelv1.NodeStatus{ObservedAddress: observed}})
 		if n.Address != want {
 			t.Errorf("session from %q: address %q, want %q", observed, n.Address, want)
+		}
+		c, err := ParseConstraint("node.ip==10.9.9.9")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if g := (&Group{Constraints: []Constraint{c}}); g.EvictingConstraint(&n) != "" || g.ViolatedConstraint(&n) == "" {
+			t.Errorf("session from %q: the node loses its tasks or gets new ones, want neither", observed)
 		}
 	}
 }

@@ -30,12 +30,14 @@ import (
 
 // A Node contains the properties of a node that placement needs.
 type Node struct {
-	ID           id.ID
-	Hostname     string
-	Address      string
-	Role         modelv1.Role
-	State        modelv1.NodeState
-	Availability modelv1.Availability
+	ID       id.ID
+	Hostname string
+	Address  string
+	// AddressObserved is true if Address comes from the session of the node. Another manager can see another one.
+	AddressObserved bool
+	Role            modelv1.Role
+	State           modelv1.NodeState
+	Availability    modelv1.Availability
 	// Stopping is true while the host shuts down.
 	Stopping bool
 	// Cloned is true if two machines use the identity of the node.
@@ -103,26 +105,27 @@ func NodeOf(n *modelv1.Node) Node {
 	d := n.GetDescription()
 	node, _ := id.FromBytes(n.GetId())
 	return Node{
-		ID:           node,
-		Hostname:     d.GetHostname(),
-		Address:      addressOf(n),
-		Role:         n.GetRole(),
-		State:        n.GetStatus().GetState(),
-		Availability: n.GetSpec().GetAvailability(),
-		Stopping:     n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
-		Cloned:       len(n.GetStatus().GetTwinBoot()) > 0,
-		NetworkFault: d.GetNetworkFault() != "",
-		Encrypts:     len(d.GetWireguardKey()) > 0,
-		OnlyIPv6:     d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
-		Condition:    conditionOf(n.GetStatus()),
-		Labels:       n.GetSpec().GetLabels(),
-		EngineLabels: d.GetEngineLabels(),
-		OS:           d.GetOs(),
-		Architecture: d.GetArchitecture(),
-		FeatureLevel: featurelevel.OfNode(d),
-		Volumes:      volumesOf(d),
-		Devices:      d.GetDevices(),
-		Capacity:     ResourcesOf(d.GetResources()),
+		ID:              node,
+		Hostname:        d.GetHostname(),
+		Address:         addressOf(n),
+		AddressObserved: d.GetAddress() == "",
+		Role:            n.GetRole(),
+		State:           n.GetStatus().GetState(),
+		Availability:    n.GetSpec().GetAvailability(),
+		Stopping:        n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
+		Cloned:          len(n.GetStatus().GetTwinBoot()) > 0,
+		NetworkFault:    d.GetNetworkFault() != "",
+		Encrypts:        len(d.GetWireguardKey()) > 0,
+		OnlyIPv6:        d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
+		Condition:       conditionOf(n.GetStatus()),
+		Labels:          n.GetSpec().GetLabels(),
+		EngineLabels:    d.GetEngineLabels(),
+		OS:              d.GetOs(),
+		Architecture:    d.GetArchitecture(),
+		FeatureLevel:    featurelevel.OfNode(d),
+		Volumes:         volumesOf(d),
+		Devices:         d.GetDevices(),
+		Capacity:        ResourcesOf(d.GetResources()),
 	}
 }
 
