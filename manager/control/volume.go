@@ -192,19 +192,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if err != nil {
 		return nil, err
 	}
-	_, ended := volumeUsers(snap, v.GetNode(), v.GetVolume())
-	req := &dispatchv1.RemoveVolumeRequest{Name: name, Ended: ended, Copy: v.GetVolume().GetCopy()}
-	err = s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME, req, &dispatchv1.RemoveVolumeResponse{})
-	if errdefs.IsFailedPrecondition(err) && v.GetPinned() { // the node has refused, or is down
-		return nil, errors.Join(err, s.keepVolume(ctx, name))
-	}
-	if err != nil && !errdefs.IsNotFound(err) {
-		return nil, err
-	}
-	if v.GetPinned() {
-		return resp, s.endPin(ctx, name)
-	}
-	return resp, nil
+	return resp, s.deleteVolume(ctx, snap, v)
 }
 
 func refuseUsedVolume(name string, services []string) error {
