@@ -973,7 +973,10 @@ type GetClusterResponse struct {
 	ActiveTokens uint32              `protobuf:"varint,6,opt,name=active_tokens,json=activeTokens,proto3" json:"active_tokens,omitempty"`
 	FeatureLevel *FeatureLevelStatus `protobuf:"bytes,7,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	// Name of the witness. Empty: there is none.
-	Witness       string `protobuf:"bytes,8,opt,name=witness,proto3" json:"witness,omitempty"`
+	Witness string `protobuf:"bytes,8,opt,name=witness,proto3" json:"witness,omitempty"`
+	// How far log time is ahead of the clock of the answering manager, in nanoseconds. 0: the
+	// difference is small.
+	LogTimeAhead  int64 `protobuf:"varint,9,opt,name=log_time_ahead,json=logTimeAhead,proto3" json:"log_time_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1062,6 +1065,13 @@ func (x *GetClusterResponse) GetWitness() string {
 		return x.Witness
 	}
 	return ""
+}
+
+func (x *GetClusterResponse) GetLogTimeAhead() int64 {
+	if x != nil {
+		return x.LogTimeAhead
+	}
+	return 0
 }
 
 // FeatureLevelStatus shows the progress of an upgrade: which managers and nodes support
@@ -2785,9 +2795,11 @@ type CreateServiceRequest struct {
 	// Credentials for the registry of the template's image. Absent: no credentials.
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,4,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// Networks of the containers, in addition to those in the template.
-	Networks      []*NetworkRef `protobuf:"bytes,5,rep,name=networks,proto3" json:"networks,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Networks []*NetworkRef `protobuf:"bytes,5,rep,name=networks,proto3" json:"networks,omitempty"`
+	// See Service.docker_spelling. The managers ignore it below feature level 3.
+	DockerSpelling []byte `protobuf:"bytes,6,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *CreateServiceRequest) Reset() {
@@ -2851,6 +2863,13 @@ func (x *CreateServiceRequest) GetRegistryAuth() *v1.RegistryAuth {
 func (x *CreateServiceRequest) GetNetworks() []*NetworkRef {
 	if x != nil {
 		return x.Networks
+	}
+	return nil
+}
+
+func (x *CreateServiceRequest) GetDockerSpelling() []byte {
+	if x != nil {
+		return x.DockerSpelling
 	}
 	return nil
 }
@@ -3364,10 +3383,12 @@ type UpdateServiceRequest struct {
 	// contains.
 	LatestDefaults bool `protobuf:"varint,8,opt,name=latest_defaults,json=latestDefaults,proto3" json:"latest_defaults,omitempty"`
 	// Refs of networks to remove from the template, and then networks to add to it.
-	NetworksRm    []string      `protobuf:"bytes,9,rep,name=networks_rm,json=networksRm,proto3" json:"networks_rm,omitempty"`
-	NetworksAdd   []*NetworkRef `protobuf:"bytes,10,rep,name=networks_add,json=networksAdd,proto3" json:"networks_add,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NetworksRm  []string      `protobuf:"bytes,9,rep,name=networks_rm,json=networksRm,proto3" json:"networks_rm,omitempty"`
+	NetworksAdd []*NetworkRef `protobuf:"bytes,10,rep,name=networks_add,json=networksAdd,proto3" json:"networks_add,omitempty"`
+	// See Service.docker_spelling. Empty: the stored one stays.
+	DockerSpelling []byte `protobuf:"bytes,20,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateServiceRequest) Reset() {
@@ -3466,6 +3487,13 @@ func (x *UpdateServiceRequest) GetNetworksRm() []string {
 func (x *UpdateServiceRequest) GetNetworksAdd() []*NetworkRef {
 	if x != nil {
 		return x.NetworksAdd
+	}
+	return nil
+}
+
+func (x *UpdateServiceRequest) GetDockerSpelling() []byte {
+	if x != nil {
+		return x.DockerSpelling
 	}
 	return nil
 }
@@ -5118,7 +5146,10 @@ type ResolveImageRequest struct {
 	// Credentials for the image's registry. Absent: no credentials. Never logged.
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,2,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// Also return the platforms, which needs more requests to the registry.
-	Platforms     bool `protobuf:"varint,3,opt,name=platforms,proto3" json:"platforms,omitempty"`
+	Platforms bool `protobuf:"varint,3,opt,name=platforms,proto3" json:"platforms,omitempty"`
+	// Ref of the service that is to run the image. Without registry_auth, the manager uses the
+	// credentials that this service has for the image's registry. Empty: no service.
+	Service       string `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5172,6 +5203,13 @@ func (x *ResolveImageRequest) GetPlatforms() bool {
 		return x.Platforms
 	}
 	return false
+}
+
+func (x *ResolveImageRequest) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
 }
 
 type ResolveImageResponse struct {
@@ -5242,7 +5280,10 @@ type TaskView struct {
 	// Progress of the task's image pull. Absent: unknown, or not requested.
 	Pull *v1.PullProgress `protobuf:"bytes,6,opt,name=pull,proto3" json:"pull,omitempty"`
 	// Address at which other nodes reach the node, without a port. Empty: the task has no node.
-	NodeAddress   string `protobuf:"bytes,7,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
+	NodeAddress string `protobuf:"bytes,7,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
+	// Replaces TaskStatus.at for the age of the state, if log time has jumped ahead since then. Only
+	// ListTasks sets it. 0: TaskStatus.at applies.
+	StateSince    int64 `protobuf:"varint,8,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5324,6 +5365,13 @@ func (x *TaskView) GetNodeAddress() string {
 		return x.NodeAddress
 	}
 	return ""
+}
+
+func (x *TaskView) GetStateSince() int64 {
+	if x != nil {
+		return x.StateSince
+	}
+	return 0
 }
 
 type ListTasksRequest struct {
@@ -8110,7 +8158,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x10WatchRootRequest\"B\n" +
 	"\x11WatchRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\x13\n" +
-	"\x11GetClusterRequest\"\xd3\x02\n" +
+	"\x11GetClusterRequest\"\xf9\x02\n" +
 	"\x12GetClusterResponse\x120\n" +
 	"\acluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterR\acluster\x12\x14\n" +
 	"\x05nodes\x18\x02 \x01(\rR\x05nodes\x12\x1a\n" +
@@ -8119,7 +8167,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\rpending_nodes\x18\x05 \x01(\rR\fpendingNodes\x12#\n" +
 	"\ractive_tokens\x18\x06 \x01(\rR\factiveTokens\x12H\n" +
 	"\rfeature_level\x18\a \x01(\v2#.skep.control.v1.FeatureLevelStatusR\ffeatureLevel\x12\x18\n" +
-	"\awitness\x18\b \x01(\tR\awitness\"\xb7\x02\n" +
+	"\awitness\x18\b \x01(\tR\awitness\x12$\n" +
+	"\x0elog_time_ahead\x18\t \x01(\x03R\flogTimeAhead\"\xb7\x02\n" +
 	"\x12FeatureLevelStatus\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
 	"\tavailable\x18\x02 \x01(\rR\tavailable\x12\x1b\n" +
@@ -8264,14 +8313,15 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"@\n" +
 	"\x12RemoveNodeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x99\x02\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xc2\x02\n" +
 	"\x14CreateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12.\n" +
 	"\x04spec\x18\x02 \x01(\v2\x1a.skep.model.v1.ServiceSpecR\x04spec\x127\n" +
 	"\btemplate\x18\x03 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12@\n" +
 	"\rregistry_auth\x18\x04 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x127\n" +
-	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefR\bnetworks\"8\n" +
+	"\bnetworks\x18\x05 \x03(\v2\x1b.skep.control.v1.NetworkRefR\bnetworks\x12'\n" +
+	"\x0fdocker_spelling\x18\x06 \x01(\fR\x0edockerSpelling\"8\n" +
 	"\n" +
 	"NetworkRef\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\x12\x18\n" +
@@ -8305,7 +8355,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x11GetServiceRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"L\n" +
 	"\x12GetServiceResponse\x126\n" +
-	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xb2\x03\n" +
+	"\aservice\x18\x01 \x01(\v2\x1c.skep.control.v1.ServiceViewR\aservice\"\xdb\x03\n" +
 	"\x14UpdateServiceRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -8319,7 +8369,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\vnetworks_rm\x18\t \x03(\tR\n" +
 	"networksRm\x12>\n" +
 	"\fnetworks_add\x18\n" +
-	" \x03(\v2\x1b.skep.control.v1.NetworkRefR\vnetworksAdd\"\x88\x01\n" +
+	" \x03(\v2\x1b.skep.control.v1.NetworkRefR\vnetworksAdd\x12'\n" +
+	"\x0fdocker_spelling\x18\x14 \x01(\fR\x0edockerSpelling\"\x88\x01\n" +
 	"\x15UpdateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1a\n" +
@@ -8428,14 +8479,15 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\"B\n" +
 	"\x14RemoveConfigResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x8b\x01\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa5\x01\n" +
 	"\x13ResolveImageRequest\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12@\n" +
 	"\rregistry_auth\x18\x02 \x01(\v2\x1b.skep.model.v1.RegistryAuthR\fregistryAuth\x12\x1c\n" +
-	"\tplatforms\x18\x03 \x01(\bR\tplatforms\"J\n" +
+	"\tplatforms\x18\x03 \x01(\bR\tplatforms\x12\x18\n" +
+	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
-	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\x82\x02\n" +
+	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xa3\x02\n" +
 	"\bTaskView\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.skep.model.v1.TaskR\x04task\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1b\n" +
@@ -8443,7 +8495,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x05image\x18\x04 \x01(\tR\x05image\x12#\n" +
 	"\runknown_since\x18\x05 \x01(\x03R\funknownSince\x12/\n" +
 	"\x04pull\x18\x06 \x01(\v2\x1b.skep.model.v1.PullProgressR\x04pull\x12!\n" +
-	"\fnode_address\x18\a \x01(\tR\vnodeAddress\"\x84\x01\n" +
+	"\fnode_address\x18\a \x01(\tR\vnodeAddress\x12\x1f\n" +
+	"\vstate_since\x18\b \x01(\x03R\n" +
+	"stateSince\"\x84\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +

@@ -71,7 +71,9 @@ type ExplainResponse struct {
 	// What ref refers to, for example "service web".
 	Object string `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
 	// Reasons why the object is not as it should be, the likeliest one first. Empty: it is.
-	Findings      []*Finding `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*Finding `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"`
+	// As in GetClusterResponse.
+	LogTimeAhead  int64 `protobuf:"varint,3,opt,name=log_time_ahead,json=logTimeAhead,proto3" json:"log_time_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +120,13 @@ func (x *ExplainResponse) GetFindings() []*Finding {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetLogTimeAhead() int64 {
+	if x != nil {
+		return x.LogTimeAhead
+	}
+	return 0
 }
 
 // Finding is one reason why an object is not as it should be.
@@ -190,10 +199,11 @@ const file_skep_control_v1_explain_proto_rawDesc = "" +
 	"\n" +
 	"\x1dskep/control/v1/explain.proto\x12\x0fskep.control.v1\"\"\n" +
 	"\x0eExplainRequest\x12\x10\n" +
-	"\x03ref\x18\x01 \x01(\tR\x03ref\"_\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\"\x85\x01\n" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x124\n" +
-	"\bfindings\x18\x02 \x03(\v2\x18.skep.control.v1.FindingR\bfindings\"U\n" +
+	"\bfindings\x18\x02 \x03(\v2\x18.skep.control.v1.FindingR\bfindings\x12$\n" +
+	"\x0elog_time_ahead\x18\x03 \x01(\x03R\flogTimeAhead\"U\n" +
 	"\aFinding\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x1a\n" +
 	"\bevidence\x18\x02 \x03(\tR\bevidence\x12\x18\n" +

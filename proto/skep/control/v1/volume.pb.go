@@ -199,8 +199,10 @@ func (x *CreateVolumeRequest) GetOptions() map[string]string {
 }
 
 type CreateVolumeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        *VolumeView            `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Volume *VolumeView            `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The services that keep their own volume with this name on another node.
+	Warnings      []string `protobuf:"bytes,2,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,6 +240,13 @@ func (*CreateVolumeResponse) Descriptor() ([]byte, []int) {
 func (x *CreateVolumeResponse) GetVolume() *VolumeView {
 	if x != nil {
 		return x.Volume
+	}
+	return nil
+}
+
+func (x *CreateVolumeResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -668,9 +677,10 @@ const file_skep_control_v1_volume_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"K\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"g\n" +
 	"\x14CreateVolumeResponse\x123\n" +
-	"\x06volume\x18\x01 \x01(\v2\x1b.skep.control.v1.VolumeViewR\x06volume\"$\n" +
+	"\x06volume\x18\x01 \x01(\v2\x1b.skep.control.v1.VolumeViewR\x06volume\x12\x1a\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"$\n" +
 	"\x10GetVolumeRequest\x12\x10\n" +
 	"\x03ref\x18\x01 \x01(\tR\x03ref\"H\n" +
 	"\x11GetVolumeResponse\x123\n" +

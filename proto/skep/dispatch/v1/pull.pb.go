@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ListPullsRequest asks a node for the images that it is pulling.
+// ListPullsRequest asks a node for the images that it is pulling, and for the steps of tasks that it retries.
 type ListPullsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -62,6 +62,7 @@ func (*ListPullsRequest) Descriptor() ([]byte, []int) {
 type ListPullsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pulls         []*Pull                `protobuf:"bytes,1,rep,name=pulls,proto3" json:"pulls,omitempty"`
+	Retries       []*Retry               `protobuf:"bytes,2,rep,name=retries,proto3" json:"retries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -99,6 +100,13 @@ func (*ListPullsResponse) Descriptor() ([]byte, []int) {
 func (x *ListPullsResponse) GetPulls() []*Pull {
 	if x != nil {
 		return x.Pulls
+	}
+	return nil
+}
+
+func (x *ListPullsResponse) GetRetries() []*Retry {
+	if x != nil {
+		return x.Retries
 	}
 	return nil
 }
@@ -157,17 +165,75 @@ func (x *Pull) GetProgress() *v1.PullProgress {
 	return nil
 }
 
+// Retry is a step of a task that has failed, and that the node tries again.
+type Retry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Task  []byte                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	// The step and its last error, for people.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Retry) Reset() {
+	*x = Retry{}
+	mi := &file_skep_dispatch_v1_pull_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Retry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Retry) ProtoMessage() {}
+
+func (x *Retry) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_dispatch_v1_pull_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Retry.ProtoReflect.Descriptor instead.
+func (*Retry) Descriptor() ([]byte, []int) {
+	return file_skep_dispatch_v1_pull_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Retry) GetTask() []byte {
+	if x != nil {
+		return x.Task
+	}
+	return nil
+}
+
+func (x *Retry) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 var File_skep_dispatch_v1_pull_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_pull_proto_rawDesc = "" +
 	"\n" +
 	"\x1bskep/dispatch/v1/pull.proto\x12\x10skep.dispatch.v1\x1a\x18skep/model/v1/pull.proto\"\x12\n" +
-	"\x10ListPullsRequest\"A\n" +
+	"\x10ListPullsRequest\"t\n" +
 	"\x11ListPullsResponse\x12,\n" +
-	"\x05pulls\x18\x01 \x03(\v2\x16.skep.dispatch.v1.PullR\x05pulls\"U\n" +
+	"\x05pulls\x18\x01 \x03(\v2\x16.skep.dispatch.v1.PullR\x05pulls\x121\n" +
+	"\aretries\x18\x02 \x03(\v2\x17.skep.dispatch.v1.RetryR\aretries\"U\n" +
 	"\x04Pull\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x127\n" +
-	"\bprogress\x18\x02 \x01(\v2\x1b.skep.model.v1.PullProgressR\bprogressB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
+	"\bprogress\x18\x02 \x01(\v2\x1b.skep.model.v1.PullProgressR\bprogress\"3\n" +
+	"\x05Retry\x12\x12\n" +
+	"\x04task\x18\x01 \x01(\fR\x04task\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reasonB@Z>github.com/skep-project/skep/proto/skep/dispatch/v1;dispatchv1b\x06proto3"
 
 var (
 	file_skep_dispatch_v1_pull_proto_rawDescOnce sync.Once
@@ -181,21 +247,23 @@ func file_skep_dispatch_v1_pull_proto_rawDescGZIP() []byte {
 	return file_skep_dispatch_v1_pull_proto_rawDescData
 }
 
-var file_skep_dispatch_v1_pull_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_skep_dispatch_v1_pull_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_skep_dispatch_v1_pull_proto_goTypes = []any{
 	(*ListPullsRequest)(nil),  // 0: skep.dispatch.v1.ListPullsRequest
 	(*ListPullsResponse)(nil), // 1: skep.dispatch.v1.ListPullsResponse
 	(*Pull)(nil),              // 2: skep.dispatch.v1.Pull
-	(*v1.PullProgress)(nil),   // 3: skep.model.v1.PullProgress
+	(*Retry)(nil),             // 3: skep.dispatch.v1.Retry
+	(*v1.PullProgress)(nil),   // 4: skep.model.v1.PullProgress
 }
 var file_skep_dispatch_v1_pull_proto_depIdxs = []int32{
 	2, // 0: skep.dispatch.v1.ListPullsResponse.pulls:type_name -> skep.dispatch.v1.Pull
-	3, // 1: skep.dispatch.v1.Pull.progress:type_name -> skep.model.v1.PullProgress
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 1: skep.dispatch.v1.ListPullsResponse.retries:type_name -> skep.dispatch.v1.Retry
+	4, // 2: skep.dispatch.v1.Pull.progress:type_name -> skep.model.v1.PullProgress
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_pull_proto_init() }
@@ -209,7 +277,7 @@ func file_skep_dispatch_v1_pull_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_dispatch_v1_pull_proto_rawDesc), len(file_skep_dispatch_v1_pull_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

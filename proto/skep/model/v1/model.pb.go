@@ -2401,9 +2401,12 @@ type ClusterSpec struct {
 	Witness WitnessMode `protobuf:"varint,31,opt,name=witness,proto3,enum=skep.model.v1.WitnessMode" json:"witness,omitempty"`
 	// The leader moves running tasks to nodes where they have a better place, one after the other. From
 	// feature level 2.
-	AutoBalance   bool `protobuf:"varint,32,opt,name=auto_balance,json=autoBalance,proto3" json:"auto_balance,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AutoBalance bool `protobuf:"varint,32,opt,name=auto_balance,json=autoBalance,proto3" json:"auto_balance,omitempty"`
+	// The TaskTemplate.defaults of new services. 0: 1; in a request, the swarm keeps its value, and a
+	// new swarm gets the latest. From feature level 3.
+	ContainerDefaults uint32 `protobuf:"varint,33,opt,name=container_defaults,json=containerDefaults,proto3" json:"container_defaults,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ClusterSpec) Reset() {
@@ -2574,6 +2577,13 @@ func (x *ClusterSpec) GetAutoBalance() bool {
 		return x.AutoBalance
 	}
 	return false
+}
+
+func (x *ClusterSpec) GetContainerDefaults() uint32 {
+	if x != nil {
+		return x.ContainerDefaults
+	}
+	return 0
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -5205,8 +5215,12 @@ type Service struct {
 	// Pinned volumes whose data an operator has given up with "ctl volume unpin", and the Cluster.history_index at
 	// that time. In this history, the service can start with empty ones.
 	ReleasedVolumes map[string]uint64 `protobuf:"bytes,34,rep,name=released_volumes,json=releasedVolumes,proto3" json:"released_volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How the last client of Docker's API wrote the settings that the managers store in another form, such as "nginx"
+	// for "docker.io/library/nginx:latest". At most 16 KiB of JSON, which only the server of that API reads. It has no
+	// effect on tasks. Stored from feature level 3 on.
+	DockerSpelling []byte `protobuf:"bytes,40,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -5347,6 +5361,13 @@ func (x *Service) GetMissingVolumeHistory() uint64 {
 func (x *Service) GetReleasedVolumes() map[string]uint64 {
 	if x != nil {
 		return x.ReleasedVolumes
+	}
+	return nil
+}
+
+func (x *Service) GetDockerSpelling() []byte {
+	if x != nil {
+		return x.DockerSpelling
 	}
 	return nil
 }
@@ -6463,9 +6484,12 @@ type ContainerSpec struct {
 	// Absent: the health check of the image.
 	Health *HealthCheck `protobuf:"bytes,24,opt,name=health,proto3" json:"health,omitempty"`
 	// Devices of the node. Only a node that offers all of them runs the container.
-	Devices       []*Device `protobuf:"bytes,40,rep,name=devices,proto3" json:"devices,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Devices []*Device `protobuf:"bytes,40,rep,name=devices,proto3" json:"devices,omitempty"`
+	// Programs gain no privileges from setuid, setgid or file capabilities. With TaskTemplate.defaults
+	// below 2 they never do. Managers store it from feature level 3.
+	NoNewPrivileges bool `protobuf:"varint,41,opt,name=no_new_privileges,json=noNewPrivileges,proto3" json:"no_new_privileges,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ContainerSpec) Reset() {
@@ -6666,6 +6690,13 @@ func (x *ContainerSpec) GetDevices() []*Device {
 	return nil
 }
 
+func (x *ContainerSpec) GetNoNewPrivileges() bool {
+	if x != nil {
+		return x.NoNewPrivileges
+	}
+	return false
+}
+
 // DNSConfig contains settings for name resolution in a container. Each list replaces that of
 // the host's resolv.conf; an empty one does not.
 type DNSConfig struct {
@@ -6822,7 +6853,11 @@ type Mount struct {
 	// Only for volumes, from feature level 3: the agent rejects the task if the volume has data with
 	// other options. The managers set it when a change of the service sets the options. Clients
 	// cannot read or set it.
-	CheckOptions  bool `protobuf:"varint,15,opt,name=check_options,json=checkOptions,proto3" json:"check_options,omitempty"`
+	CheckOptions bool `protobuf:"varint,15,opt,name=check_options,json=checkOptions,proto3" json:"check_options,omitempty"`
+	// Only for volumes, from feature level 3: if the source is a pinned volume, the tasks wait for its
+	// node even if the placement of the service does not fit it. The managers set it when a service
+	// gets the mount. Clients cannot read or set it, and agents do not need it.
+	WaitForPin    bool `protobuf:"varint,16,opt,name=wait_for_pin,json=waitForPin,proto3" json:"wait_for_pin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6958,6 +6993,13 @@ func (x *Mount) GetBindRecursion() BindRecursion {
 func (x *Mount) GetCheckOptions() bool {
 	if x != nil {
 		return x.CheckOptions
+	}
+	return false
+}
+
+func (x *Mount) GetWaitForPin() bool {
+	if x != nil {
+		return x.WaitForPin
 	}
 	return false
 }
@@ -7700,7 +7742,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xb0\a\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xdf\a\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -7723,7 +7765,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rexpired_grace\x18\x15 \x01(\x03R\fexpiredGrace\x12'\n" +
 	"\x0fexclusive_grace\x18\x1e \x01(\x03R\x0eexclusiveGrace\x124\n" +
 	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeR\awitness\x12!\n" +
-	"\fauto_balance\x18  \x01(\bR\vautoBalance\x1a9\n" +
+	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
+	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -8003,7 +8046,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x8f\x06\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xb8\x06\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -8021,7 +8064,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x03job\x18\x1e \x01(\v2\x18.skep.model.v1.JobStatusR\x03job\x12-\n" +
 	"\x05moves\x18  \x03(\v2\x17.skep.model.v1.TaskMoveR\x05moves\x124\n" +
 	"\x16missing_volume_history\x18! \x01(\x04R\x14missingVolumeHistory\x12V\n" +
-	"\x10released_volumes\x18\" \x03(\v2+.skep.model.v1.Service.ReleasedVolumesEntryR\x0freleasedVolumes\x1aB\n" +
+	"\x10released_volumes\x18\" \x03(\v2+.skep.model.v1.Service.ReleasedVolumesEntryR\x0freleasedVolumes\x12'\n" +
+	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"\xb0\x01\n" +
@@ -8117,7 +8161,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\tPlacement\x12 \n" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
-	"\x06spread\x18\x03 \x03(\tR\x06spread\"\xb7\a\n" +
+	"\x06spread\x18\x03 \x03(\tR\x06spread\"\xe3\a\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -8144,7 +8188,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05hosts\x18\x16 \x03(\tR\x05hosts\x12*\n" +
 	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigR\x03dns\x122\n" +
 	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckR\x06health\x12/\n" +
-	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceR\adevices\x1a9\n" +
+	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceR\adevices\x12*\n" +
+	"\x11no_new_privileges\x18) \x01(\bR\x0fnoNewPrivileges\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -8158,7 +8203,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Ulimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04soft\x18\x02 \x01(\x03R\x04soft\x12\x12\n" +
-	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\x82\x06\n" +
+	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xa4\x06\n" +
 	"\x05Mount\x12,\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.skep.model.v1.MountTypeR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
@@ -8177,7 +8222,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rvolume_driver\x18\f \x01(\tR\fvolumeDriver\x12N\n" +
 	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryR\rvolumeOptions\x12C\n" +
 	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionR\rbindRecursion\x12#\n" +
-	"\rcheck_options\x18\x0f \x01(\bR\fcheckOptions\x1a?\n" +
+	"\rcheck_options\x18\x0f \x01(\bR\fcheckOptions\x12 \n" +
+	"\fwait_for_pin\x18\x10 \x01(\bR\n" +
+	"waitForPin\x1a?\n" +
 	"\x11VolumeLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +

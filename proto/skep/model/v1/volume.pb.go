@@ -252,7 +252,9 @@ type NodeVolume struct {
 	// Tasks whose containers use the volume. The tasks can have ended.
 	Tasks [][]byte `protobuf:"bytes,9,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	// Id of the move that brought the data to this node. Empty: the data was created here.
-	Copy          []byte `protobuf:"bytes,10,opt,name=copy,proto3" json:"copy,omitempty"`
+	Copy []byte `protobuf:"bytes,10,opt,name=copy,proto3" json:"copy,omitempty"`
+	// No task has had the volume yet, so its options can still change.
+	Unused        bool `protobuf:"varint,11,opt,name=unused,proto3" json:"unused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +359,13 @@ func (x *NodeVolume) GetCopy() []byte {
 	return nil
 }
 
+func (x *NodeVolume) GetUnused() bool {
+	if x != nil {
+		return x.Unused
+	}
+	return false
+}
+
 var File_skep_model_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_volume_proto_rawDesc = "" +
@@ -382,7 +391,7 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\fR\x02to\x12\x14\n" +
-	"\x05until\x18\x04 \x01(\x03R\x05until\"\xb7\x03\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\"\xcf\x03\n" +
 	"\n" +
 	"NodeVolume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
@@ -396,7 +405,8 @@ const file_skep_model_v1_volume_proto_rawDesc = "" +
 	"\x04size\x18\b \x01(\x03R\x04size\x12\x14\n" +
 	"\x05tasks\x18\t \x03(\fR\x05tasks\x12\x12\n" +
 	"\x04copy\x18\n" +
-	" \x01(\fR\x04copy\x1a9\n" +
+	" \x01(\fR\x04copy\x12\x16\n" +
+	"\x06unused\x18\v \x01(\bR\x06unused\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

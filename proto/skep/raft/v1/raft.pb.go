@@ -468,7 +468,10 @@ type StreamRequest struct {
 	Messages [][]byte `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"`
 	// Current address of the sender, "host:port". It can be newer than the one in the
 	// member record. Set only in the first message.
-	Address       string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
+	// Raft ids of the members that do not respond to the sender, in each message while the
+	// sender leads. Older versions send none.
+	Silent        []uint64 `protobuf:"varint,6,rep,packed,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -536,6 +539,13 @@ func (x *StreamRequest) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *StreamRequest) GetSilent() []uint64 {
+	if x != nil {
+		return x.Silent
+	}
+	return nil
 }
 
 type StreamResponse struct {
@@ -1461,13 +1471,14 @@ const file_skep_raft_v1_raft_proto_rawDesc = "" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"A\n" +
 	"\x0eWitnessRequest\x12/\n" +
 	"\x06sights\x18\x01 \x03(\v2\x17.skep.log.v1.AuditEventR\x06sights\"\x11\n" +
-	"\x0fWitnessResponse\"\x93\x01\n" +
+	"\x0fWitnessResponse\"\xab\x01\n" +
 	"\rStreamRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\x04R\x02to\x12\x1a\n" +
 	"\bmessages\x18\x04 \x03(\fR\bmessages\x12\x18\n" +
-	"\aaddress\x18\x05 \x01(\tR\aaddress\":\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06silent\x18\x06 \x03(\x04R\x06silent\":\n" +
 	"\x0eStreamResponse\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\"A\n" +
 	"\x0fSnapshotRequest\x12\x18\n" +
