@@ -96,7 +96,8 @@ func (m *Manager) leaderLoops() []leaderLoop {
 			step: func(ctx context.Context) error { return control.RotateSecrets(ctx, m.db, m.cfg.Log) }},
 		{name: "configs", action: "RotateConfig", watch: []store.Key{{Kind: store.KindConfig}, {Kind: store.KindService}}, pause: time.Minute,
 			step: func(ctx context.Context) error { return control.RotateConfigs(ctx, m.db, m.cfg.Log) }},
-		{name: "volumes", action: "RemoveVolume", pause: time.Minute, step: m.components.control.FinishVolumeRemovals},
+		// A removal becomes overdue without an event.
+		{name: "volumes", action: "KeepVolumes", pause: 10 * time.Second, step: m.components.control.EndVolumeRemovals},
 		{name: "audit trail", pause: checkpointInterval, step: m.addCheckpoint},
 		{name: "external CAs", action: "WatchExternalCA", signal: m.externalCA.Changed(), pause: probeInterval, step: m.checkExternalCAs},
 	}

@@ -5,16 +5,18 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/taskstate"
+	backups "github.com/skep-project/skep/manager/backup"
 	"github.com/skep-project/skep/manager/networks"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -31,9 +33,11 @@ func operations() []operation {
 			return w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = image })
 		}
 	}
-	rotateSecret := func(w *world) error {
-		_, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte("two")})
-		return err
+	rotateSecret := func(data string) func(*world) error {
+		return func(w *world) error {
+			_, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte(data)})
+			return err
+		}
 	}
 	removeService := func(w *world) error {
 		_, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"})
@@ -49,8 +53,30 @@ func operations() []operation {
 		}},
 		{name: "service rm", run: removeService},
 		{name: "network rm", prepare: removeService, run: func(w *world) error { return w.removeNetwork("front") }},
-		{name: "secret rotate", run: rotateSecret},
+		{name: "secret rotate", run: rotateSecret("two")},
+		{name: "secret rotate that fails", run: rotateSecret("wrong")},
 		{name: "secret rm", prepare: removeService, run: func(w *world) error { _, err := w.removeSecret("key"); return err }},
+		{name: "secret rm while its service is removed", run: func(w *world) error {
+			if err := removeService(w); err != nil && !errdefs.IsNotFound(err) {
+				return err
+			}
+			_, err := w.removeSecret("key")
+			return err
+		}},
+		{name: "config rotate", run: func(w *world) error {
+			_, err := w.RotateConfig(w.ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("two")})
+			return err
+		}},
+		{name: "config rm", prepare: removeService, run: func(w *world) error {
+			_, err := w.RemoveConfig(w.ctx(), &controlv1.RemoveConfigRequest{RequestId: newRequestID(), Ref: "conf"})
+			return err
+		}},
+		{name: "job", run: func(w *world) error {
+			req := web()
+			req.Spec = &modelv1.ServiceSpec{Name: "job", Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 2, MaxConcurrent: 1}}}
+			_, err := w.CreateService(w.ctx(), req)
+			return err
+		}},
 		{name: "volume rm", run: func(w *world) error {
 			_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
 			return err
@@ -58,12 +84,13 @@ func operations() []operation {
 	}
 }
 
-// webWithAll returns a request for the service web with a network, a secret and a port.
+// webWithAll returns a request for the service web with a network, a secret, a config and a port.
 func webWithAll() *controlv1.CreateServiceRequest {
 	req := publishing("web", "8080:80")
 	req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 4}}
 	req.Networks = []*controlv1.NetworkRef{{Ref: "front"}}
 	req.Template.Secrets = []*modelv1.FileReference{{Name: "key"}}
+	req.Template.Configs = []*modelv1.FileReference{{Name: "conf"}}
 	return req
 }
 
@@ -74,7 +101,7 @@ func TestNoInterruptedOperationLeavesAMark(t *testing.T) {
 	for _, op := range operations() {
 		t.Run(op.name, func(t *testing.T) {
 			t.Parallel()
-			entries := 0
+			entries := int64(0)
 			for interrupted := true; interrupted; entries++ {
 				synctest.Test(t, func(t *testing.T) { interrupted = interruptAfter(t, op, entries) })
 			}
@@ -86,16 +113,15 @@ func TestNoInterruptedOperationLeavesAMark(t *testing.T) {
 }
 
 // interruptAfter reports whether the operation writes more than the given number of entries.
-func interruptAfter(t *testing.T, op operation, entries int) (interrupted bool) {
+func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool) {
 	t.Helper()
-	w := volumeWorld(t, nodeVolumesFake{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil})
-	for n := range byte(3) {
-		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
+	w, _ := pinnedWorld(t)
 	w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 	w.network("front")
 	w.secret("key", "one")
+	if _, err := w.CreateConfig(w.ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "conf"}, Data: []byte("one")}); err != nil {
+		t.Fatal(err)
+	}
 	w.create(webWithAll())
 	w.lead()
 	if op.prepare != nil {
@@ -105,19 +131,25 @@ func interruptAfter(t *testing.T, op operation, entries int) (interrupted bool) 
 		w.lead()
 	}
 
+	faults := w.backupFaults() // the test's certificates and keys are not real
+	var proposed atomic.Int64
 	w.log.Before = func([]byte) error {
-		if entries == 0 {
-			interrupted = true
+		if proposed.Add(1) > entries {
 			return errdefs.ErrUnavailable
 		}
-		entries--
 		return nil
 	}
-	if err := op.run(w); err != nil && !interrupted {
+	if err := op.run(w); err != nil && proposed.Load() <= entries {
 		t.Errorf("the request failed without an interruption: %v", err)
 	}
-	_ = w.leadOnce()
-	w.log.Before = nil
+	for round := 0; round < leadRounds && proposed.Load() <= entries; round++ {
+		_ = w.leadOnce() // fails at the interruption
+		w.pass(leadPause)
+	}
+	interrupted, w.log.Before = proposed.Load() > entries, nil
+	if got := w.backupFaults(); !slices.Equal(got, faults) {
+		t.Errorf("faults of a backup after %d entries: %q, want only %q", entries, got, faults)
+	}
 	w.lead()
 	if marks := marksOf(w.snapshot()); len(marks) > 0 {
 		t.Errorf("left after the interruption: %q", marks)
@@ -132,23 +164,51 @@ func interruptAfter(t *testing.T, op operation, entries int) (interrupted bool) 
 	return interrupted
 }
 
-// leadOnce runs the leader's loops until they wait.
-func (w *world) leadOnce() error {
-	w.Helper()
-	w.settle(nil)
-	log := slog.New(slog.DiscardHandler)
-	return errors.Join(RotateSecrets(w.Context(), w.cfg.DB, log), GrowNetworks(w.Context(), w.cfg.DB), networks.Step(w.Context(), w.cfg.DB), w.FinishVolumeRemovals(w.Context()))
+// backupFaults returns the reasons for which a restore would refuse a backup of the state.
+func (w *world) backupFaults() []string {
+	return (&backups.Image{Store: w.cfg.DB.Store()}).Check(time.Now())
 }
 
-// lead runs the leader's loops for an hour.
+// leadOnce runs the leader's loops until they wait. Jobs complete, and tasks with a secret that contains "wrong" fail.
+func (w *world) leadOnce() error {
+	w.Helper()
+	w.settle(func(t *store.Task) *modelv1.TaskStatus {
+		snap := w.snapshot()
+		isWrong := func(r *modelv1.FileReference) bool { return string(snap.File(idOf(r.GetFile())).GetData()) == "wrong" }
+		switch {
+		case t.Run != 0:
+			return &modelv1.TaskStatus{State: taskstate.Complete}
+		case slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetSecrets(), isWrong):
+			return &modelv1.TaskStatus{State: taskstate.Failed, Error: "wrong key"}
+		}
+		return &modelv1.TaskStatus{State: taskstate.Running}
+	})
+	log := slog.New(slog.DiscardHandler)
+	ctx, db := w.Context(), w.cfg.DB
+	return errors.Join(RotateSecrets(ctx, db, log), RotateConfigs(ctx, db, log), GrowNetworks(ctx, db), networks.Step(ctx, db), w.EndVolumeRemovals(ctx))
+}
+
+// leadRounds rounds with leadPause between them are enough for each operation.
+const (
+	leadRounds = 12
+	leadPause  = 2 * time.Minute
+)
+
+// lead runs the leader's loops until each operation has ended.
 func (w *world) lead() {
 	w.Helper()
-	for range 30 {
+	for range leadRounds {
 		if err := w.leadOnce(); err != nil {
 			w.Error(err)
 		}
-		w.log.Advance(2 * time.Minute)
+		w.pass(leadPause)
 	}
+}
+
+// pass advances the clock and log time. It must be called under synctest.
+func (w *world) pass(d time.Duration) {
+	time.Sleep(d)
+	w.log.Advance(d)
 }
 
 // marksOf returns the steps of operations that have not ended.
@@ -164,19 +224,31 @@ func marksOf(snap *store.Snapshot) (marks []string) {
 		add(len(v.GetMoves()) > 0, "service", name, "moves")
 		add(v.GetCurrent() != v.GetTarget(), "service", name, "target")
 		add(v.GetUpdate() != nil && v.GetUpdate().GetCompletedAt() == 0, "service", name, "update")
+		add(slices.ContainsFunc(v.GetJob().GetRuns(), func(r *modelv1.JobRun) bool { return r.GetEndedAt() == 0 }), "service", name, "run")
 	}
 	for n := range snap.Networks() {
 		add(n.GetRemoving(), "network", n.GetSpec().GetName(), "removing")
 	}
-	for f := range snap.Files(modelv1.FileKind_FILE_KIND_SECRET) {
-		used := slices.ContainsFunc(slices.Collect(snap.AllRevisions()), func(r *modelv1.Revision) bool { return refersTo(r.GetTemplate().GetSecrets(), idOf(f.GetId())) })
-		add(f.GetRemoving() && !used, "secret", f.GetSpec().GetName(), "removing")
-		add(f.GetRotation() != nil, "secret", f.GetSpec().GetName(), "rotation")
-		add(len(f.GetReplaces()) > 0, "secret", f.GetSpec().GetName(), "replaces")
+	for _, k := range []fileType{secrets, configs} {
+		for f := range snap.Files(k.kind) {
+			add(f.GetRemoving() && !isInRevision(snap, f), k.name, f.GetSpec().GetName(), "removing")
+			add(isRotating(f), k.name, f.GetSpec().GetName(), "rotation")
+			add(len(f.GetReplaces()) > 0, k.name, f.GetSpec().GetName(), "replaces")
+		}
+	}
+	for c := range snap.ClaimsOn(store.ClaimRotation, "") {
+		add(true, "claim", c.GetKey(), "rotation")
 	}
 	for v := range snap.Volumes() {
 		add(v.GetRemoving(), "volume", v.GetName(), "removing")
 		add(store.IsMoving(v, snap.Now()), "volume", v.GetName(), "move")
 	}
 	return marks
+}
+
+// isInRevision reports whether a service can need f, for example for a rollback.
+func isInRevision(snap *store.Snapshot, f *modelv1.File) bool {
+	return slices.ContainsFunc(slices.Collect(snap.AllRevisions()), func(r *modelv1.Revision) bool {
+		return refersTo(slices.Concat(r.GetTemplate().GetSecrets(), r.GetTemplate().GetConfigs()), idOf(f.GetId()))
+	})
 }

@@ -235,10 +235,11 @@ func (s *Server) keepVolume(ctx context.Context, name string) error {
 	return err
 }
 
-// endPin deletes the record of a pinned volume that is being removed, if it exists.
-func (s *Server) endPin(ctx context.Context, name string) error {
+// endPin deletes the record of a pinned volume whose node has deleted the data, if it exists. If the node was slow, the
+// leader has taken the mark back by then.
+func (s *Server) endPin(ctx context.Context, deleted *controlv1.VolumeView) error {
 	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		if v := tx.VolumeByName(name); v.GetRemoving() {
+		if v := tx.Volume(idOf(deleted.GetVolume().GetId())); v != nil && bytes.Equal(v.GetNode(), deleted.GetNode()) {
 			return tx.Delete(store.KindVolume, v.GetId())
 		}
 		return nil

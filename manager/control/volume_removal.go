@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -14,44 +17,60 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// removalTime is how long the managers leave the removal of a pinned volume to the request that began it. It is longer than
-// the node's answer takes.
+// removalTime is how long the managers leave the removal of a pinned volume to the request that began it. After it, the
+// leader asks the node for the result.
 const removalTime = 30 * time.Second
 
-// FinishVolumeRemovals completes removals of pinned volumes whose requests were interrupted, for example by the loss of the
-// leader. Without it, no task would get such a volume until an operator repeats the command. The leader calls it.
-func (s *Server) FinishVolumeRemovals(ctx context.Context) error {
+// EndVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.
+// If the node has deleted the data, the pin ends. Otherwise tasks can use the volume again. If the node does not answer,
+// the volume stays as it is until a later call. The leader calls it.
+//
+// It never deletes data. The operator has got an error and may want to keep the volume, and the mark can be old: from a
+// backup, or from a version that kept it after a refusal.
+func (s *Server) EndVolumeRemovals(ctx context.Context) error {
 	snap := s.snapshot()
-	var all []error
+	var due []*modelv1.Volume
 	for v := range snap.Volumes() {
-		n := snap.Node(idOf(v.GetNode()))
-		if v.GetRemoving() && isReady(n) && now(snap)-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
-			all = append(all, s.finishVolumeRemoval(ctx, snap, n, v))
+		if v.GetRemoving() && isReady(snap.Node(idOf(v.GetNode()))) && now(snap)-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
+			due = append(due, v)
 		}
 	}
-	return errors.Join(all...)
+	errs := make([]error, len(due))
+	var asked sync.WaitGroup
+	for i, v := range due {
+		asked.Go(func() { errs[i] = s.endVolumeRemoval(ctx, v) })
+	}
+	asked.Wait()
+	return errors.Join(errs...)
 }
 
-// finishVolumeRemoval keeps the volume if a service has been created for it meanwhile and the node still has the data.
-func (s *Server) finishVolumeRemoval(ctx context.Context, snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) error {
-	resp := &dispatchv1.ListVolumesResponse{}
-	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, resp); err != nil {
-		return err
+// endVolumeRemoval asks the node of v for the data and records the answer, unless another request has changed v meanwhile.
+func (s *Server) endVolumeRemoval(ctx context.Context, v *modelv1.Volume) error {
+	exists, answered := s.nodeHasData(ctx, v)
+	if !answered {
+		return nil
 	}
-	for _, found := range resp.GetVolumes() {
-		if !bytes.Equal(found.GetId(), v.GetId()) {
-			continue
-		}
-		if len(servicesPinnedTo(snap, v)) > 0 {
-			return s.keepVolume(ctx, v.GetName())
-		}
-		err := s.deleteVolume(ctx, snap, volumeView(snap, n, found))
-		if errdefs.IsFailedPrecondition(err) { // the node has refused, so the volume stays
+	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
+		switch {
+		case tx.Volume(idOf(v.GetId())).GetMeta().GetVersion() != v.GetMeta().GetVersion():
 			return nil
+		case !exists:
+			return tx.Delete(store.KindVolume, v.GetId())
 		}
-		return err
-	}
-	return s.endPin(ctx, v.GetName())
+		kept := proto.CloneOf(v)
+		kept.Removing = false
+		return tx.PutVolume(kept)
+	})
+	return err
+}
+
+// nodeHasData asks the node of a pinned volume whether it has the data.
+func (s *Server) nodeHasData(ctx context.Context, v *modelv1.Volume) (exists, answered bool) {
+	ctx, stop := context.WithTimeout(ctx, volumeTimeout)
+	defer stop()
+	req, resp := &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, &dispatchv1.ListVolumesResponse{}
+	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
+	return slices.ContainsFunc(resp.GetVolumes(), func(found *modelv1.NodeVolume) bool { return bytes.Equal(found.GetId(), v.GetId()) }), err == nil
 }
 
 // deleteVolume deletes a volume that no task uses on its node, and then the record of a pinned one.
@@ -66,7 +85,7 @@ func (s *Server) deleteVolume(ctx context.Context, snap *store.Snapshot, v *cont
 	case err != nil && !errdefs.IsNotFound(err):
 		return err
 	case v.GetPinned():
-		return s.endPin(ctx, name)
+		return s.endPin(ctx, v)
 	}
 	return nil
 }
