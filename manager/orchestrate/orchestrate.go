@@ -98,6 +98,9 @@ type Situation struct {
 	// ViolatedConstraint returns why a task of the revision must not be on the node, or "" if it may
 	// be. It must be a pure function. Nil allows every task on every node.
 	ViolatedConstraint func(revision uint64, node id.ID) string
+	// ExcludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from
+	// the node. Plan calls it only for a global service. It must be a pure function. Nil excludes no node.
+	ExcludesAnew func(revision uint64, node id.ID) bool
 	// Refused reports whether the node gets no new task of the revision now, although it keeps
 	// the tasks that it has. first is true if the service has never had a task there; a later
 	// task can use the room of its predecessor. Plan calls it only for a global service,

@@ -188,7 +188,7 @@ func (p *planner) selectNodeSlots() {
 	for i := range p.slots {
 		v := &p.slots[i]
 		seen[v.node] = true
-		v.wanted = p.acceptsTasks(v.node, false) || (v.held() && p.keepsSlot(v.node))
+		v.wanted = p.acceptsTasks(v.node, false) || (v.held() && p.keepsSlot(v))
 	}
 	for node := range p.Nodes {
 		if !seen[node] && p.acceptsTasks(node, true) {
@@ -211,8 +211,12 @@ func (p *planner) acceptsRevision(revision uint64, node id.ID, first bool) bool 
 		(p.Refused == nil || !p.Refused(revision, node, first))
 }
 
-// keepsSlot reports whether a global service keeps its slot on the node.
-func (p *planner) keepsSlot(node id.ID) bool { return p.keepsRevision(p.svc.GetTarget(), node) }
+// keepsSlot reports whether a global service keeps a slot that has tasks.
+func (p *planner) keepsSlot(v *slot) bool {
+	newest := v.tasks[len(v.tasks)-1].Revision
+	excluded := newest != p.svc.GetTarget() && p.ExcludesAnew != nil && p.ExcludesAnew(newest, v.node)
+	return !excluded && p.keepsRevision(p.svc.GetTarget(), v.node)
+}
 
 func (p *planner) keepsRevision(revision uint64, node id.ID) bool {
 	n, ok := p.Nodes[node]

@@ -139,6 +139,7 @@ func (d *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	return orchestrate.Situation{
 		Service: d.service, Tasks: tasks, Nodes: d.planNodes, Now: d.now, Clock: d.clock, KeptRuns: int(d.snap.Cluster().GetSpec().GetTaskHistory()),
 		ViolatedConstraint: func(number uint64, node id.ID) string { return d.evictingConstraint(revision{d.id, number}, node) },
+		ExcludesAnew:       d.excludesAnew,
 		Refused:            func(number uint64, node id.ID, first bool) bool { return d.refused(number, node, first, o) },
 		Accepts: func(number uint64, node id.ID) bool {
 			reason, _ := d.scheduler().Refusal(d.group(revision{d.id, number}), node)
@@ -178,6 +179,12 @@ func (r *round) evictingConstraint(rev revision, node id.ID) string {
 		return ""
 	}
 	return g.EvictingConstraint(&f.place)
+}
+
+// excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
+func (d *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
+	f := d.nodes[node]
+	return f != nil && d.group(revision{d.id, d.service.GetTarget()}).ExcludesAnew(d.group(revision{d.id, number}), &f.place)
 }
 
 // group returns the requirements of the tasks of a revision.

@@ -233,3 +233,33 @@ func TestStartFirstWithMaxReplicasPerNode(t *testing.T) {
 		}
 	})
 }
+
+// TestAGlobalServiceLeavesANodeForANewConstraintButNotForANewSession has nodes without an address of their own.
+func TestAGlobalServiceLeavesANodeForANewConstraintButNotForANewSession(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
+		connect := func(n int, from string) {
+			status := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: from}
+			w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+		}
+		update := func(constraint string) {
+			w.edit(1, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Constraints: []string{constraint}}}, nil)
+			f.settleFor(time.Minute)
+		}
+		connect(0, "10.1.0.1:40000")
+		connect(1, "10.1.0.2:40000")
+		connect(2, "10.2.0.1:40000")
+		w.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+			s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+		})
+		f.settle(synctest.Wait)
+		w.wantTasks(3, "running", w.tasks(1, running))
+
+		update("node.ip==10.1.0.0/16")
+		w.wantTasks(2, "running after the update", w.tasks(1, running))
+		w.wantTasks(0, "running on the excluded node", w.tasks(1, onNode(2, running)))
+
+		connect(1, "192.0.2.1:40000")
+		update("node.ip == 10.1.0.0/16")
+		w.wantTasks(1, "running on the node with a new session", w.tasks(1, onNode(1, running)))
+	})
+}

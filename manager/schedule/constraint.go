@@ -138,6 +138,12 @@ func parseNetwork(value string) (netip.Prefix, error) {
 // String returns the constraint as the user typed it.
 func (c Constraint) String() string { return c.text }
 
+// equal reports whether c and other differ at most in their white space and the case of their keys.
+func (c Constraint) equal(other Constraint) bool {
+	c.text = other.text
+	return c == other
+}
+
 // Match reports whether n satisfies the constraint. A missing label counts as the empty
 // value, so it satisfies every "!=".
 func (c Constraint) Match(n *Node) bool {

@@ -227,6 +227,14 @@ func (g *Group) EvictingConstraint(n *Node) string {
 	return g.firstConstraint(func(c Constraint) bool { return !c.Match(n) && c.isKnown(n) })
 }
 
+// ExcludesAnew reports whether g has a constraint that former lacks, and that a value of n violates. Here the address of a
+// session counts: the constraint has changed, not what the managers know of n.
+func (g *Group) ExcludesAnew(former *Group, n *Node) bool {
+	return g.firstConstraint(func(c Constraint) bool {
+		return !c.Match(n) && c.attribute.of(n, c.label) != "" && !slices.ContainsFunc(former.Constraints, c.equal)
+	}) != ""
+}
+
 func (g *Group) firstConstraint(want func(Constraint) bool) string {
 	if i := slices.IndexFunc(g.Constraints, want); i >= 0 {
 		return g.Constraints[i].String()
