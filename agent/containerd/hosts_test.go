@@ -196,7 +196,7 @@ func TestTheLastHostHasMoreTimeToAnswer(t *testing.T) {
 				return "200 OK\r\nContent-Length: 0\r\n\r\n"
 			})
 			const all = docker.HostCapabilityPull | docker.HostCapabilityResolve
-			hosts, err := patientWithLast(func(string) ([]docker.RegistryHost, error) {
+			hosts, err := new(lastHost).among(func(string) ([]docker.RegistryHost, error) {
 				return []docker.RegistryHost{{Client: client, Capabilities: all}, {Client: client, Capabilities: all}, {Client: client, Capabilities: docker.HostCapabilityPush}}, nil
 			})("registry.test")
 			if err != nil {

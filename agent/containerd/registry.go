@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/remotes"
@@ -28,11 +29,12 @@ import (
 // only when it has the whole layer.
 //
 // For the question whether a host has an image, the limits are shorter: a mirror that is down
-// must leave time for the other hosts. The last host can answer as late as to any other
-// question, see patientWithLast.
+// must leave time for the other hosts. The last host has more time, see lastHost: lastDialTimeout
+// includes the 5 seconds after which a resolver asks its second name server.
 const (
 	dialTimeout          = 30 * time.Second
 	existenceDialTimeout = 2 * time.Second
+	lastDialTimeout      = 10 * time.Second
 	tlsTimeout           = 10 * time.Second
 	answerTimeout        = 5 * time.Second
 	firstByteTimeout     = 60 * time.Second
@@ -43,13 +45,19 @@ const (
 const resolveTimeout = firstByteTimeout + 10*time.Second
 
 // timeoutResolver is a resolver with a time limit of resolveTimeout.
-type timeoutResolver struct{ remotes.Resolver }
+type timeoutResolver struct {
+	remotes.Resolver
+	last *lastHost
+}
 
 func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, imagespec.Descriptor, error) {
 	late := timeoutError{host: registryOf(ref), after: resolveTimeout}
 	ctx, stop := context.WithTimeoutCause(ctx, resolveTimeout, late)
 	defer stop()
 	name, desc, err := b.Resolver.Resolve(ctx, ref)
+	if failure := b.last.failure.Load(); failure != nil && errdefs.IsNotFound(err) {
+		err = failure // only a mirror lacks the image
+	}
 	if err != nil && errors.Is(context.Cause(ctx), late) {
 		err = errors.Join(late, err)
 	}
@@ -58,33 +66,54 @@ func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 
 // resolver returns a resolver that uses containerd's hosts.toml files.
 func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resolver {
+	last := &lastHost{}
 	return timeoutResolver{docker.NewResolver(docker.ResolverOptions{
-		Hosts: creds.withBearer(patientWithLast(registryHosts(ctx, config.HostOptions{
+		Hosts: creds.withBearer(last.among(registryHosts(ctx, config.HostOptions{
 			HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
 			Credentials:  creds.forHost,
 			UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },
 		}))),
-	})}
+	}), last}
 }
 
-// patientWithLast gives the last host that knows the images of a registry more time to answer whether it has one. There is
-// no other host to ask, and a caching proxy first asks the original registry.
-func patientWithLast(hosts docker.RegistryHosts) docker.RegistryHosts {
+// A lastHost is the last host that knows the images of a registry. It has more time to answer
+// whether it has an image: there is no other host to ask, and a caching proxy first asks the original registry.
+type lastHost struct {
+	// failure is why the latest request got no answer; nil if it got one.
+	failure atomic.Pointer[url.Error]
+}
+
+// toLastHost is the context key of the requests of a lastHost.
+type toLastHost struct{}
+
+// among returns the hosts, with the requests to the last one passing through l.
+func (l *lastHost) among(hosts docker.RegistryHosts) docker.RegistryHosts {
 	return func(registry string) ([]docker.RegistryHost, error) {
 		found, err := hosts(registry)
 		for i := len(found) - 1; i >= 0; i-- {
-			if !found[i].Capabilities.Has(docker.HostCapabilityResolve) {
-				continue
-			}
-			if t, limited := found[i].Client.Transport.(noRetryTransport); limited {
-				t.answerTimeout = firstByteTimeout
+			if found[i].Capabilities.Has(docker.HostCapabilityResolve) {
 				c := *found[i].Client // other hosts can share it
-				c.Transport, found[i].Client = t, &c
+				c.Transport, found[i].Client = lastTransport{c.Transport, l}, &c
+				break
 			}
-			break
 		}
 		return found, err
 	}
+}
+
+type lastTransport struct {
+	http.RoundTripper
+	host *lastHost
+}
+
+func (t lastTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := t.RoundTripper.RoundTrip(req.WithContext(context.WithValue(req.Context(), toLastHost{}, true)))
+	var failure *url.Error
+	if err != nil {
+		failure = &url.Error{Op: req.Method, URL: req.URL.Host, Err: err}
+	}
+	t.host.failure.Store(failure)
+	return resp, err
 }
 
 // withTimeouts adds time limits to a registry client. It also makes the client respect the
@@ -96,9 +125,9 @@ func withTimeouts(c *http.Client, limits *rateLimits, credentials string) error 
 	}
 	dial := t.DialContext
 	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		timeout := dialTimeout
-		if ctx.Value(existenceCheck{}) != nil {
-			timeout = existenceDialTimeout
+		timeout, checks := ctx.Value(existenceCheck{}).(time.Duration)
+		if !checks {
+			timeout = dialTimeout
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -110,11 +139,11 @@ func withTimeouts(c *http.Client, limits *rateLimits, credentials string) error 
 	}
 	t.TLSHandshakeTimeout = tlsTimeout
 	t.ResponseHeaderTimeout = firstByteTimeout
-	c.Transport = noRetryTransport{t, limits, credentials, answerTimeout}
+	c.Transport = noRetryTransport{t, limits, credentials}
 	return nil
 }
 
-// existenceCheck is the context key of requests that ask whether a host has an image.
+// existenceCheck is the context key of requests that ask whether a host has an image. Its value limits their connection attempt.
 type existenceCheck struct{}
 
 // idleConn is a connection whose reads fail after idleTimeout without data.
@@ -133,8 +162,6 @@ type noRetryTransport struct {
 	http.RoundTripper
 	limits      *rateLimits
 	credentials string // identifies the user
-	// answerTimeout limits the answer whether an image exists.
-	answerTimeout time.Duration
 }
 
 func (o noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -144,7 +171,11 @@ func (o noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	begin, sent := time.Now(), req
 	if req.Method == http.MethodHead { // asks whether an image exists; the answer has no body that the deadline could interrupt
-		ctx, stop := context.WithTimeout(context.WithValue(req.Context(), existenceCheck{}, true), o.answerTimeout)
+		connect, answer := existenceDialTimeout, answerTimeout
+		if req.Context().Value(toLastHost{}) != nil {
+			connect, answer = lastDialTimeout, firstByteTimeout
+		}
+		ctx, stop := context.WithTimeout(context.WithValue(req.Context(), existenceCheck{}, connect), answer)
 		defer stop()
 		sent = req.WithContext(ctx)
 	}
