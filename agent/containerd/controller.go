@@ -98,13 +98,24 @@ func (c *controller) createFromImage(ctx context.Context, tmpl *modelv1.TaskTemp
 	for try := 1; ; try++ {
 		img, err := c.image(ctx, tmpl.GetContainer().GetImage(), c.spec.Service, c.spec.RegistryAuth)
 		if err == nil {
-			err = c.create(ctx, tmpl, img)
+			err = c.createLocked(ctx, tmpl, img)
 		}
 		// The client returns some errors of the content store as plain gRPC errors.
 		if try == createTries || !errdefs.IsNotFound(err) && grpcstatus.Code(err) != codes.NotFound {
 			return err
 		}
 	}
+}
+
+// createLocked keeps an image from being removed while it creates the container. The image can have another name than that
+// of the template.
+func (c *controller) createLocked(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
+	release, err := c.images.use(ctx, img.Name())
+	if err != nil {
+		return err
+	}
+	defer release()
+	return c.create(ctx, tmpl, img)
 }
 
 // createTries limits how often a creation is retried because the image disappeared.

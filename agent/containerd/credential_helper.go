@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
 	"github.com/skep-project/skep/internal/textfile"
@@ -55,7 +54,7 @@ func (r *Runtime) login(ctx context.Context, ref string, ofService credentials) 
 	case err != nil && ctx.Err() != nil:
 		return credentials{}, fmt.Errorf("pull image %s: %w", ref, ctx.Err())
 	case err != nil:
-		return credentials{}, exec.Rejected(fmt.Errorf("image %s: credential helper %s for registry %s: %w", shortReference(ref), filepath.Base(program), registry, err))
+		return credentials{}, registryAway(fmt.Errorf("image %s: credential helper %s for registry %s: %w", shortReference(ref), filepath.Base(program), registry, err))
 	}
 	return found, nil
 }

@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -28,9 +29,13 @@ const pullTimeout = 30 * time.Minute
 var syncLayers = client.WithUnpackApplyOpts(diff.WithSyncFs(true))
 
 // image returns the unpacked image ref for a task of a service. It uses a local image without
-// checking whether the tag has changed in the registry. auth may be nil.
+// checking whether the tag has changed in the registry. While the registry is away, the result
+// can have another name, see substitute. auth may be nil.
 func (r *Runtime) image(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth) (client.Image, error) {
 	img, pulled, err := r.pullMissing(ctx, ref, auth)
+	if errors.As(err, new(awayError)) {
+		img, err = r.substitute(ctx, ref, service, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +45,7 @@ func (r *Runtime) image(ctx context.Context, ref string, service id.ID, auth *mo
 	if err := r.checkAccess(ctx, img, service, auth, pulled); err != nil {
 		return nil, err
 	}
-	return img, r.markUsed(ctx, ref)
+	return img, r.markUsed(ctx, img.Name())
 }
 
 // pullMissing returns the image ref, and pulls it if it is missing.

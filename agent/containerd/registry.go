@@ -203,6 +203,14 @@ func (s timeoutError) Error() string {
 	return fmt.Sprintf("%s did not answer within %v", s.host, s.after.Round(100*time.Millisecond))
 }
 
+// An awayError means that a registry has said neither whether it has an image nor whether the caller may pull it.
+type awayError struct{ error }
+
+func (e awayError) Unwrap() error { return e.error }
+
+// registryAway returns a rejection that is an awayError, with the same message.
+func registryAway(err error) error { return exec.Rejected(awayError{err}) }
+
 // pullError returns an error that explains the registry's answer. Every answer rejects
 // the task, so that the orchestrator can choose another node or try later. If containerd
 // does not answer or the pull is cancelled, the task is not rejected.
@@ -219,17 +227,17 @@ func pullError(ref string, creds credentials, err error) error {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("pull image %s: %w", ref, err)
 	case errors.As(err, &late):
-		return exec.Rejected(fmt.Errorf("%s: registry %w", image, late))
+		return registryAway(fmt.Errorf("%s: registry %w", image, late))
 	case errors.As(err, &limit):
-		return exec.Rejected(fmt.Errorf("%s: registry %w; a user who is logged in may pull more: %s", image, limit, loginHint(at)))
+		return registryAway(fmt.Errorf("%s: registry %w; a user who is logged in may pull more: %s", image, limit, loginHint(at)))
 	case errors.As(err, &dialed) && dialed.Op == "dial" && dialed.Net != "unix":
-		return exec.Rejected(fmt.Errorf("%s: registry %s cannot be reached: %w", image, at, dialed))
+		return registryAway(fmt.Errorf("%s: registry %s cannot be reached: %w", image, at, dialed))
 	case errors.Is(err, docker.ErrInvalidAuthorization), errors.As(err, &status) && isRefusal(status):
 		return exec.Rejected(fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at)))
 	case errors.As(err, &status):
-		return exec.Rejected(fmt.Errorf("%s: registry %s answers %q", image, at, status.Status))
+		return registryAway(fmt.Errorf("%s: registry %s answers %q", image, at, status.Status))
 	case errors.As(err, &asked):
-		return exec.Rejected(fmt.Errorf("%s: registry %s: %w", image, at, asked))
+		return registryAway(fmt.Errorf("%s: registry %s: %w", image, at, asked))
 	case exec.Unavailable(err):
 		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
 	case errdefs.IsNotFound(err):
