@@ -61,63 +61,42 @@ func parseMountOptions(text string) (flags uintptr, data string) {
 	return flags, strings.Join(others, ",")
 }
 
-// mountTimeout limits the wait for the server of a network file system. The kernel itself waits for minutes.
-const mountTimeout = 20 * time.Second
-
-// limitMount runs attach. It rejects the task if the file system of the volume is not mounted in time: attach then continues and
-// keeps the lock of the volume until the kernel returns.
-func (m *Manager) limitMount(ctx context.Context, name string, v exec.Volume, attach func(context.Context) error) error {
-	options := v.Options
-	if r, err := m.read(name); err == nil && options["device"] == "" {
-		options = r.Options
-	}
-	if options["device"] == "" {
-		return attach(ctx)
-	}
-	ctx, stop := context.WithTimeout(ctx, mountTimeout)
-	defer stop()
-	attached := make(chan error, 1)
-	go func() { attached <- attach(ctx) }()
-	var err error
-	select {
-	case err = <-attached:
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		return exec.Rejected(fmt.Errorf("mount %s (type %s): no answer within %v", options["device"], options["type"], mountTimeout))
-	}
-	return err
-}
-
 // mount mounts the file system that the options of a volume name, unless it is mounted. Errors never
-// contain the option "o", which can have a password.
+// contain the option "o", which can have a password. The caller holds the lock of the volume.
 func (m *Manager) mount(ctx context.Context, name string, options map[string]string) error {
-	device, kind := options["device"], options["type"]
-	if device == "" {
-		return nil
-	}
-	target := m.path(name, dataDir)
-	if mounted, err := mountinfo.Mounted(target); err != nil || mounted {
+	if err := m.late.await(ctx, name); err != nil || options["device"] == "" {
 		return err
 	}
-	flags, data := parseMountOptions(options["o"])
+	target := m.path(name, dataDir)
+	what := fmt.Sprintf("mount %s (type %s)", options["device"], options["type"])
+	return m.late.limit(ctx, name, what, func(ctx context.Context) (undo func(), err error) {
+		if mounted, err := mountinfo.Mounted(target); err != nil || mounted {
+			return nil, err
+		}
+		flags, data := parseMountOptions(options["o"])
+		if err := m.mountWith(ctx, options, target, flags, data); err != nil {
+			if err = fmt.Errorf("%s: %w", what, err); isFinal(err, flags&unix.MS_BIND != 0) {
+				err = exec.Rejected(err)
+			}
+			return nil, err
+		}
+		// If that fails, the removal of the task unmounts the file system.
+		return func() { _ = unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) }, nil
+	})
+}
+
+// mountWith mounts a file system at target, with the result of parseMountOptions.
+func (m *Manager) mountWith(ctx context.Context, options map[string]string, target string, flags uintptr, data string) error {
 	data, err := withAddress(ctx, data)
 	if err == nil {
-		err = unix.Mount(device, target, kind, flags, data)
+		err = m.kernelMount(options["device"], target, options["type"], flags, data)
 	}
 	if err == nil && flags&unix.MS_BIND != 0 && flags&^(unix.MS_BIND|unix.MS_REC) != 0 {
 		// The first call ignores the other flags of a bind mount.
-		err = unix.Mount("", target, "", flags&^unix.MS_REC|unix.MS_REMOUNT, "")
+		err = m.kernelMount("", target, "", flags&^unix.MS_REC|unix.MS_REMOUNT, "")
 		if err != nil {
 			err = errors.Join(err, unix.Unmount(target, unix.MNT_DETACH))
 		}
-	}
-	if err != nil {
-		err = fmt.Errorf("mount %s (type %s): %w", device, kind, err)
-	}
-	if isFinal(err, flags&unix.MS_BIND != 0) {
-		return exec.Rejected(err)
 	}
 	return err
 }
@@ -154,7 +133,7 @@ func withAddress(ctx context.Context, data string) (string, error) {
 // busyPause is the time between two attempts to unmount a file system that is in use.
 const busyPause = 100 * time.Millisecond
 
-// endedTask is the content of the file of a task whose container has ended.
+// endedTask is the content of the file of a task whose container has ended, or did not get the file system.
 const endedTask = "ended\n"
 
 // Unmount implements [exec.Volumes].
@@ -199,6 +178,9 @@ func (m *Manager) unmountAfter(ctx context.Context, name string, task id.ID) err
 
 // unmount unmounts the file system that mount has mounted.
 func (m *Manager) unmount(name string, options map[string]string) error {
+	if call := m.late.get(name); call != nil { // the file system can still appear
+		return fmt.Errorf("%s has not ended yet: try again in some minutes", call.what)
+	}
 	if options["device"] == "" {
 		return nil // a file system there belongs to the operator
 	}

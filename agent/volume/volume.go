@@ -13,6 +13,8 @@
 //   - A volume is deleted only by Remove, or with its task if it is anonymous.
 //   - The content of an image is copied into a volume completely or not at all, before a container
 //     starts with it, and only if the volume is empty.
+//   - A file system that the kernel mounts after its task has stopped waiting is unmounted at once. Until then the
+//     volume is neither deleted nor given to a task.
 //   - Containers can write to the data at any time. So the package accesses it only through
 //     [os.Root], which follows no link out of the volume.
 package volume
@@ -29,6 +31,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
@@ -48,6 +52,9 @@ type Manager struct {
 	locks   keylock.Locks // by name of the volume
 	changed chan struct{} // capacity 1: the pinned volumes have changed
 	sizes   sizes
+	late    lateMounts
+	// kernelMount is [unix.Mount], except in tests.
+	kernelMount func(source, target, kind string, flags uintptr, data string) error
 }
 
 var _ exec.Volumes = (*Manager)(nil)
@@ -55,7 +62,10 @@ var _ exec.Volumes = (*Manager)(nil)
 // New returns the manager of the volumes below dir, an absolute path. It creates dir with the
 // first volume.
 func New(dir string) *Manager {
-	return &Manager{dir: dir, changed: make(chan struct{}, 1), sizes: sizes{measure: diskUsage, last: make(map[string]measured)}}
+	return &Manager{
+		dir: dir, changed: make(chan struct{}, 1), kernelMount: unix.Mount,
+		sizes: sizes{measure: diskUsage, last: make(map[string]measured)},
+	}
 }
 
 // path returns a path in the directory of a volume.
@@ -83,7 +93,7 @@ func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string
 	if err := errors.Join(exec.ValidateVolumeName(name), exec.ValidateVolumeDriver("", v.Options)); err != nil {
 		return "", exec.Rejected(err)
 	}
-	err := m.limitMount(ctx, name, v, func(ctx context.Context) error { return m.attach(ctx, task, name, v) })
+	err := m.attach(ctx, task, name, v)
 	if errors.Is(err, exec.ErrRejected) {
 		return "", exec.Rejected(fmt.Errorf("volume %s: %w", name, err))
 	}
@@ -103,14 +113,17 @@ func (m *Manager) attach(ctx context.Context, task id.ID, name string, v exec.Vo
 	if err == nil {
 		err = os.WriteFile(m.path(name, tasksDir, task.String()), nil, 0o600)
 	}
-	if err == nil {
-		err = m.mount(ctx, name, r.Options)
+	if err != nil {
+		return err
 	}
-	if err == nil && r.Unused {
-		r.Unused = false
-		err = m.write(name, r)
+	if err := m.mount(ctx, name, r.Options); err != nil { // the task must not keep the file system of a later one mounted
+		return errors.Join(err, os.WriteFile(m.path(name, tasksDir, task.String()), []byte(endedTask), 0o600))
 	}
-	return err
+	if !r.Unused {
+		return nil
+	}
+	r.Unused = false
+	return m.write(name, r)
 }
 
 // open returns the record of a volume. It creates the volume if it does not exist and the task does not

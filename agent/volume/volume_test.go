@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/moby/sys/mountinfo"
@@ -119,26 +118,6 @@ func TestMountOptions(t *testing.T) {
 	if data, err := withAddress(t.Context(), "nfsvers=4,addr=192.0.2.1"); err != nil || data != "nfsvers=4,addr=192.0.2.1" {
 		t.Errorf("an address became %q, %v", data, err)
 	}
-}
-
-// TestASilentFileServerRejectsTheTask: the lock of the volume belongs to an earlier attempt to mount it, which the kernel has not
-// ended.
-func TestASilentFileServerRejectsTheTask(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		m, began := New(dir), time.Now()
-		leave, err := m.locks.Lock(t.Context(), "media")
-		must(t, err)
-		defer leave()
-		_, err = m.Attach(t.Context(), id.New(), exec.Volume{Name: "media", Options: map[string]string{"type": "nfs", "device": ":/media", "o": "addr=192.0.2.1,password=hidden"}})
-		if want := "volume media: mount :/media (type nfs): no answer within 20s"; !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
-			t.Errorf("got %v, want a rejection with %q", err, want)
-		}
-		if took := time.Since(began); took != mountTimeout {
-			t.Errorf("the task was rejected after %v, want %v", took, mountTimeout)
-		}
-	})
 }
 
 // TestAFileSystemIsMountedWhileATaskUsesTheVolume also checks that the volume keeps the options with
