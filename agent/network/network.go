@@ -72,6 +72,9 @@ type Config struct {
 	// OnNames receives the names of the networks, at the start and after each change. It must
 	// not block. May be nil.
 	OnNames func(dns.State)
+	// AwaitNames returns when the last names have taken effect. Run calls it after the last network and before it
+	// deletes the router, which a DNS server that is starting needs. May be nil.
+	AwaitNames func(context.Context)
 	// Log receives the log records. Required.
 	Log *slog.Logger
 	// HostNamespace is the path of the host's network namespace, for simulated hosts. Empty: that of the process.
@@ -288,6 +291,7 @@ func (m *Manager) reconcile(ctx context.Context) error {
 		m.names = nameList{} // the DNS server has to enter the next router
 	}
 	if err == nil {
+		m.endNames(ctx, s)
 		m.router.silent = m.silentNodes()
 		results, err = m.router.update(ctx, s, index, attached, waitingTasks(waiters))
 		m.sendNames(s) // before Attach returns, so that a new container can resolve names
@@ -309,9 +313,17 @@ func (m *Manager) reconcile(ctx context.Context) error {
 	return errors.Join(err, m.router.ipv6Err, m.router.cleanUp())
 }
 
-// sendNames calls OnNames if the names have changed.
+// endNames lets the DNS server end if the state deletes the router.
+func (m *Manager) endNames(ctx context.Context, s *state) {
+	if m.cfg.AwaitNames != nil && !s.needsRouter() && m.HasRouter() {
+		m.sendNames(s)
+		m.cfg.AwaitNames(ctx)
+	}
+}
+
+// sendNames calls OnNames if the names have changed, unless the router for them is missing.
 func (m *Manager) sendNames(s *state) {
-	if m.cfg.OnNames == nil {
+	if m.cfg.OnNames == nil || s.needsRouter() && !m.HasRouter() {
 		return
 	}
 	if !m.router.hasIPv6 {

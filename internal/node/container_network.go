@@ -34,6 +34,7 @@ func (n *Node) newContainerNetwork(me *keystore.Node, key sealed.Secret) (*conta
 	cfg := network.Config{
 		RunDir: n.cfg.RunDir, Key: key, Tunnel: c.tunnel, TunnelOnly: n.cfg.TunnelOnly,
 		OnNames: func(names dns.State) { c.server.setNames(names) }, Log: n.cfg.Log,
+		AwaitNames: func(ctx context.Context) { c.server.awaitNames(ctx) }, // the server logs its failures
 	}
 	if me != nil {
 		at := endpoint{advertise: me.Settings.Advertise}
