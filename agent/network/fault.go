@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -49,12 +50,23 @@ func Fault(ctx context.Context) error {
 		}
 		o := samplePlan()
 		for _, r := range []ruleset{o.router, o.host} {
-			if err := runNftWithin(ctx, firstNftTimeout, r.create()); err != nil {
-				return fmt.Errorf("the kernel does not accept the firewall rules for containers: %w", err)
+			if err := checkRules(ctx, firstNftTimeout, r.create()); err != nil {
+				return err
 			}
 		}
 		return nil
 	})
+}
+
+// checkRules returns why nft does not load rules in time, or nil.
+func checkRules(ctx context.Context, timeout time.Duration, commands string) error {
+	switch err := runNftWithin(ctx, timeout, commands); {
+	case errors.Is(err, errNftTimeout):
+		return fmt.Errorf("the host is too busy to load the firewall rules for containers, and tries again: %w", err)
+	case err != nil:
+		return fmt.Errorf("the kernel does not accept the firewall rules for containers: %w", err)
+	}
+	return nil
 }
 
 // EncryptionFault returns why this host cannot encrypt the packets to other hosts, in one sentence.

@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -38,6 +39,19 @@ func TestFaultIsNilOnAHostThatCanConnectContainers(t *testing.T) {
 	const want = "the program nft is missing: install the package nftables"
 	if err := Fault(t.Context()); err == nil || err.Error() != want {
 		t.Errorf("without nft: %v; want %q", err, want)
+	}
+}
+
+func TestFaultBlamesTheKernelOnlyForRulesThatItRefuses(t *testing.T) {
+	newWire(t) // or skip the test
+	for limit, want := range map[time.Duration]string{
+		0:               "the host is too busy to load the firewall rules for containers, and tries again: nft did not finish within 0s",
+		firstNftTimeout: "the kernel does not accept the firewall rules for containers: nft: exit status 1",
+	} {
+		err := withinNew(func() error { return checkRules(t.Context(), limit, "delete table ip missing") })
+		if err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("within %v: %v; want %q", limit, err, want)
+		}
 	}
 }
 

@@ -22,6 +22,9 @@ const (
 	firstNftTimeout = 2 * time.Minute
 )
 
+// errNftTimeout says nothing about the rules: the host is too slow.
+var errNftTimeout = errors.New("nft did not finish")
+
 // A firewall is the tables of this package in one network namespace.
 type firewall struct {
 	loaded []ruleset // nil: unknown
@@ -124,7 +127,7 @@ func runNftWithin(ctx context.Context, timeout time.Duration, commands string) e
 	cmd.Stdin = strings.NewReader(commands)
 	out, err := cmd.CombinedOutput()
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return fmt.Errorf("nft did not finish within %v", timeout)
+		return fmt.Errorf("%w within %v", errNftTimeout, timeout)
 	}
 	if err != nil {
 		first, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
