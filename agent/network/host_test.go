@@ -95,8 +95,8 @@ func TestTheLinkBetweenHostAndRouterCarriesThePacketsOfContainers(t *testing.T) 
 		for name, k := range map[string]*kernel{hostLink: h.kernel, uplink: router} {
 			link, err := k.LinkByName(name)
 			must(t, err)
-			if got, want := link.Attrs().MTU, inside.Attrs().MTU; got < want || want < 8000 {
-				t.Errorf("%s: the container sends packets of %d bytes, and the link %s carries %d", when, want, name, got)
+			if got, sent := link.Attrs().MTU, inside.Attrs().MTU; got != 9000 || sent < 8000 {
+				t.Errorf("%s: the container sends packets of %d bytes, and the link %s carries %d; want the 9000 of the host", when, sent, name, got)
 			}
 		}
 	}

@@ -64,9 +64,14 @@ func connectHost(host, router *kernel, a hardwareAddr) error {
 	return errors.Join(host.activate(hostLink, hostAddress), router.activate("lo", netip.Prefix{}), router.activate(uplink, routerAddress))
 }
 
-// enlargeHostLink lets the link between the host and its router carry packets of the given size. Clients of published ports
-// send as large ones as the container accepts, and many firewalls drop the error that would make them send smaller ones.
+// maxVethMTU is the largest MTU that the kernel accepts for a veth link.
+const maxVethMTU = 65535
+
+// enlargeHostLink lets the link between the host and its router carry packets of the given size, that of the host's own link.
+// Clients of published ports send as large ones as the container accepts, and many firewalls drop the error that would make
+// them send smaller ones. A container that started without encryption accepts larger ones than a new container.
 func enlargeHostLink(host, router *kernel, mtu int) error {
+	mtu = min(mtu, maxVethMTU)
 	return errors.Join(host.enlarge(hostLink, mtu), router.enlarge(uplink, mtu))
 }
 

@@ -173,7 +173,7 @@ func (r *router) apply(ctx context.Context, s *state, index uint64, attached map
 	if s.encrypted && r.key.IsZero() {
 		s = s.withoutPeers()
 	}
-	if err := enlargeHostLink(host, router, s.containerMTU(u)); err != nil {
+	if err := enlargeHostLink(host, router, u.mtu); err != nil {
 		return nil, err
 	}
 	want := plan(s, attached, u)

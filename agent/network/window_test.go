@@ -13,7 +13,8 @@ import (
 )
 
 // TestConnectionsSurviveAPacketOutsideOfTheirWindow: networks deliver late copies of packets. The kernel's connection
-// tracking calls them invalid and does not translate their addresses, so their receiver could reset the connection.
+// tracking calls them invalid and does not translate their addresses, so their receiver could reset the connection. The
+// router is that of a former version.
 func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 	w := newWire(t)
 	h, s := w.host(1), newSwarm("10.99.0.11")
@@ -21,10 +22,16 @@ func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 	web.Ipv6 = true
 	api := s.service("api", web, "10.0.1.2")
 	publish(api, tcp, 83, 83)
+	publish(api, tcp, 84, 84)
 	serverTask := s.task(1, api, web, "10.0.1.11")
 	clientTask := s.task(1, s.service("client", web, "10.0.1.3"), web, "10.0.1.13")
 	h.set(s, 1)
 	server, client := h.attach("server", serverTask), h.attach("client", clientTask)
+	h.stop()
+	makeFormer(t, h)
+	h.start()
+	h.set(s, 2)
+	must(t, h.manager.await(t.Context(), taskID(serverTask)))
 	for _, test := range []struct {
 		name    string
 		client  *kernel
@@ -33,6 +40,7 @@ func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 		{"virtual address", client.kernel, "10.0.1.2:81"},
 		{"virtual IPv6 address", client.kernel, net.JoinHostPort(containerip.ToIPv6(netip.MustParseAddr("10.0.1.2")).String(), "82")},
 		{"published port", w.outside, "10.99.0.11:83"},
+		{"published port over IPv6", w.outside, "[fd99::11]:84"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := dial(t, testContainer{kernel: test.client}, test.address, server)
@@ -47,6 +55,15 @@ func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 			}
 		})
 	}
+}
+
+// makeFormer gives a host the settings and rules of a version that did not expect such packets.
+func makeFormer(t *testing.T, h *host) {
+	t.Helper()
+	must(t, within(h.manager.RouterNamespace(), func() error { return setSysctl("netfilter/nf_conntrack_tcp_be_liberal", "0") }))
+	must(t, h.kernel.run(func() error {
+		return runNft(t.Context(), "flush chain ip skep input; flush chain ip skep forward; flush chain ip6 skep input; flush chain ip6 skep forward")
+	}))
 }
 
 // sendOutsideOfWindow sends a segment of a connection whose sequence number is 50 MB too high.
