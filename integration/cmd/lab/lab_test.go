@@ -54,8 +54,8 @@ func newLabCommand(t *testing.T) labCommand {
 // lab runs a command and returns its output and exit code.
 func (d labCommand) lab(args ...string) (string, int) {
 	d.Helper()
-	cmd := exec.Command(os.Args[0], append([]string{"-at", d.at}, args...)...)
-	cmd.Env = append(os.Environ(), asMain+"=1")
+	cmd := exec.Command("/proc/self/exe", append([]string{"-at", filepath.Base(d.at)}, args...)...) // a relative path
+	cmd.Dir, cmd.Env = filepath.Dir(d.at), append(os.Environ(), asMain+"=1")
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()

@@ -37,8 +37,8 @@ const usage = `usage: lab [-at DIR] COMMAND
   isolate HOST              drop all packets between a host and the others
   heal                      end all partitions and packet losses
   daemon HOST kill|stop|start   control only the daemon
-  image nginx|postgres      add an image to the lab's registry; the first time on this
-                            machine, this downloads Debian packages
+  image NAME[:TAG]          add nginx, postgres or redis to the lab's registry; the first
+                            time on this machine, this downloads Debian packages
   log [-f] HOST             show the log of the daemon; -f follows it
   down                      remove the lab
 `
@@ -86,7 +86,11 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		fmt.Fprint(out, usage)
 		return exitCode(2)
 	}
-	p, command, rest := labDir(*at), flags.Arg(0), flags.Args()[1:]
+	dir, err := filepath.Abs(*at) // the keeper has another working directory
+	if err != nil {
+		return err
+	}
+	p, command, rest := labDir(dir), flags.Arg(0), flags.Args()[1:]
 	switch command {
 	case "up":
 		return up(ctx, p, rest, out)
