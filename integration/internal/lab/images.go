@@ -24,8 +24,8 @@ var programs = map[string]program{
 	"redis":    {redis, []string{"latest"}},
 }
 
-// PushImages adds images of real programs to the registry of the lab: nginx, postgres or redis. The first
-// call on a machine downloads Debian packages for nginx and postgres.
+// PushImages adds images of real programs to the registry of the lab: nginx, postgres or redis, with or without a tag.
+// The first call on a machine downloads Debian packages for nginx and postgres.
 func (l *Lab) PushImages(ctx context.Context, names ...string) error {
 	return eachImage(ctx, names, func(image v1.Image, refs []string) error { return l.registry.push(ctx, image, refs...) })
 }
@@ -38,13 +38,9 @@ func BuildImages(ctx context.Context, names ...string) error {
 // eachImage builds images and calls use with each one and its names in the registry.
 func eachImage(ctx context.Context, names []string, use func(image v1.Image, refs []string) error) error {
 	for _, name := range names {
-		p, ok := programs[name]
-		if !ok {
-			return fmt.Errorf("lab: no image %q: want one of %s", name, strings.Join(slices.Sorted(maps.Keys(programs)), ", "))
-		}
-		var refs []string
-		for _, tag := range p.tags {
-			refs = append(refs, "library/"+name+":"+tag)
+		p, refs, err := findProgram(name)
+		if err != nil {
+			return err
 		}
 		image, err := p.build(ctx)
 		if err == nil {
@@ -55,4 +51,20 @@ func eachImage(ctx context.Context, names []string, use func(image v1.Image, ref
 		}
 	}
 	return nil
+}
+
+// findProgram returns the program of an image such as "postgres:17", and all its names in the registry.
+func findProgram(image string) (p program, refs []string, err error) {
+	name, tag, tagged := strings.Cut(image, ":")
+	p, ok := programs[name]
+	if !ok {
+		return p, nil, fmt.Errorf("no image %q: want one of %s", image, strings.Join(slices.Sorted(maps.Keys(programs)), ", "))
+	}
+	if tagged && !slices.Contains(p.tags, tag) {
+		return p, nil, fmt.Errorf("no image %q: want the tag %s", image, strings.Join(p.tags, " or "))
+	}
+	for _, tag := range p.tags {
+		refs = append(refs, "library/"+name+":"+tag)
+	}
+	return p, refs, nil
 }
