@@ -1,0 +1,42 @@
+//go:build lab
+
+package deb
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// TestAVirtualMachineThatDoesNotBootIsNamedAndEnded runs the script of "make vm-test" with a process in place of QEMU, an "ip" that
+// reaches nothing, and a "seq" that allows one attempt.
+func TestAVirtualMachineThatDoesNotBootIsNamedAndEnded(t *testing.T) {
+	dir := t.TempDir()
+	qemu := exec.CommandContext(t.Context(), "tail", "-f", os.DevNull)
+	qemu.Dir = dir
+	script, err := os.ReadFile(root + "/integration/vm/machine.sh")
+	if err := errors.Join(err, qemu.Start()); err != nil {
+		t.Fatal(err)
+	}
+	go qemu.Wait() //nolint:errcheck // the script waits until the process is gone
+	pid := strconv.Itoa(qemu.Process.Pid)
+	for name, text := range map[string]string{
+		"machine.sh": string(script), "ip": "#!/bin/sh\nexit 1\n", "seq": "#!/bin/sh\necho 1\n",
+		"vm2.pid": pid, "serial2.log": "Waiting for root device\n",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err = command(t.Context(), []string{"PATH=" + dir + ":" + os.Getenv("PATH")}, "bash", filepath.Join(dir, "machine.sh"), "wait", "2")
+	if err == nil || !strings.Contains(err.Error(), "vm2 did not boot") || !strings.Contains(err.Error(), "Waiting for root device") {
+		t.Errorf("got %v, want the machine and the end of its console", err)
+	}
+	if _, err := os.Stat("/proc/" + pid); err == nil {
+		t.Error("the process of the machine still runs")
+	}
+}
