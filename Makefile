@@ -268,7 +268,9 @@ deb: build runtime $(NFPM) ## build the Debian package into bin/, reproducibly
 deb-lint: deb ## check the newest package with lintian
 	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
 
-demo: packages build runtime ## run the walkthrough on lab hosts and show each command (as root)
+demo: ## run the walkthrough on lab hosts and show each command (as root)
+	@echo "building Skep for the demonstration (about two minutes the first time); the demonstration takes three more"
+	@$(MAKE) --no-print-directory packages build runtime
 	@$(GO) build -o bin/demo ./integration/cmd/demo
 	@bin/demo -bin $(CURDIR)/bin/ctl
 
