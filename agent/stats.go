@@ -3,6 +3,7 @@ package agent
 import (
 	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/agent/worker"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // Stats holds the statistics of an agent since its start.
@@ -23,4 +24,12 @@ func (a *Agent) Stats() (m Stats, ok bool) {
 	}
 	_, index := w.Position()
 	return Stats{Session: s.Status(), Worker: w.Stats(), Index: index}, true
+}
+
+// Retries returns the reason for each task of which a step has failed and is tried again.
+func (a *Agent) Retries() map[id.ID]string {
+	if w, _ := a.components(); w != nil {
+		return w.Retries()
+	}
+	return nil
 }

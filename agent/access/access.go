@@ -29,6 +29,8 @@ type Server struct {
 	// Runtime runs the containers of the node. Cluster and Node are its ids.
 	Runtime       exec.Runtime
 	Cluster, Node id.ID
+	// Retries returns the reason for each task of which the agent retries a step. May be nil.
+	Retries func() map[id.ID]string
 }
 
 var errNotRunning = rpc.Errorf(errdefs.ErrFailedPrecondition, "the container of the task is not running")

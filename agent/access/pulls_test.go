@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,5 +41,17 @@ func TestPullsReturnsTheProgressOfEachImage(t *testing.T) {
 	}
 	if got, err := pulls(&fakeRuntime{}); !errdefs.IsNotImplemented(err) {
 		t.Errorf("a runtime without pulls: %v, %v; want NotImplemented", got, err)
+	}
+}
+
+func TestPullsReturnsRetriedStepsAlsoWithoutTheRuntime(t *testing.T) {
+	t.Parallel()
+	task := id.New()
+	want := &dispatchv1.ListPullsResponse{Retries: []*dispatchv1.Retry{{Task: task.Bytes(), Reason: "refused"}}}
+	for _, failure := range []error{nil, exec.ErrUnavailable} {
+		s := &Server{Runtime: pullingRuntime{err: failure}, Retries: func() map[id.ID]string { return map[id.ID]string{task: "refused"} }}
+		if got, err := s.Pulls(t.Context(), &dispatchv1.ListPullsRequest{}); err != nil || !proto.Equal(got, want) {
+			t.Errorf("a runtime with the error %v: %v, %v; want %v", failure, got, err, want)
+		}
 	}
 }

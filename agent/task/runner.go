@@ -53,6 +53,7 @@ type Runner struct {
 	held      bool // see Hold
 	status    *modelv1.TaskStatus
 	action    Action             // the current action
+	retry     string             // see Retry
 	cancel    context.CancelFunc // ends the current action; nil between actions
 }
 
@@ -148,6 +149,24 @@ func (r *Runner) IsWaiting() bool {
 	return r.cancel != nil && r.action == Wait
 }
 
+// Retry returns the action that the runner tries again, with its last error. It is empty if the current action has not failed.
+func (r *Runner) Retry() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.retry
+}
+
+// setRetry sets the last error of the current action; nil: it has none.
+func (r *Runner) setRetry(a Action, err error) {
+	text := ""
+	if err != nil { // the error comes first, because lists cut off the end
+		text = fmt.Sprintf("%s (trying again to %s the task)", sanitizeError(err.Error()), a)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.retry = text
+}
+
 // Run runs the task until its state is terminal or ctx ends. It leaves the container as
 // it is when ctx ends. After a panic only this task fails: Run returns the panic as its
 // error, and the container may still run.
@@ -166,6 +185,7 @@ func (r *Runner) Run(ctx context.Context) (err error) {
 			return nil
 		}
 		if action != t.action {
+			r.setRetry(action, nil)
 			t = attempts{action: action}
 		}
 		r.step(ctx, stepCtx, &t)
@@ -233,9 +253,11 @@ func (r *Runner) step(ctx, step context.Context, t *attempts) {
 		v = r.stopTransition(o, began)
 	}
 	if v.State != 0 {
+		r.setRetry(t.action, nil)
 		r.transition(ctx, v)
 		return
 	}
+	r.setRetry(t.action, o.Err)
 	wait := RetryDelay(t.failures + t.unanswered)
 	r.log.LogAttrs(ctx, exec.LogLevel(o.Err), "a task's step failed, will retry",
 		slog.String("task", r.name), slog.String("step", t.action.String()),
@@ -252,6 +274,7 @@ func (r *Runner) execute(ctx context.Context, action Action) Outcome {
 		if err := r.ctrl.Start(ctx); err != nil {
 			return Outcome{Err: err}
 		}
+		r.setRetry(action, nil)
 		return r.awaitHealthy(ctx)
 	case Wait:
 		return r.await(ctx, health.AwaitUnhealthy)

@@ -2,6 +2,7 @@ package task
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -127,6 +128,31 @@ func TestMissingImageIsRejected(t *testing.T) {
 			t.Errorf("rejected with error %q, want the missing image", got.GetError())
 		}
 	})
+}
+
+func TestARunnerKnowsTheErrorOfTheStepThatItRetries(t *testing.T) {
+	t.Parallel()
+	refused := errors.New("connection refused")
+	for want, script := range map[string]exectest.Script{
+		"connection refused (trying again to prepare the task)": {PrepareErr: refused},
+		"connection refused (trying again to start the task)":   {StartErr: refused},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newFixture()
+			s.host.SetScript(func(exec.Spec) exectest.Script { return script })
+			r := s.runner(taskstate.Running, nil)
+			go r.Run(t.Context())
+			synctest.Wait()
+			if got := r.Retry(); !strings.HasSuffix(got, want) {
+				t.Errorf("after a failure: %q, want %q", got, want)
+			}
+			r.SetDesired(taskstate.Shutdown)
+			synctest.Wait()
+			if got := r.Retry(); got != "" {
+				t.Errorf("after the end of the task: %q, want nothing", got)
+			}
+		})
+	}
 }
 
 func TestShutdownCancelsPrepare(t *testing.T) {

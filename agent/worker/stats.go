@@ -36,3 +36,16 @@ func (w *Worker) Stats() Stats {
 	}
 	return m
 }
+
+// Retries returns the tasks of which a step has failed and is tried again, see [task.Runner.Retry].
+func (w *Worker) Retries() map[id.ID]string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	found := map[id.ID]string{}
+	for t, r := range w.runners {
+		if reason := r.runner.Retry(); reason != "" {
+			found[t] = reason
+		}
+	}
+	return found
+}

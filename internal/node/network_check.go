@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/agent/access"
 	"github.com/skep-project/skep/agent/streams"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -32,7 +33,7 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 
 // streamHandlers returns the handlers for the streams that managers open to this node.
 func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
-	server := &access.Server{Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node}
+	server := &access.Server{Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node, Retries: func() map[id.ID]string { return l.agent.Retries() }}
 	return map[dispatchv1.StreamKind]streams.Handler{
 		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(l.checkNetwork),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(l.node.volumes.List),

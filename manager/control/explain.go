@@ -32,7 +32,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case v != nil:
 		resp.Object = "service " + v.GetSpec().GetName()
 		tasks := e.currentTasks(v)
-		s.askNodes(ctx, e, pullingTasks(snap, idOf(v.GetId())), nodesWithNetworks(snap, tasks))
+		s.askNodes(ctx, e, retryingTasks(snap, idOf(v.GetId())), nodesWithNetworks(snap, tasks))
 		e.service(v, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -22,40 +23,58 @@ const (
 	pullTimeout = 2 * time.Second
 	// pullInterval is the interval at which WatchService asks the nodes.
 	pullInterval = 2 * time.Second
+	// maxRetryReason limits why a node retries a step, in bytes. The rest is cut off.
+	maxRetryReason = 1200
 )
 
-// pullProgress contains the progress of image pulls on several nodes.
-type pullProgress map[nodeImage]*modelv1.PullProgress
+// pullProgress contains the progress of image pulls on several nodes, and why they retry steps of tasks.
+type pullProgress struct {
+	images  map[nodeImage]*modelv1.PullProgress
+	retries map[nodeTask]string
+}
+
+type nodeTask struct{ node, task id.ID }
 
 type nodeImage struct {
 	node  id.ID
 	image string
 }
 
-// addTo adds the progress to the tasks whose images are being pulled.
+// addTo adds the progress to the tasks whose images are being pulled, and the reason to those with a retried step.
 func (p pullProgress) addTo(tasks []*controlv1.TaskView) {
 	for _, v := range tasks {
+		node := idOf(v.GetTask().GetNode())
 		if mayPull(v) {
-			v.Pull = p[nodeImage{idOf(v.GetTask().GetNode()), v.GetImage()}]
+			v.Pull = p.images[nodeImage{node, v.GetImage()}]
+		}
+		if reason := p.retries[nodeTask{node, idOf(v.GetTask().GetId())}]; reason != "" && mayRetry(v) {
+			v.Task.Reason = reason
 		}
 	}
+}
+
+// mayRetry reports whether the node of a task is preparing, starting or stopping it.
+func mayRetry(v *controlv1.TaskView) bool {
+	state := v.GetTask().GetStatus().GetState()
+	stops := v.GetTask().GetDesired() > taskstate.Complete && state >= taskstate.Preparing && !taskstate.Terminal(state)
+	return (state == taskstate.Preparing || state == taskstate.Starting || stops) && v.GetUnknownSince() == 0
 }
 
 func mayPull(v *controlv1.TaskView) bool {
 	return v.GetTask().GetStatus().GetState() == taskstate.Preparing && v.GetUnknownSince() == 0
 }
 
-// pullsOf asks the nodes of tasks for the images that they are pulling. Nodes that do not answer,
-// for example because they run an older version, are missing in the result.
+// pullsOf asks the nodes of tasks for the images that they are pulling and the steps that they retry. Nodes that do
+// not answer, for example because they run an older version, are missing in the result.
 func (s *Server) pullsOf(ctx context.Context, tasks []*controlv1.TaskView) pullProgress {
 	var nodes []id.ID
 	for _, v := range tasks {
-		if node := idOf(v.GetTask().GetNode()); mayPull(v) && len(nodes) < pullNodes && !slices.Contains(nodes, node) {
+		if node := idOf(v.GetTask().GetNode()); mayRetry(v) && len(nodes) < pullNodes && !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
 	if s.cfg.CallNode == nil || len(nodes) == 0 {
-		return nil
+		return pullProgress{}
 	}
 	ctx, stop := context.WithTimeout(ctx, pullTimeout)
 	defer stop()
@@ -70,12 +89,20 @@ func (s *Server) pullsOf(ctx context.Context, tasks []*controlv1.TaskView) pullP
 		})
 	}
 	asked.Wait()
-	found := pullProgress{}
+	return progressOf(nodes, answers)
+}
+
+// progressOf returns the content of the nodes' answers.
+func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) pullProgress {
+	found := pullProgress{images: map[nodeImage]*modelv1.PullProgress{}, retries: map[nodeTask]string{}}
 	for i, node := range nodes {
 		for _, p := range answers[i].GetPulls() {
 			if p.GetProgress().GetTotal() > 0 { // the node can be compromised
-				found[nodeImage{node, p.GetImage()}] = p.GetProgress()
+				found.images[nodeImage{node, p.GetImage()}] = p.GetProgress()
 			}
+		}
+		for _, r := range answers[i].GetRetries() {
+			found.retries[nodeTask{node, idOf(r.GetTask())}] = rpc.OneLine(r.GetReason(), maxRetryReason)
 		}
 	}
 	return found
@@ -119,6 +146,19 @@ func pullingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskV
 			continue
 		}
 		if v := taskView(snap, t); mayPull(v) {
+			tasks = append(tasks, v)
+		}
+	}
+	return tasks
+}
+
+// retryingTasks returns the tasks of a service of which a node may retry a step now.
+func retryingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskView) {
+	for t := range snap.TasksByService(service) {
+		if t.Terminal() || t.Observed == taskstate.Running && t.Desired <= taskstate.Complete {
+			continue
+		}
+		if v := taskView(snap, t); mayRetry(v) {
 			tasks = append(tasks, v)
 		}
 	}

@@ -3,6 +3,8 @@ package control
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -69,6 +72,35 @@ func TestListTasksReturnsTheProgressOfPulls(t *testing.T) {
 	for _, v := range resp.GetTasks() {
 		if v.GetPull() != nil {
 			t.Errorf("task %v has progress %v of a node that has not answered", v.GetTask().GetSlot(), v.GetPull())
+		}
+	}
+}
+
+func TestTheErrorOfARetriedStepIsListedAndExplained(t *testing.T) {
+	t.Parallel()
+	const want = "mount :/media (type nfs): connection refused"
+	for _, step := range [][2]taskstate.State{{taskstate.Running, taskstate.Preparing}, {taskstate.Running, taskstate.Starting}, {taskstate.Shutdown, taskstate.Running}} {
+		w := newWorld(t, 3)
+		w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
+			if answer, is := resp.(*dispatchv1.ListPullsResponse); is { // the second task is on another node
+				answer.Retries = []*dispatchv1.Retry{{Task: num(101).Bytes(), Reason: strings.ReplaceAll(want, " ", "\n")}, {Task: num(102).Bytes(), Reason: "wrong"}}
+			}
+			return nil
+		}
+		x := w.create(web())
+		w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+			Id: num(101).Bytes(), Service: x.Bytes(), Revision: 1, Slot: 1, Node: num(2).Bytes(), Desired: step[0],
+		}}}, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+			Task: num(101).Bytes(), Node: num(2).Bytes(), Status: &modelv1.TaskStatus{State: step[1]},
+		}}})
+		w.task(102, x, 2, 3, taskstate.Running)
+		list, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Pulls: true})
+		if tasks := list.GetTasks(); len(tasks) != 2 || tasks[0].GetTask().GetReason() != want || tasks[1].GetTask().GetReason() != "" {
+			t.Errorf("desired and observed %v: %v, %v; want the reason %q for the first task only", step, list, err, want)
+		}
+		resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "web"})
+		if text := fmt.Sprint(resp.GetFindings()); !strings.Contains(text, want) || strings.Contains(text, "wrong") {
+			t.Errorf("desired and observed %v: %s, %v; want %q", step, text, err, want)
 		}
 	}
 }
