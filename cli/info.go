@@ -140,6 +140,8 @@ type swarmInfo struct {
 	Managers      uint32 `json:",omitempty"`
 	// Witness is the name of the witness.
 	Witness string `json:",omitempty"`
+	// LogTime describes how far log time is ahead of the manager's clock; empty if it is not.
+	LogTime string `json:",omitempty"`
 	// Leader and States, the number of nodes in each state, are set if the answer came
 	// over the network.
 	Leader     string            `json:",omitempty"`
@@ -251,7 +253,7 @@ func newInfo(l *localv1.InfoResponse, g *controlv1.GetClusterResponse) info {
 // setCluster fills in the fields that only managers know.
 func (w *swarmInfo) setCluster(g *controlv1.GetClusterResponse) {
 	w.Nodes, w.Managers, w.Witness, w.hasCluster = g.GetNodes(), g.GetManagers(), g.GetWitness(), true
-	w.Cluster = newClusterInfo(g.GetCluster())
+	w.Cluster, w.LogTime = newClusterInfo(g.GetCluster()), formatter.LogTime(g.GetLogTimeAhead())
 	w.Cluster.JoinTokens = newJoinTokens(g)
 	w.Cluster.FeatureLevel = newFeatureLevelInfo(g.GetFeatureLevel())
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Second {
@@ -321,6 +323,9 @@ func (w swarmInfo) text(b *strings.Builder, field func(depth int, name string, v
 	field(1, "Error", w.Error)
 	if w.Clock != "" {
 		field(1, "Clock", w.Clock+"; "+rpc.ClockHint)
+	}
+	if w.LogTime != "" {
+		field(1, "Log Time", w.LogTime+`; see "ctl explain self"`)
 	}
 	if w.PendingFingerprint != "" {
 		field(1, "Pending Key", w.PendingFingerprint)

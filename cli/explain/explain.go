@@ -40,6 +40,9 @@ func Command(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return objects.ExplainOldManager(err, `"explain"`)
 			}
+			if ahead := resp.GetLogTimeAhead(); ahead != 0 {
+				resp.Findings = append(resp.Findings, logTime(ahead))
+			}
 			if format := c.String("format"); format != "" {
 				return formatter.One(s.Out, format, newExplanation(resp))
 			}
@@ -87,6 +90,19 @@ func ask(ctx context.Context, api *conn.Conn, ref string) (*controlv1.ExplainRes
 	last, _ := conn.Read(rpc.Stale(ctx), api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{}) // only for advice
 	resp.Findings = slices.Insert(resp.GetFindings(), 0, quorum(unreachable, daemon, last))
 	return resp, nil
+}
+
+// logTime explains that log time is ahead of the clock of the manager that answered, in nanoseconds.
+func logTime(ahead int64) *controlv1.Finding {
+	return &controlv1.Finding{
+		Cause: "the swarm's log time is " + formatter.LogTime(ahead),
+		Evidence: []string{
+			"a leader's clock was ahead, or this manager's clock is behind: the command shows it on each manager",
+			"log time never runs back: times of events and objects are too late, and delays last a ninth longer; schedules follow the clock",
+			"if the clocks are right, the difference ends by itself after ten times its size",
+		},
+		Command: "timedatectl",
+	}
 }
 
 // An explanation is the answer for --format. Fields are added but never removed.

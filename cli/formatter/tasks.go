@@ -127,7 +127,7 @@ func currentState(t *controlv1.TaskView, now int64) string {
 	if pull := PullProgress(t.GetPull()); pull != "" {
 		return Title(stateName(t)) + " " + pull
 	}
-	at := cmp.Or(t.GetUnknownSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
+	at := cmp.Or(t.GetUnknownSince(), t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
 	return Title(stateName(t)) + " " + Ago(at, now)
 }
 

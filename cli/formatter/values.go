@@ -72,6 +72,15 @@ func Clock(ahead int64, by []byte) string {
 	return fmt.Sprintf("%s the swarm's clock, according to manager %s", rpc.FormatClockDifference(time.Duration(ahead)), ShortID(by))
 }
 
+// LogTime describes how far log time is ahead of a manager's clock, in nanoseconds: "24h0m0s ahead of the manager's
+// clock". For 0 the result is empty.
+func LogTime(ahead int64) string {
+	if ahead == 0 {
+		return ""
+	}
+	return rpc.FormatClockDifference(time.Duration(ahead)) + " the manager's clock"
+}
+
 // Bytes formats a size: "7.704GiB".
 func Bytes(n int64) string { return units.BytesSize(float64(n)) }
 

@@ -35,7 +35,7 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 	if err != nil {
 		return nil, err
 	}
-	resp := &controlv1.GetClusterResponse{Cluster: publicCluster(c)}
+	resp := &controlv1.GetClusterResponse{Cluster: publicCluster(c), LogTimeAhead: logTimeAhead(snap)}
 	for n := range snap.Nodes() {
 		resp.Nodes++
 		if n.GetRole() == modelv1.Role_ROLE_MANAGER {

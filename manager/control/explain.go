@@ -27,7 +27,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		return nil, err
 	}
 	e := &explainer{snap: snap, preview: reconcile.NewPreview(snap)}
-	resp := &controlv1.ExplainResponse{}
+	resp := &controlv1.ExplainResponse{LogTimeAhead: logTimeAhead(snap)}
 	switch {
 	case v != nil:
 		resp.Object = "service " + v.GetSpec().GetName()

@@ -56,7 +56,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		return nil, err
 	}
 	resp, p := &controlv1.ListTasksResponse{Now: now(snap)}, pager{page: msg.GetPage()}
-	candidates := f.candidates(snap)
+	candidates, ahead := f.candidates(snap), logTimeAhead(snap)
 	if p.page != nil && len(f.services)+len(f.nodes)+len(f.networks) > 0 {
 		candidates = slices.Values(slices.SortedFunc(candidates, func(a, b *store.Task) int { return id.Compare(a.ID, b.ID) }))
 	}
@@ -68,6 +68,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		if v.Task.Desired = displayedState(t); !f.passes(snap, t, v) {
 			continue
 		}
+		v.StateSince = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		}
