@@ -1,56 +1,17 @@
 package virtualtime
 
 import (
-	"context"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/version"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// reportedDescription replaces the descriptions that an agent sends.
-type reportedDescription struct {
-	mu    sync.Mutex
-	value *modelv1.NodeDescription
-}
-
-func (r *reportedDescription) set(d *modelv1.NodeDescription) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.value = d
-}
-
-func (r *reportedDescription) dialOption() grpc.DialOption {
-	return grpc.WithChainStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, next grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		s, err := next(ctx, desc, cc, method, opts...)
-		return &describingStream{ClientStream: s, reported: r}, err
-	})
-}
-
-type describingStream struct {
-	grpc.ClientStream
-	reported *reportedDescription
-}
-
-func (s *describingStream) SendMsg(m any) error {
-	if req, ok := m.(*dispatchv1.SessionRequest); ok && req.GetDescription() != nil {
-		s.reported.mu.Lock()
-		req = proto.CloneOf(req)
-		req.Description = s.reported.value
-		s.reported.mu.Unlock()
-		return s.ClientStream.SendMsg(req)
-	}
-	return s.ClientStream.SendMsg(m)
-}
 
 // currentDescription and oldDescription are descriptions of the host w1 that both satisfy what demandingTemplate requires
 // of a running task. The old one has other amounts, the spelling of other programs, and faults.
@@ -93,19 +54,29 @@ func TestNoEmptyOrOldReportOfANodeStopsItsTasks(t *testing.T) {
 		m := c.managers(1, nil)[0]
 		w := c.workers(2, m)[0]
 		m.createPinnedVolume(w)
-		volume := m.nodes()[w.name].GetNode().GetDescription().GetVolumes()["db"]
+		var volume []byte
+		c.until(lease, "the report of the volume", func() bool {
+			volume = m.nodes()[w.name].GetNode().GetDescription().GetVolumes()["db"]
+			return volume != nil
+		})
 		current, old := currentDescription(volume), oldDescription()
-		reported := &reportedDescription{value: current}
+		reported := &changedReports{}
 		w.shutdown()
 		a := w.runAgentOnly(reported.dialOption())
 		count := byte(0)
 		report := func(d *modelv1.NodeDescription) {
-			reported.set(d)
+			reported.set(func(req *dispatchv1.SessionRequest) {
+				if req.GetDescription() != nil {
+					req.Description = d
+				}
+			})
 			count++
 			a.agent.SetTrustDigest([]byte{count}) // makes the agent send a description
 			time.Sleep(3 * time.Second)
-			if got := m.nodes()[w.name].GetNode().GetDescription(); got.GetVersion() != d.GetVersion() || got.GetOs() != d.GetOs() {
-				t.Fatalf("the managers have the description %v, want %v", got, d)
+			want := proto.CloneOf(d)
+			want.DataAddressChosen = d.GetDataAddressChosen() && d.GetDataAddress() != "" // managers store it only with an address
+			if got := m.nodes()[w.name].GetNode().GetDescription(); !proto.Equal(got, want) {
+				t.Fatalf("the managers have the description %v, want %v", got, want)
 			}
 		}
 		report(current)
@@ -122,31 +93,18 @@ func TestNoEmptyOrOldReportOfANodeStopsItsTasks(t *testing.T) {
 			}
 			report(current)
 		}
-		for field := range fields(current) {
-			name := string(field.Name())
-			if !current.ProtoReflect().Has(field) && !old.ProtoReflect().Has(field) {
-				t.Errorf("nodes report %s: add it to the descriptions of this test", name)
+		for _, field := range fieldsOf(current.ProtoReflect().Descriptor()) {
+			empty, outdated := proto.CloneOf(current), proto.CloneOf(current)
+			field.copy(empty, &modelv1.NodeDescription{})
+			if field.copy(outdated, old); proto.Equal(outdated, current) || proto.Equal(outdated, empty) {
+				t.Errorf("nodes report %v: give it a value of its own in oldDescription", field)
 			}
-			d := proto.CloneOf(current)
-			d.ProtoReflect().Clear(field)
-			check("no "+name, d)
-			if old.ProtoReflect().Has(field) {
-				d.ProtoReflect().Set(field, old.ProtoReflect().Get(field))
-				check("old "+name, d)
-			}
+			check("no "+field.String(), empty)
+			check("old "+field.String(), outdated)
 		}
 		check("only the hostname", &modelv1.NodeDescription{Hostname: w.name})
 		check("everything old", old)
 	})
-}
-
-// fields yields the fields of a message.
-func fields(m proto.Message) func(func(protoreflect.FieldDescriptor) bool) {
-	return func(yield func(protoreflect.FieldDescriptor) bool) {
-		all := m.ProtoReflect().Descriptor().Fields()
-		for i := 0; i < all.Len() && yield(all.Get(i)); i++ {
-		}
-	}
 }
 
 // createDemanding creates a service whose tasks need everything that a node can report, and a pinned volume unless that is empty.
