@@ -14,8 +14,10 @@ type logRecorder struct {
 	out   slog.Handler
 	began time.Time
 
-	mu      sync.Mutex // guards the field below
+	mu      sync.Mutex // guards the fields below
 	records []record
+	// observer, if set, is called with each record, in the goroutine that logs it.
+	observer func(record)
 }
 
 // A record is one line of a host's log.
@@ -48,6 +50,13 @@ func newLogRecorder(t *testing.T) *logRecorder {
 // loggerOf returns the logger of a host.
 func (j *logRecorder) loggerOf(host string) *slog.Logger {
 	return slog.New(writer{j, host, j.out.WithAttrs([]slog.Attr{slog.String("host", host)})})
+}
+
+// observe sets the observer. Nil removes it.
+func (j *logRecorder) observe(f func(record)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.observer = f
 }
 
 // since returns the records with the given text since a time.
@@ -107,9 +116,14 @@ func (w writer) Handle(ctx context.Context, r slog.Record) error {
 		facts[a.Key] = a.Value.String()
 		return true
 	})
+	line := record{at: r.Time, host: w.host, level: r.Level, message: r.Message, attrs: facts}
 	w.journal.mu.Lock()
-	w.journal.records = append(w.journal.records, record{at: r.Time, host: w.host, level: r.Level, message: r.Message, attrs: facts})
+	w.journal.records = append(w.journal.records, line)
+	observer := w.journal.observer
 	w.journal.mu.Unlock()
+	if observer != nil {
+		observer(line)
+	}
 	return w.out.Handle(ctx, r)
 }
 

@@ -24,13 +24,19 @@ func (h *host) createPinnedVolume(on *host) {
 // createDatabase creates the service db with the pinned volume db.
 func (h *host) createDatabase(replicas uint64) {
 	h.c.t.Helper()
+	h.createWithVolume(replicated("db", replicas))
+}
+
+// createWithVolume creates a service with the pinned volume db.
+func (h *host) createWithVolume(spec *modelv1.ServiceSpec) {
+	h.c.t.Helper()
 	database := template("postgres:17")
 	database.Container.Mounts = []*modelv1.Mount{{
 		Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data", VolumeOptions: map[string]string{"pin": "true"},
 	}}
 	ctx, stop := h.c.within(5 * time.Second)
 	defer stop()
-	if _, err := h.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: requestID(), Spec: replicated("db", replicas), Template: database}); err != nil {
+	if _, err := h.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: requestID(), Spec: spec, Template: database}); err != nil {
 		h.c.t.Fatal(err)
 	}
 }
@@ -109,5 +115,29 @@ func TestAfterARestoreADatabaseWaitsForAHostThatJoinedAfterTheBackup(t *testing.
 		if len(r.tasks("db", on(late))) != 1 {
 			t.Errorf("the database runs without its data, want it on %s", late.name)
 		}
+	})
+}
+
+// TestAfterARestoreAnExclusiveDatabaseWaitsForItsHost: the leases of the former history end before the host returns.
+func TestAfterARestoreAnExclusiveDatabaseWaitsForItsHost(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		ws := c.workers(2, m)
+		m.createPinnedVolume(ws[1])
+		spec := replicated("db", 1)
+		spec.Exclusive = true
+		m.createWithVolume(spec)
+		c.until(time.Minute, "the database running", func() bool { return len(m.tasks("db", isRunning)) == 1 })
+		data := m.mustBackup()
+		m.kill()
+
+		r := c.host("r1")
+		token := r.mustRestore(data, false).GetWorkerToken()
+		ws[0].mustJoinAgain(token, r)
+		c.throughout(2*time.Minute, "no database without its data", func() bool { return len(ws[0].containers.Running()) == 0 })
+		ws[1].mustJoinAgain(token, r)
+		c.until(3*time.Minute, "the database running at its data", func() bool {
+			return len(r.tasks("db", isRunning)) == 1 && len(ws[1].containers.Running()) == 1
+		})
 	})
 }
