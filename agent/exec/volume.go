@@ -85,18 +85,33 @@ func DriverOptions(m *modelv1.Mount) map[string]string {
 	return out
 }
 
+// DifferingOptions returns the options that other lacks or has with another value, for example
+// "device=/srv/a, no o".
+func DifferingOptions(options, other map[string]string) string {
+	var out []string
+	for k, v := range options {
+		if o, ok := other[k]; !ok || o != v {
+			out = append(out, k+"="+v)
+		}
+	}
+	for k := range other {
+		if _, ok := options[k]; !ok {
+			out = append(out, "no "+k)
+		}
+	}
+	slices.Sort(out)
+	return strings.Join(out, ", ")
+}
+
 // VolumeOf returns the volume of a mount whose placeholders are replaced. pins has the task's pinned
-// volumes, by name.
+// volumes, by name, also those whose mounts do not have the option pin.
 func VolumeOf(m *modelv1.Mount, pins map[string]Pin) (Volume, error) {
 	v := Volume{Name: m.GetSource(), Target: m.GetTarget(), Labels: m.GetVolumeLabels(), Options: DriverOptions(m), CheckOptions: m.GetCheckOptions()}
-	if !IsPinned(m) {
-		return v, nil
-	}
-	pin, ok := pins[v.Name]
-	if !ok {
+	if pin, ok := pins[v.Name]; ok {
+		v.Pin = &pin
+	} else if IsPinned(m) {
 		return v, Rejected(fmt.Errorf("volume %s is not pinned to this node any more", v.Name))
 	}
-	v.Pin = &pin
 	return v, nil
 }
 

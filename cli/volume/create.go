@@ -48,6 +48,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return explainOldManager(err)
 			}
+			s.Warnings(resp.GetWarnings())
 			return s.Println("%s", resp.GetVolume().GetVolume().GetName())
 		}),
 	}

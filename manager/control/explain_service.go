@@ -64,6 +64,7 @@ func (e *explainer) service(v *modelv1.Service, tasks []*store.Task) {
 		e.add(rankFailing, name+": "+text, e.remedy(name, refusals), refusalLines(refusals)...)
 	}
 	e.tasks(tasks)
+	e.ownVolumes(v, tasks)
 	e.networks(nodesWithNetworks(e.snap, tasks))
 }
 

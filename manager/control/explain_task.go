@@ -227,6 +227,9 @@ func (e *explainer) pending(t *store.Task) reason {
 		return reason{rank: rankFailing, text: text, command: "ctl " + command}
 	}
 	return reason{rank: rankFailing, text: text, command: "ctl service ps --no-trunc " + service, complete: func(r *reason) {
+		if e.awaitedRemoval(t, r) {
+			return
+		}
 		refusals, all := e.preview.Refusals(t.Service, t.Revision, t.Slot)
 		if !all {
 			return // it waits for something else, such as an address or the end of another task

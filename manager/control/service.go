@@ -112,7 +112,9 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 // CreateService creates a service and its first revision.
 func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateServiceRequest) (*controlv1.CreateServiceResponse, error) {
 	var warnings []string
-	newID := func(*store.Snapshot) (id.ID, error) { return id.New(), nil }
+	newID := func(snap *store.Snapshot) (id.ID, error) {
+		return id.New(), s.checkVolumeOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
+	}
 	a, err := s.change(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
 		name := msg.GetSpec().GetName()
 		if name == "" {
@@ -162,7 +164,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	}
 	tpl.Defaults = defaultsAt(tx.FeatureLevel())
 	checkChangedOptions(tx.FeatureLevel(), tpl, nil)
-	if err := chooseHostPorts(tx, spec, tpl, nil); err != nil {
+	if err := joinRefusals(followPins(tx.Snapshot, v, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
 	}
 	if err := putRevision(tx, x, 1, tpl); err != nil {
@@ -183,7 +185,13 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
 // also roll back to the previous revision.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(service(snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) {
+		v, err := service(snap, msg.GetRef())
+		if err == nil && !msg.GetRollback() {
+			err = s.checkVolumeOptions(ctx, snap, v, msg.GetTemplate())
+		}
+		return idOf(v.GetId()), err
+	}
 	var changed, warnings []string
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		old, err := editable(tx.Snapshot, x, msg)
@@ -264,7 +272,7 @@ func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceR
 		return err
 	}
 	keepChosenPorts(v.GetSpec().GetPorts(), spec.GetPorts())
-	if err := chooseHostPorts(tx, spec, next, running.GetHostPorts()); err != nil {
+	if err := joinRefusals(followPins(tx.Snapshot, v, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
 		return err
 	}
 	checkChangedOptions(tx.FeatureLevel(), next, running)

@@ -21,6 +21,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -68,12 +69,14 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
 		return nil, err
 	}
+	var warnings []string
 	if exec.IsPinned(mount) {
 		if err := s.pinVolume(ctx, msg, n, resp.GetVolume()); err != nil {
 			return nil, err
 		}
+		warnings = ownVolumeWarnings(s.snapshot(), mount.GetSource())
 	}
-	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume())}, nil
+	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
 }
 
 // randomVolumeName returns a name as Docker gives it to a volume without one.
@@ -182,7 +185,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), "to give up its data, use: ctl volume unpin "+name)
 	}
 	if len(v.GetServices()) > 0 {
-		return nil, refuseUsedVolume(name, v.GetServices())
+		return nil, refuseUsedVolume(snap, name, v.GetServices())
 	}
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, name)
@@ -195,9 +198,17 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	return resp, s.deleteVolume(ctx, snap, v)
 }
 
-func refuseUsedVolume(name string, services []string) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, serviceNames(services)),
-		fmt.Sprintf("remove it from the service with: ctl service update --mount-rm TARGET %s", services[0]))
+// refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or
+// has lost the mount, uses it until its tasks have ended.
+func refuseUsedVolume(snap *store.Snapshot, name string, services []string) error {
+	for _, user := range services {
+		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, serviceNames(services)),
+				"remove it from the service with: ctl service update --mount-rm TARGET "+user)
+		}
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, serviceNames(services)),
+		"try again when they have stopped, which can take their grace period: ctl volume rm "+name)
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
@@ -209,7 +220,7 @@ func (s *Server) markVolumeRemoving(ctx context.Context, msg request, name strin
 			return nil
 		}
 		if used := servicesPinnedTo(tx.Snapshot, v); len(used) > 0 {
-			return refuseUsedVolume(name, used)
+			return refuseUsedVolume(tx.Snapshot, name, used)
 		}
 		if store.IsMoving(v, tx.Now()) {
 			return refuseMoving(tx.Snapshot, v)
@@ -329,11 +340,14 @@ func servicesPinnedTo(snap *store.Snapshot, v *modelv1.Volume) (names []string) 
 // needsPinned reports whether a slot of the service has the pinned volume.
 func needsPinned(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
 	tpl := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
+	// A service that is scaled to 0 needs its data later.
+	slots := max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
+	if reconcile.NewFollower(snap, svc).Needs(name, slots) {
+		return true
+	}
 	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), exec.IsPinned) {
 		return false
 	}
-	// A service that is scaled to 0 needs its data later.
-	slots := max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
 	for slot := uint64(1); slot <= slots; slot++ {
 		volumes, err := exec.PinnedVolumes(tpl, svc, slot)
 		if err != nil || slices.ContainsFunc(volumes, func(v exec.PinnedVolume) bool { return v.Name == name }) {
@@ -359,12 +373,12 @@ func pendingReason(snap *store.Snapshot, t *store.Task) string {
 	if !strings.HasSuffix(t.Reason, " is down") || t.Desired > taskstate.Running {
 		return t.Reason
 	}
-	volumes, err := exec.PinnedVolumes(snap.Revision(t.Service, t.Revision).GetTemplate(), snap.Service(t.Service), t.Slot)
-	if err != nil {
-		return t.Reason
-	}
-	for _, v := range volumes {
-		status := snap.Node(idOf(snap.VolumeByName(v.Name).GetNode())).GetStatus()
+	for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
+		v := reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot)
+		if v == nil || !strings.Contains(t.Reason, "volume "+v.GetName()+" is on ") {
+			continue
+		}
+		status := snap.Node(idOf(v.GetNode())).GetStatus()
 		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN && status.GetLostSince() != 0 {
 			return t.Reason + " for " + strings.ToLower(units.HumanDuration(time.Duration(max(0, now(snap)-status.GetLostSince()))))
 		}

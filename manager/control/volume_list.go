@@ -147,11 +147,12 @@ func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView)
 // volumeView returns a volume that a node has, with its users.
 func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *controlv1.VolumeView {
 	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: nodeName(n)}
-	if pinned := snap.VolumeByName(v.GetName()); pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId()) {
-		view.Pinned, view.Services = true, servicesPinnedTo(snap, pinned)
-		return view
-	}
 	view.Services, _ = volumeUsers(snap, n.GetId(), v)
+	if pinned := snap.VolumeByName(v.GetName()); pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId()) {
+		view.Pinned, view.Services = true, append(view.Services, servicesPinnedTo(snap, pinned)...)
+		slices.Sort(view.Services)
+		view.Services = slices.Compact(view.Services)
+	}
 	return view
 }
 
@@ -195,6 +196,6 @@ func sanitizeVolume(v *modelv1.NodeVolume) *modelv1.NodeVolume {
 	}
 	return &modelv1.NodeVolume{
 		Name: line(v.GetName()), Id: v.GetId(), CreatedAt: v.GetCreatedAt(), Labels: lines(v.GetLabels()), Options: lines(v.GetOptions()),
-		Path: line(v.GetPath()), Anonymous: v.GetAnonymous(), Size: v.GetSize(), Tasks: v.GetTasks(), Copy: v.GetCopy(),
+		Path: line(v.GetPath()), Anonymous: v.GetAnonymous(), Size: v.GetSize(), Tasks: v.GetTasks(), Copy: v.GetCopy(), Unused: v.GetUnused(),
 	}
 }

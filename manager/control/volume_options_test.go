@@ -3,6 +3,9 @@ package control
 import (
 	"testing"
 
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -44,5 +47,38 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 		if w.view("web").GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions() {
 			t.Errorf("%s: clients see check_options", tt.name)
 		}
+	}
+}
+
+func TestAnUpdateIsRefusedIfTheDataOfItsVolumeHasOtherOptions(t *testing.T) {
+	t.Parallel()
+	directory := func(path string) map[string]string {
+		return map[string]string{"type": "none", "o": "bind", "device": path}
+	}
+	for name, tt := range map[string]struct {
+		onNode, next string
+		unused       bool
+		refusal      string
+	}{
+		"used with the old options": {"/srv/one", "/srv/two", false, "service db: volume data exists on node dev01 with device=/srv/one, and the service would have device=/srv/two"},
+		"never mounted":             {"/srv/one", "/srv/two", true, ""},
+		"the options of the data":   {"/srv/two", "/srv/two", false, ""},
+		"unchanged, but different":  {"/srv/two", "/srv/one", false, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := volumeWorld(t, nodeVolumesFake{1: {{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: tt.unused, Tasks: [][]byte{num(91).Bytes()}}}})
+			req := pinnedService("db", "data")
+			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
+			w.task(91, w.create(req), 1, 1, taskstate.Running)
+			err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+				req.Template.Container.Image, req.Template.Container.Mounts[0].VolumeOptions = "alpine:2", directory(tt.next)
+			})
+			if tt.refusal != "" {
+				w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
+			} else if err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }

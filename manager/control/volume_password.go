@@ -11,16 +11,16 @@ import (
 )
 
 // withoutPasswords returns a template as users may see it: without the passwords of its volumes, and without
-// the field that only managers set.
+// the fields that only managers set.
 func withoutPasswords(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	if !slices.ContainsFunc(t.GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return m.GetCheckOptions() || exec.HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
+		return m.GetCheckOptions() || m.GetWaitForPin() || exec.HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
 	}) {
 		return t
 	}
 	t = proto.CloneOf(t)
 	for _, m := range t.GetContainer().GetMounts() {
-		m.VolumeOptions, m.CheckOptions = exec.VisibleVolumeOptions(m.GetVolumeOptions()), false
+		m.VolumeOptions, m.CheckOptions, m.WaitForPin = exec.VisibleVolumeOptions(m.GetVolumeOptions()), false, false
 	}
 	return t
 }

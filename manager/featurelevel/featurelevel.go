@@ -34,7 +34,7 @@ const (
 	// space and exclusive services.
 	Second uint32 = 2
 	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
-	// volume options.
+	// volume options, and mounts that wait for the node of a pinned volume.
 	Third uint32 = 3
 )
 

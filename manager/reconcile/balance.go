@@ -81,7 +81,8 @@ func (r *round) whyFixed(service id.ID, v *modelv1.Service) string {
 		return "its update is paused"
 	case update == modelv1.UpdateState_UPDATE_STATE_UPDATING, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, v.GetCurrent() != v.GetTarget():
 		return "it is being updated"
-	case slices.ContainsFunc(r.snap.Revision(service, v.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData):
+	case slices.ContainsFunc(r.snap.Revision(service, v.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
+		len(NewFollower(r.snap, v).Volumes(v.GetTarget(), 1)) > 0:
 		return "it has data in a volume of its node"
 	case running < v.GetSpec().GetReplicated().GetReplicas():
 		return "not all of its tasks run" // the update would wait for them

@@ -146,7 +146,7 @@ func TestBalanceSkipsServicesWhoseTasksMustStay(t *testing.T) {
 		w.create(1, 1, volume("data", nil))
 		w.create(2, 1, volume("data", map[string]string{"type": "nfs", "device": ":/data", "o": "addr=192.0.2.1"}))
 		w.create(3, 1, volume("", nil))
-		w.create(5, 1, volume("data", map[string]string{"type": "nfs", "device": ":/data", "o": "addr=192.0.2.1", "pin": "true"}))
+		w.create(5, 1, volume("pinned", map[string]string{"type": "nfs", "device": ":/data", "o": "addr=192.0.2.1", "pin": "true"}))
 		w.create(6, 3, func(_ *modelv1.Service, tpl *modelv1.TaskTemplate) {
 			tpl.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
 		})
@@ -154,9 +154,11 @@ func TestBalanceSkipsServicesWhoseTasksMustStay(t *testing.T) {
 			s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 		})
 		f.settle(synctest.Wait)
-		_, skipped := NewPreview(w.store.Snapshot()).Balance([]id.ID{serviceID(1), serviceID(2), serviceID(3), serviceID(4), serviceID(5), serviceID(6)})
+		w.create(7, 1, volume("pinned", map[string]string{"type": "nfs", "device": ":/data", "o": "addr=192.0.2.1"})) // it follows the pin
+		f.settle(synctest.Wait)
+		_, skipped := NewPreview(w.store.Snapshot()).Balance([]id.ID{serviceID(1), serviceID(2), serviceID(3), serviceID(4), serviceID(5), serviceID(6), serviceID(7)})
 		const hasData = "it has data in a volume of its node"
-		want := map[id.ID]string{serviceID(1): hasData, serviceID(4): "it is global", serviceID(5): hasData, serviceID(6): "not all of its tasks run"}
+		want := map[id.ID]string{serviceID(1): hasData, serviceID(4): "it is global", serviceID(5): hasData, serviceID(6): "not all of its tasks run", serviceID(7): hasData}
 		if !maps.Equal(skipped, want) {
 			t.Errorf("skipped %v, want %v", skipped, want)
 		}

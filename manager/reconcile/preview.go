@@ -57,7 +57,7 @@ type Refusal struct {
 func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refusal, all bool) {
 	d := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
 	key := refusalKey{revision: revision{service, number}}
-	if d.hasPinnedVolumes(number) {
+	if d.hasPinnedVolumes(number, slot) {
 		key.slot = slot
 	}
 	list, known := p.refusals[key]
@@ -70,7 +70,7 @@ func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refus
 
 func (d *servicePlanner) refusals(number, slot uint64) refusalList {
 	g, candidates := *d.group(revision{d.id, number}), sortedIDs(d.nodes)
-	if d.hasPinnedVolumes(number) {
+	if d.hasPinnedVolumes(number, slot) {
 		d.tasks = slices.Collect(d.snap.TasksByService(d.id))
 		if volumes, err := d.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
 			d.locateData(volumes)

@@ -34,6 +34,8 @@ type servicePlanner struct {
 	running map[slotKey][]*store.Task
 	// lastUsers is the result of unpinnedUsers, which creates it on first use.
 	lastUsers map[string]*store.Task
+	// follower decides for followed, which creates it on first use.
+	follower *Follower
 	// missesVolume is true if a task waits for a pinned volume that the restored state does not know.
 	missesVolume bool
 }
@@ -164,7 +166,7 @@ func (d *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []place
 		place := d.placeRevision
 		if d.awaitsLeases() {
 			place = placeLater
-		} else if d.hasPinnedVolumes(number) {
+		} else if slices.ContainsFunc(seekers[number], func(s placementRequest) bool { return d.hasPinnedVolumes(number, s.slot) }) {
 			place = d.placePinned
 		}
 		for i, p := range place(number, seekers[number], o) {

@@ -15,9 +15,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// hasPinnedVolumes reports whether the tasks of a revision have pinned volumes.
-func (d *servicePlanner) hasPinnedVolumes(number uint64) bool {
-	return slices.ContainsFunc(d.snap.Revision(d.id, number).GetTemplate().GetContainer().GetMounts(), exec.IsPinned)
+// hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot.
+func (d *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
+	return slices.ContainsFunc(d.snap.Revision(d.id, number).GetTemplate().GetContainer().GetMounts(), exec.IsPinned) || len(d.followed(number, slot)) > 0
 }
 
 // placePinned places tasks of a revision that has pinned volumes. Their names can differ between the
@@ -46,7 +46,7 @@ func (d *servicePlanner) placePinned(number uint64, seekers []placementRequest, 
 		g.Volumes = volumes
 		places[i] = d.placeGroup(&g, number, seekers[i:i+1], o)[0]
 		if node := places[i].node; !node.IsZero() {
-			places[i].volumes = d.pin(volumes, node)
+			places[i].volumes = d.pin(d.withoutUnmarked(volumes, number, s.slot, node), node)
 		}
 	}
 	return places
@@ -67,6 +67,11 @@ func (d *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume, 
 			volumes[i] = v
 		} else {
 			volumes[i] = schedule.Volume{ID: id.New(), Name: p.Name, Labels: p.Labels}
+		}
+	}
+	for _, v := range d.followed(number, slot) {
+		if !slices.ContainsFunc(pinned, func(p exec.PinnedVolume) bool { return p.Name == v.GetName() }) {
+			volumes = append(volumes, schedule.VolumeOf(v))
 		}
 	}
 	return volumes, nil

@@ -28,11 +28,8 @@ func (d *servicePlanner) locateData(volumes []schedule.Volume) {
 
 // usesVolume reports whether t uses v, with a pin or, as an earlier task of the service, without one.
 func (d *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
-	if d.snap.Volume(v.ID) != nil {
-		return slices.Contains(t.Volumes, v.ID)
-	}
 	last := d.unpinnedUsers()[v.Name]
-	return last != nil && last.ID == t.ID
+	return slices.Contains(t.Volumes, v.ID) || last != nil && last.ID == t.ID
 }
 
 // unpinnedUsers returns the last task with data in each volume without a pin, by the name of the volume.

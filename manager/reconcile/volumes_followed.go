@@ -1,0 +1,195 @@
+package reconcile
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A Follower decides which pinned volumes the tasks of a service get through mounts without the option pin. Such a
+// task follows the pin, unless the service has its own data with that name on another node. The decision depends
+// only on the snapshot, so it holds for each revision, and for a volume that is pinned after the service was created.
+// A Follower must not be used concurrently.
+type Follower struct {
+	snap    *store.Snapshot
+	service *modelv1.Service
+	// history has the use of each pinned volume, by name. useOf creates it on first use.
+	history map[string]*volumeUse
+}
+
+// NewFollower returns the Follower of a service.
+func NewFollower(snap *store.Snapshot, service *modelv1.Service) *Follower {
+	return &Follower{snap: snap, service: service}
+}
+
+// A volumeUse states where the tasks of a service have used the name of a pinned volume.
+type volumeUse struct {
+	// last has the newest user of each slot.
+	last map[uint64]*store.Task
+	// own is true if the newest user of a slot was on another node than the pinned volume.
+	own bool
+	// elsewhere has the revisions of all users on other nodes.
+	elsewhere []uint64
+}
+
+// Volumes returns the pinned volumes that a new task of a revision follows in a slot.
+func (f *Follower) Volumes(number, slot uint64) (out []*modelv1.Volume) {
+	for _, m := range f.mounts(number) {
+		if v := NamedVolume(f.snap, f.service, m, slot); v != nil && !exec.IsPinned(m) && !slices.Contains(out, v) && f.follows(number, m, v) {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// Needs reports whether new tasks in one of the first slots follow the pinned volume with the name.
+func (f *Follower) Needs(name string, slots uint64) bool {
+	for _, m := range f.mounts(f.service.GetTarget()) {
+		prefix, _, varies := strings.Cut(m.GetSource(), "{{")
+		if exec.IsPinned(m) || !strings.HasPrefix(name, prefix) {
+			continue
+		}
+		for slot := uint64(1); slot == 1 || varies && slot <= slots; slot++ {
+			if v := NamedVolume(f.snap, f.service, m, slot); v != nil && v.GetName() == name && f.follows(f.service.GetTarget(), m, v) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// NamedVolume returns the pinned volume that a mount of a service names in a slot, or nil. A name that depends on
+// the node or the task is not that of a pinned volume.
+func NamedVolume(snap *store.Snapshot, service *modelv1.Service, m *modelv1.Mount, slot uint64) *modelv1.Volume {
+	if !featurelevel.IsVolume(m) || !hasVolumes(snap) {
+		return nil
+	}
+	name, err := exec.VolumeName(m, service, slot)
+	if err != nil {
+		return nil
+	}
+	return snap.VolumeByName(name)
+}
+
+// hasVolumes reports whether any volume is pinned.
+func hasVolumes(snap *store.Snapshot) bool {
+	for range snap.Volumes() {
+		return true
+	}
+	return false
+}
+
+func (f *Follower) mounts(number uint64) []*modelv1.Mount {
+	return f.snap.Revision(idOf(f.service.GetId()), number).GetTemplate().GetContainer().GetMounts()
+}
+
+// follows reports whether the tasks of a revision follow v, which their mount m names.
+func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) bool {
+	if orchestrate.HasNodeSlots(f.service.GetSpec()) {
+		return false
+	}
+	switch use := f.useOf(v); {
+	case use.own:
+		return false
+	case slices.Contains(use.elsewhere, number): // a rollback can restore constraints that lead to the former data
+		return f.allowsNodeOf(number, v)
+	case m.GetWaitForPin(), len(use.last) > 0:
+		return true
+	}
+	// An older version has accepted the mount, and the tasks must still start.
+	shared := f.service.GetSpec().GetReplicated().GetReplicas() > 1 && !strings.Contains(m.GetSource(), ".Task.Slot")
+	return !shared && f.allowsNodeOf(number, v)
+}
+
+// allowsNodeOf reports whether the node of v satisfies the constraints of a revision.
+func (f *Follower) allowsNodeOf(number uint64, v *modelv1.Volume) bool {
+	service, node := idOf(f.service.GetId()), f.snap.Node(idOf(v.GetNode()))
+	g, err := schedule.GroupOf(service, f.snap.Revision(service, number))
+	if err != nil || node == nil {
+		return false
+	}
+	n := schedule.NodeOf(node)
+	return g.EvictingConstraint(&n) == ""
+}
+
+// useOf returns where the tasks of the service have used the name of v.
+func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
+	if f.history == nil {
+		f.history = make(map[string]*volumeUse)
+		for t := range f.snap.TasksByService(idOf(f.service.GetId())) {
+			f.addUser(t)
+		}
+		for name, use := range f.history {
+			pinned := f.snap.VolumeByName(name)
+			for _, t := range use.last {
+				use.own = use.own || HasOwnData(f.snap, t, pinned)
+			}
+		}
+	}
+	if use := f.history[v.GetName()]; use != nil {
+		return *use
+	}
+	return volumeUse{}
+}
+
+// addUser adds t to the history of the pinned volumes that it names. A task whose slot or node was removed does not
+// count, and neither does one that has ended without a container.
+func (f *Follower) addUser(t *store.Task) {
+	if t.Desired == taskstate.Remove || f.snap.Node(t.Node) == nil || t.Terminal() && !mayHaveUsed(t) {
+		return
+	}
+	for _, m := range f.mounts(t.Revision) {
+		v := NamedVolume(f.snap, f.service, m, t.Slot)
+		if v == nil {
+			continue
+		}
+		use := f.history[v.GetName()]
+		if use == nil {
+			use = &volumeUse{last: make(map[uint64]*store.Task)}
+			f.history[v.GetName()] = use
+		}
+		if last := use.last[t.Slot]; last == nil || last.CreatedIndex < t.CreatedIndex {
+			use.last[t.Slot] = t
+		}
+		if HasOwnData(f.snap, t, v) && !slices.Contains(use.elsewhere, t.Revision) {
+			use.elsewhere = append(use.elsewhere, t.Revision)
+		}
+	}
+}
+
+// HasOwnData reports whether t, whose mount names v, is on another node with a volume of its own. That is not so
+// if v has moved away from there, or if an operator has given up that data by ending its pin.
+func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
+	return !t.Node.IsZero() && t.Node != idOf(v.GetNode()) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
+		return x == idOf(v.GetId()) || snap.Volume(x) == nil
+	})
+}
+
+// followed returns the pinned volumes that a new task follows.
+func (d *servicePlanner) followed(number, slot uint64) []*modelv1.Volume {
+	if d.follower == nil {
+		d.follower = NewFollower(d.snap, d.service)
+	}
+	return d.follower.Volumes(number, slot)
+}
+
+// withoutUnmarked returns the volumes that a task of a revision gets on a node. An agent below feature level 3
+// writes the id beside the data only for a mount with the option pin. So its task must not be the first user of a
+// volume that it follows, or the volume would count as lost.
+func (d *servicePlanner) withoutUnmarked(volumes []schedule.Volume, number, slot uint64, node id.ID) []schedule.Volume {
+	if featurelevel.OfNode(d.snap.Node(node).GetDescription()) >= featurelevel.Third {
+		return volumes
+	}
+	own, _ := exec.PinnedVolumes(d.snap.Revision(d.id, number).GetTemplate(), d.service, slot) // the caller has read them
+	return slices.DeleteFunc(slices.Clone(volumes), func(v schedule.Volume) bool {
+		return !v.Used && !slices.ContainsFunc(own, func(p exec.PinnedVolume) bool { return p.Name == v.Name })
+	})
+}
