@@ -90,11 +90,8 @@ func (d *deployment) prunedServices() (actions []action) {
 }
 
 func (d *deployment) newNetworks() (actions []action) {
-	for _, n := range d.Networks {
+	for _, n := range d.missingNetworks() {
 		name := n.Spec.GetName()
-		if n.External || d.have.networks[name] != nil {
-			continue
-		}
 		actions = append(actions, action{step{"Creating network " + name, call(d.api, controlv1.ControlClient.CreateNetwork,
 			&controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: n.Spec})}, "+", "network " + name, nil})
 	}

@@ -84,6 +84,7 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 		s.Warn(out.describe(w))
 	}
 	out.checkObjects()
+	out.checkDoubleNames()
 	if wrongTypes == nil && len(out.Faults) == 0 {
 		return out, nil // checkState compares the ports, also with those of other stacks
 	}
@@ -126,9 +127,31 @@ func (x source) checkObjects() {
 	for _, v := range x.Services {
 		_, _, err := control.CheckService(nil, v.Spec, connected(v))
 		addFault(v.Path, err)
+		addFault(v.Path, control.CheckServiceFiles(v.Spec.GetName(), v.Template))
+		addFault(v.Path.With("networks"), control.CheckServiceNetworks(v.Spec.GetName(), v.Networks))
 		if len(v.Networks) > 0 { // otherwise the service has a network that does not exist
 			addFault(v.Path.With("ports"), control.CheckPorts(v.Spec, connected(v)))
 		}
+	}
+}
+
+// checkDoubleNames adds a fault for each network, secret or config that the stack would create a second time.
+func (x source) checkDoubleNames() {
+	first := make(map[[2]string]stackspec.Path) // by section and name
+	check := func(at stackspec.Path, name string, external bool) {
+		switch key := [2]string{at[0], name}; {
+		case external:
+		case first[key] != nil:
+			x.Faults = append(x.Faults, stackspec.Fault{Path: at, Text: fmt.Sprintf("%s has the name %s too", first[key], name)})
+		default:
+			first[key] = at
+		}
+	}
+	for _, n := range x.Networks {
+		check(n.Path, n.Spec.GetName(), n.External)
+	}
+	for _, f := range x.Files {
+		check(f.Path, f.Spec.GetName(), f.External)
 	}
 }
 

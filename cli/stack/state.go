@@ -112,21 +112,23 @@ func (d *deployment) checkState(ctx context.Context) error {
 	if err := d.checkNames(ctx, created); err != nil {
 		return err
 	}
-	if err := d.checkPortsInUse(ctx); err != nil {
-		return err
+	for _, check := range []func(context.Context) error{d.checkPortsInUse, d.checkNewNetworks, d.checkVolumes} {
+		if err := check(ctx); err != nil {
+			return err
+		}
 	}
 	return d.err()
 }
 
-// checkPins returns an error if a service no longer pins a volume. Its tasks could then start on another node with an
-// empty one, for example after a deployment without one of the stack files.
+// checkPins returns an error if a service no longer pins a volume, for example after a deployment without one of the stack
+// files. Its tasks would follow the pins that exist, but the volumes of new slots would not be pinned.
 func checkPins(old, template *modelv1.TaskTemplate) error {
 	for _, m := range template.GetContainer().GetMounts() {
 		wasPinned := slices.ContainsFunc(old.GetContainer().GetMounts(), func(o *modelv1.Mount) bool {
 			return o.GetSource() == m.GetSource() && exec.IsPinned(o)
 		})
 		if wasPinned && !exec.IsPinned(m) {
-			return fmt.Errorf("volume %s is pinned, and the files do not have its option pin, so a task could start on another node with an empty volume; "+
+			return fmt.Errorf("volume %s is pinned, and the files do not have its option pin, which the service has; "+
 				"add driver_opts: {pin: \"true\"} to the volume, or remove the service first", m.GetSource())
 		}
 	}

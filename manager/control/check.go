@@ -1,7 +1,15 @@
 package control
 
 import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/orchestrate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -36,6 +44,84 @@ func CheckPorts(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
 	fault := hostNetworkFault(spec, tpl)
 	f.check(fault == "", "%s", fault)
 	return f.invalidArgument("service " + spec.GetName())
+}
+
+// CheckServiceNetworks returns one error with all faults of the networks of a service, which refs name.
+func CheckServiceNetworks(service string, refs []*controlv1.NetworkRef) error {
+	var f validationErrors
+	f.networkCount(len(refs))
+	for i, r := range refs {
+		f.check(!slices.ContainsFunc(refs[:i], func(o *controlv1.NetworkRef) bool { return o.GetRef() == r.GetRef() }), "network %s: it is listed twice", r.GetRef())
+		if !isHostNetwork(r) {
+			f.aliases(r.GetRef(), slices.Compact(slices.Sorted(slices.Values(r.GetAliases()))))
+		}
+	}
+	return f.invalidArgument("service " + service)
+}
+
+// CheckServiceFiles returns one error with all faults of the references of a template to secrets and configs, by name.
+func CheckServiceFiles(service string, tpl *modelv1.TaskTemplate) error {
+	return checkFiles(service, proto.CloneOf(tpl), func(fileType, *modelv1.FileReference) error { return nil })
+}
+
+// VolumesToCheck returns the names of the volumes that CheckVolumes needs. running is nil for a new service.
+func VolumesToCheck(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) (names []string) {
+	for _, m := range append(newOptions(next, running), newGlobalVolumes(spec, next, running)...) {
+		names = append(names, m.GetSource())
+	}
+	return names
+}
+
+// CheckVolumes returns an error if the template next of a service does not fit the volumes of the swarm, which are in found.
+func CheckVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate, found []*controlv1.VolumeView) error {
+	for _, m := range newGlobalVolumes(spec, next, running) {
+		for _, v := range found {
+			if v.GetPinned() && v.GetVolume().GetName() == m.GetSource() {
+				return refuseGlobalPin(spec.GetName(), m.GetSource(), v.GetNodeName())
+			}
+		}
+	}
+	return refuseOtherOptions(spec.GetName(), newOptions(next, running), found)
+}
+
+// newGlobalVolumes returns the mounts of the named volumes that next adds to a global service or job.
+func newGlobalVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) []*modelv1.Mount {
+	return slices.DeleteFunc(slices.Clone(next.GetContainer().GetMounts()), func(m *modelv1.Mount) bool {
+		return !orchestrate.HasNodeSlots(spec) || !featurelevel.IsVolume(m) || m.GetSource() == "" || mountOf(running, m) != nil
+	})
+}
+
+// CheckNewNetwork returns an error if a swarm with these networks would refuse another one, which CheckNetwork has accepted.
+// Otherwise it returns the network with the subnets that its spec names.
+func CheckNewNetwork(cluster *modelv1.ClusterSpec, fips bool, networks []*modelv1.Network, spec *modelv1.NetworkSpec) (*modelv1.Network, error) {
+	spec, subnets, err := checkNetwork(withoutEncrypted(cluster, spec))
+	if err != nil {
+		return nil, err
+	}
+	if err := checkApproved(cluster, fips, spec.GetName()); err != nil {
+		return nil, err
+	}
+	if len(networks) >= maxNetworks {
+		return nil, fmt.Errorf("network %s: %w", spec.GetName(), refuseMoreNetworks())
+	}
+	for _, p := range subnets {
+		for _, other := range networks {
+			if block, shared := sharedBlock(p, other); shared {
+				return nil, refuseOverlap(spec.GetName(), p, block, other)
+			}
+		}
+	}
+	return &modelv1.Network{Spec: spec, Subnets: spec.GetSubnets()}, nil
+}
+
+// sharedBlock returns a block that both a subnet and a network need.
+func sharedBlock(subnet netip.Prefix, n *modelv1.Network) (block netip.Prefix, shared bool) {
+	for b := range blocks(subnet) {
+		if slices.ContainsFunc(n.GetSubnets(), func(text string) bool { return prefixOf(text).Overlaps(b) }) {
+			return b, true
+		}
+	}
+	return block, false
 }
 
 // CheckNetwork returns one error with all faults of a new network. It accepts Docker's option

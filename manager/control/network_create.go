@@ -31,7 +31,7 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 		if err := networkLevel(snap); err != nil {
 			return x, err
 		}
-		spec, subnets, err = checkNetwork(withoutEncrypted(snap, msg.GetSpec()))
+		spec, subnets, err = checkNetwork(withoutEncrypted(snap.Cluster().GetSpec(), msg.GetSpec()))
 		return id.New(), err
 	}
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
@@ -71,10 +71,10 @@ func checkNetwork(spec *modelv1.NetworkSpec) (*modelv1.NetworkSpec, []netip.Pref
 }
 
 // withoutEncrypted returns spec without Docker's option "encrypted" if the swarm encrypts all networks anyway.
-func withoutEncrypted(snap *store.Snapshot, spec *modelv1.NetworkSpec) *modelv1.NetworkSpec {
+func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *modelv1.NetworkSpec {
 	value, has := spec.GetOptions()["encrypted"]
 	wanted, err := strconv.ParseBool(cmp.Or(strings.TrimSpace(value), "true"))
-	off := snap.Cluster().GetSpec().GetNetworks().GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
+	off := cluster.GetNetworks().GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
 	if !has || !wanted || err != nil || off {
 		return spec
 	}
@@ -104,16 +104,15 @@ func (f *validationErrors) networkOption(spec *modelv1.NetworkSpec, key string) 
 func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) error {
 	name, x := n.GetSpec().GetName(), idOf(n.GetId())
 	settings := tx.Cluster().GetSpec().GetNetworks()
-	if tx.Cluster().GetFips() && settings.GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s: %s", name, notApproved), encryptionHint)
+	if err := checkApproved(tx.Cluster().GetSpec(), tx.Cluster().GetFips(), name); err != nil {
+		return err
 	}
 	if _, held := tx.Holder(store.ClaimNetworkName, name); held {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network %s already exists", name), "choose another name")
 	}
 	newest, count := newestChosen(tx.Snapshot)
 	if count >= maxNetworks {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d networks", maxNetworks),
-			"remove networks that are not needed: ctl network rm NETWORK")
+		return refuseMoreNetworks()
 	}
 	if len(subnets) == 0 {
 		subnet, ok := chooseSubnet(tx.Snapshot, poolsOf(settings), newest)
@@ -131,6 +130,19 @@ func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) err
 		}
 	}
 	return errors.Join(tx.Claim(store.ClaimNetworkName, name, x), tx.PutNetwork(n))
+}
+
+// checkApproved returns an error if the swarm can have no networks because it requires FIPS 140-3 mode.
+func checkApproved(cluster *modelv1.ClusterSpec, fips bool, network string) error {
+	if fips && cluster.GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s: %s", network, notApproved), encryptionHint)
+	}
+	return nil
+}
+
+func refuseMoreNetworks() error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d networks", maxNetworks),
+		"remove networks that are not needed: ctl network rm NETWORK")
 }
 
 const (

@@ -39,6 +39,11 @@ func refersTo(all []*modelv1.FileReference, x id.ID) bool {
 // own tpl. before is the template that the service has now, nil for a new service. The transaction
 // then depends on the secrets and configs, so that no other one removes them.
 func resolveFiles(tx *store.Tx, service string, tpl, before *modelv1.TaskTemplate) error {
+	return checkFiles(service, tpl, func(k fileType, r *modelv1.FileReference) error { return k.resolve(tx, r, k.references(before)) })
+}
+
+// checkFiles validates the references of a template to secrets and configs, after resolve has completed each.
+func checkFiles(service string, tpl *modelv1.TaskTemplate, resolve func(fileType, *modelv1.FileReference) error) error {
 	var f validationErrors
 	var missing []error
 	count := len(tpl.GetSecrets()) + len(tpl.GetConfigs())
@@ -49,7 +54,7 @@ func resolveFiles(tx *store.Tx, service string, tpl, before *modelv1.TaskTemplat
 	}
 	for _, k := range []fileType{secrets, configs} {
 		for _, r := range k.references(tpl) {
-			if err := k.resolve(tx, r, k.references(before)); err != nil {
+			if err := resolve(k, r); err != nil {
 				missing = append(missing, err)
 				continue
 			}

@@ -145,22 +145,31 @@ func newMembership(tx *store.Tx, ref *controlv1.NetworkRef) (*modelv1.NetworkMem
 // that the service has now.
 func checkMemberships(tx *store.Tx, service string, all, before []*modelv1.NetworkMembership) error {
 	var f validationErrors
-	f.check(len(all) <= maxServiceNetworks, "%d networks: at most %d", len(all), maxServiceNetworks)
+	f.networkCount(len(all))
 	for i, m := range all {
 		x := idOf(m.GetNetwork())
 		n := tx.Network(x)
 		f.check(n != nil, "network %x does not exist", m.GetNetwork())
 		f.check(!n.GetRemoving() || connectedTo(before, x), "network %s is being removed", n.GetSpec().GetName())
 		f.check(!connectedTo(all[:i], x), "network %s: it is listed twice", n.GetSpec().GetName())
-		f.check(len(m.GetAliases()) <= maxAliases, "network %s: %d aliases, at most %d", n.GetSpec().GetName(), len(m.GetAliases()), maxAliases)
-		for _, a := range m.GetAliases() {
-			f.check(len(a) <= maxHostName && hostPattern.MatchString(a), "alias %q: want letters, digits, -, _ and dots", truncateQuote(a))
-		}
+		f.aliases(n.GetSpec().GetName(), m.GetAliases())
 		if n != nil {
 			tx.Expect(store.KindNetwork, x.Bytes(), tx.Base().Version(store.KindNetwork, x.Bytes()))
 		}
 	}
 	return f.invalidArgument("service " + service)
+}
+
+func (f *validationErrors) networkCount(count int) {
+	f.check(count <= maxServiceNetworks, "%d networks: at most %d", count, maxServiceNetworks)
+}
+
+// aliases validates the aliases of a service in a network.
+func (f *validationErrors) aliases(network string, aliases []string) {
+	f.check(len(aliases) <= maxAliases, "network %s: %d aliases, at most %d", network, len(aliases), maxAliases)
+	for _, a := range aliases {
+		f.check(len(a) <= maxHostName && hostPattern.MatchString(a), "alias %q: want letters, digits, -, _ and dots", truncateQuote(a))
+	}
 }
 
 // connectedTo reports whether the memberships contain the network x.

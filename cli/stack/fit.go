@@ -1,0 +1,77 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the
+// managers do not choose these subnets for the others.
+func (d *deployment) missingNetworks() []stackspec.Network {
+	missing := slices.DeleteFunc(slices.Clone(d.Networks), func(n stackspec.Network) bool { return n.External || d.have.networks[n.Spec.GetName()] != nil })
+	slices.SortStableFunc(missing, func(a, b stackspec.Network) int {
+		return cmp.Compare(min(1, len(b.Spec.GetSubnets())), min(1, len(a.Spec.GetSubnets())))
+	})
+	return missing
+}
+
+// checkNewNetworks adds a fault for each new network that does not fit the swarm, or the new networks before it.
+func (d *deployment) checkNewNetworks(ctx context.Context) error {
+	missing := d.missingNetworks()
+	if len(missing) == 0 {
+		return nil
+	}
+	cluster, err := conn.Read(ctx, d.api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+	if err != nil {
+		return err
+	}
+	all, err := conn.ListNetworks(ctx, d.api, &controlv1.Filter{})
+	if err != nil {
+		return err
+	}
+	for _, n := range missing {
+		created, err := control.CheckNewNetwork(cluster.GetCluster().GetSpec(), cluster.GetCluster().GetFips(), all, n.Spec)
+		if err != nil {
+			d.addRefusal(n.Path, err)
+			continue
+		}
+		all = append(all, created)
+	}
+	return nil
+}
+
+// checkVolumes adds a fault for each service that cannot have a volume as it exists in the swarm.
+func (d *deployment) checkVolumes(ctx context.Context) error {
+	var names []string
+	for _, v := range d.Services {
+		names = append(names, control.VolumesToCheck(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate())...)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	found, _, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{Names: names}, false) // a node that does not answer checks its tasks later
+	if err != nil {
+		return err
+	}
+	for _, v := range d.Services {
+		if err := control.CheckVolumes(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate(), found); err != nil {
+			d.addRefusal(v.Path.With("volumes"), err)
+		}
+	}
+	return nil
+}
+
+// addRefusal adds the error with which the managers would refuse the object at a path, with its hint.
+func (x source) addRefusal(at stackspec.Path, err error) {
+	x.addFault(at, err)
+	if hint := rpc.HintOf(err); hint != "" {
+		x.Faults[len(x.Faults)-1].Text += "; " + hint
+	}
+}
