@@ -58,7 +58,7 @@ func (b timedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readBody decodes the request's body into a pointer, and returns the body itself for checkServed.
+// readBody decodes the request's body into a pointer, and returns the body itself for keepUnknown.
 func readBody(r *http.Request, into any) ([]byte, error) {
 	raw, err := io.ReadAll(r.Body)
 	if err == nil {

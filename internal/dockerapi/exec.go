@@ -98,13 +98,12 @@ func (s *Server) createExec(r *http.Request) (response, error) {
 	}
 	x := &execution{id: hex.EncodeToString(slices.Concat(requestID(), requestID())), container: idText(v.GetTask().GetId()),
 		input: wait.Window{Size: inputWindow}, resized: make(chan struct{}, 1)}
-	raw, err := readSmallBody(r, &x.request)
-	if err != nil {
+	if _, err := readSmallBody(r, &x.request); err != nil {
 		return response{}, err
 	}
 	served := x.request
 	served.Privileged = false
-	if err := checkServed("exec", raw, served); err != nil {
+	if err := checkServed("exec", x.request, served); err != nil {
 		return response{}, err
 	}
 	if len(x.request.Cmd) == 0 {

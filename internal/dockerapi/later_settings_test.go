@@ -172,7 +172,7 @@ func update(t interface{ Fatal(...any) }, minor int, v *controlv1.ServiceView, s
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, _, err := readService(versionedRequest(minor, body), v)
+	_, want, err := readService(versionedRequest(minor, body), v)
 	if err != nil {
 		t.Fatal(err)
 	}

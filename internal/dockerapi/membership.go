@@ -27,8 +27,7 @@ func (s *Server) initSwarm(r *http.Request) (response, error) {
 		return response{}, refuseRoute(r)
 	}
 	var in swarm.InitRequest
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return response{}, err
 	}
 	req := &localv1.InitRequest{
@@ -45,7 +44,7 @@ func (s *Server) initSwarm(r *http.Request) (response, error) {
 	}
 	kept := in
 	kept.Spec, kept.Availability = clusterToDocker(req.GetSpec()), availabilityText(req.GetAvailability())
-	if err := checkServed("swarm init", raw, kept); err != nil {
+	if err := checkServed("swarm init", in, kept); err != nil {
 		return response{}, err
 	}
 	resp, err := s.local.Init(r.Context(), req)
@@ -57,8 +56,7 @@ func (s *Server) joinSwarm(r *http.Request) (response, error) {
 		return response{}, refuseRoute(r)
 	}
 	var in swarm.JoinRequest
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return response{}, err
 	}
 	req := &localv1.JoinRequest{
@@ -73,7 +71,7 @@ func (s *Server) joinSwarm(r *http.Request) (response, error) {
 	}
 	kept := in
 	kept.Availability = availabilityText(req.GetAvailability())
-	if err := checkServed("swarm join", raw, kept); err != nil {
+	if err := checkServed("swarm join", in, kept); err != nil {
 		return response{}, err
 	}
 	resp, err := s.local.Join(r.Context(), req)

@@ -166,15 +166,14 @@ func addressOf(all []*modelv1.Attachment, n *modelv1.Network) netip.Addr {
 
 func (s *Server) createNetwork(r *http.Request) (response, error) {
 	var in network.CreateRequest
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return response{}, err
 	}
 	if !valueOr(in.EnableIPv4, true) {
 		return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "network create: EnableIPv4: a network needs IPv4 addresses, from which the IPv6 ones follow"), "omit --ipv4=false")
 	}
 	spec := networkFromDocker(in)
-	if err := checkServed("network create", raw, networkRequest(spec)); err != nil {
+	if err := checkServed("network create", in, networkRequest(spec)); err != nil {
 		return response{}, err
 	}
 	if err := s.checkManagers(r.Context(), "network create"); err != nil {

@@ -67,8 +67,7 @@ func (s *Server) updateNode(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	var want swarm.NodeSpec
-	raw, err := readBody(r, &want)
-	if err != nil {
+	if _, err := readBody(r, &want); err != nil {
 		return response{}, err
 	}
 	ref := r.PathValue("id")
@@ -78,9 +77,6 @@ func (s *Server) updateNode(r *http.Request) (response, error) {
 	}
 	req, err := nodeChanges(now.GetNode().GetNode().GetSpec(), want)
 	if err != nil {
-		return response{}, err
-	}
-	if err := checkServed("node update", raw, want); err != nil {
 		return response{}, err
 	}
 	req.RequestId, req.Ref, req.Version = requestID(), ref, version

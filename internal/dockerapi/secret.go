@@ -79,11 +79,10 @@ func (s *Server) removeSecret(r *http.Request) (response, error) {
 
 func readSecret(r *http.Request, what string) (swarm.SecretSpec, error) {
 	var in swarm.SecretSpec
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return in, err
 	}
-	return in, checkServed(what, raw, swarm.SecretSpec{
+	return in, checkServed(what, in, swarm.SecretSpec{
 		Annotations: in.Annotations, Data: in.Data, Templating: templating(fileSpec(in.Annotations, in.Templating))})
 }
 
@@ -180,11 +179,10 @@ func (s *Server) removeConfig(r *http.Request) (response, error) {
 
 func readConfig(r *http.Request, what string) (swarm.ConfigSpec, error) {
 	var in swarm.ConfigSpec
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return in, err
 	}
-	return in, checkServed(what, raw, swarm.ConfigSpec{
+	return in, checkServed(what, in, swarm.ConfigSpec{
 		Annotations: in.Annotations, Data: in.Data, Templating: templating(fileSpec(in.Annotations, in.Templating))})
 }
 

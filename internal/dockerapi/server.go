@@ -5,8 +5,8 @@
 // the managers check each request and the permissions of the caller. It stores nothing but the exit codes of
 // programs in containers. Whoever opens the listener decides who may connect to it.
 //
-// Invariant: a request with a setting that the swarm does not have is refused by the name of the
-// setting. No setting is ignored, see checkServed.
+// Invariant: a request with a setting of Docker that the swarm does not have is refused by the name of the
+// setting, see checkServed.
 package dockerapi
 
 import (

@@ -183,7 +183,6 @@ func TestANodeIsUpdatedFromTheSpecThatItHad(t *testing.T) {
 	}
 	c.refused(c.send("POST", path+"/update?version=0", string(body), nil), 400, "update out of sequence")
 	c.refused(c.send("POST", path+"/update?version=1", `{"Role":"queen"}`, nil), 400, `invalid Role: "queen"`)
-	c.refused(c.send("POST", path+"/update?version=1", `{"Colour":"red"}`, nil), 501, "node update: Colour: not served")
 }
 
 func TestErrorsHaveDockersStatusAndAHint(t *testing.T) {

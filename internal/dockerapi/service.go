@@ -73,7 +73,7 @@ func (s *Server) service(ctx context.Context, ref string) (*controlv1.ServiceVie
 }
 
 func (s *Server) createService(r *http.Request) (response, error) {
-	want, platforms, err := readService(r, nil)
+	sent, want, err := readService(r, nil)
 	if err != nil {
 		return response{}, err
 	}
@@ -90,7 +90,7 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	warnings := append(resp.GetWarnings(), s.platformWarnings(r.Context(), platforms)...)
+	warnings := append(resp.GetWarnings(), s.platformWarnings(r.Context(), sent)...)
 	return response{status: http.StatusCreated, body: swarm.ServiceCreateResponse{ID: idText(resp.GetId()), Warnings: warnings}}, nil
 }
 
@@ -108,33 +108,45 @@ func (s *Server) checkManagers(ctx context.Context, what string) error {
 // the control API, so it cannot import the name of the level.
 const completeLevel = 2
 
-// readService reads the spec in a request. It refuses settings that the swarm does not have. now is the service that the
-// request updates, or nil.
-func readService(r *http.Request, now *controlv1.ServiceView) (serviceSpec, []swarm.Platform, error) {
-	var in swarm.ServiceSpec
-	raw, err := readBody(r, &in)
-	what := "service create"
-	if err == nil && now != nil {
-		what = "service update"
-		in, err = keepUnknown(r, raw, storedSpec(now, now.GetTemplate(), false), laterServiceSettings)
-	}
-	if err != nil {
-		return serviceSpec{}, nil, err
-	}
-	out, err := fromDocker(in)
-	if err != nil {
-		return serviceSpec{}, nil, err
-	}
-	var platforms []swarm.Platform
-	if in.TaskTemplate.Placement != nil {
-		platforms = in.TaskTemplate.Placement.Platforms
-	}
-	return out, platforms, checkServed(what, raw, out.toDocker())
+// A serviceRequest is the body of a request that creates or updates a service.
+type serviceRequest struct {
+	swarm.ServiceSpec
+	// Networks is where version 1.24 of the API has the networks. Many programs still send them here.
+	Networks []swarm.NetworkAttachmentConfig
 }
 
-// platformWarnings returns a warning for each node that cannot run an image for these platforms.
+// spec returns the spec with the networks in the template. As in Docker, those of the template take precedence.
+func (q serviceRequest) spec() swarm.ServiceSpec {
+	if len(q.TaskTemplate.Networks) == 0 {
+		q.TaskTemplate.Networks = q.Networks
+	}
+	return q.ServiceSpec
+}
+
+// readService reads the spec in a request, and returns it also in the terms of the control API. It refuses settings that
+// the swarm does not have. now is the service that the request updates, or nil.
+func readService(r *http.Request, now *controlv1.ServiceView) (swarm.ServiceSpec, serviceSpec, error) {
+	var sent serviceRequest
+	raw, err := readBody(r, &sent)
+	what, whole := "service create", sent
+	if err == nil && now != nil {
+		what = "service update"
+		whole, err = keepUnknown(r, raw, serviceRequest{ServiceSpec: storedSpec(now, now.GetTemplate(), false)}, laterServiceSettings)
+	}
+	if err != nil {
+		return swarm.ServiceSpec{}, serviceSpec{}, err
+	}
+	out, err := fromDocker(whole.spec())
+	if err == nil {
+		err = checkServed(what, sent.spec(), out.toDocker())
+	}
+	return whole.spec(), out, err
+}
+
+// platformWarnings returns a warning for each node that cannot run an image for the platforms of a spec.
 // Docker keeps its tasks from such nodes; the managers of Skep ignore the platforms of images.
-func (s *Server) platformWarnings(ctx context.Context, platforms []swarm.Platform) (warnings []string) {
+func (s *Server) platformWarnings(ctx context.Context, spec swarm.ServiceSpec) (warnings []string) {
+	platforms := valueOr(spec.TaskTemplate.Placement, swarm.Placement{}).Platforms
 	if len(platforms) == 0 {
 		return nil
 	}
@@ -177,14 +189,14 @@ func (s *Server) updateService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	var platforms []swarm.Platform
+	var sent swarm.ServiceSpec
 	image := v.GetPreviousTemplate().GetContainer().GetImage()
 	switch back := r.URL.Query().Get("rollback"); back {
 	case "previous":
 		req.Rollback = true
 	case "", "none":
 		var want serviceSpec
-		if want, platforms, err = readService(r, v); err != nil {
+		if sent, want, err = readService(r, v); err != nil {
 			return response{}, err
 		}
 		if err := s.checkManagers(r.Context(), "service update"); err != nil {
@@ -204,7 +216,7 @@ func (s *Server) updateService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	return response{body: swarm.ServiceUpdateResponse{Warnings: append(resp.GetWarnings(), s.platformWarnings(r.Context(), platforms)...)}}, nil
+	return response{body: swarm.ServiceUpdateResponse{Warnings: append(resp.GetWarnings(), s.platformWarnings(r.Context(), sent)...)}}, nil
 }
 
 func (s *Server) removeService(r *http.Request) (response, error) {

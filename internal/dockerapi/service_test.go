@@ -55,7 +55,7 @@ func translate(body []byte) (swarm.ServiceSpec, error) {
 		return in, err
 	}
 	out := s.toDocker()
-	return out, checkServed("service create", body, out)
+	return out, checkServed("service create", in, out)
 }
 
 func TestRequestsOfTheDockerCommandAreServed(t *testing.T) {
@@ -93,7 +93,6 @@ func TestSettingsThatTheSwarmDoesNotHaveAreRefusedByName(t *testing.T) {
 		`"TaskTemplate":{"ContainerSpec":{"Image":"a"}},"EndpointSpec":{"Ports":[{"Protocol":"sctp"}]}`:               "EndpointSpec.Ports[0].Protocol",
 		`"TaskTemplate":{"ContainerSpec":{"Image":"a"}},"UpdateConfig":{"FailureAction":"explode"}`:                   "UpdateConfig.FailureAction",
 		`"TaskTemplate":{"ContainerSpec":{"Image":"a","Mounts":[{"Type":"npipe","Source":"x","Target":"y"}]}}`:        "TaskTemplate.ContainerSpec.Mounts[0].Type",
-		`"TaskTemplate":{"ContainerSpec":{"Image":"a"},"NewInDocker99":{"On":true}}`:                                  "TaskTemplate.NewInDocker99",
 		`"TaskTemplate":{"Runtime":"plugin","PluginSpec":{"name":"x"}}`:                                               "only containers are served",
 		`"TaskTemplate":{"ContainerSpec":{"Image":"a","Secrets":[{"SecretName":"s","File":{"Name":"s","UID":"x"}}]}}`: "secret s: owner \"x\"",
 	} {

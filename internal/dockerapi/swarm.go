@@ -76,6 +76,7 @@ func (s *Server) updateSwarm(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	now := resp.GetCluster()
+	sent := in
 	in, err = keepUnknown(r, raw, clusterToDocker(now.GetSpec()), laterSwarmSettings)
 	if err != nil {
 		return response{}, err
@@ -90,7 +91,7 @@ func (s *Server) updateSwarm(r *http.Request) (response, error) {
 	}
 	kept := clusterToDocker(spec)
 	kept.CAConfig.ForceRotate = in.CAConfig.ForceRotate
-	if err := checkServed("swarm update", raw, kept); err != nil {
+	if err := checkServed("swarm update", sent, kept); err != nil {
 		return response{}, err
 	}
 	if !proto.Equal(spec, now.GetSpec()) {

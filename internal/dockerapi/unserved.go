@@ -18,17 +18,15 @@ import (
 
 // checkServed refuses a request with settings that the swarm does not have. served is what the
 // translation kept: the request translated for the swarm, and back. Each value of the request must
-// be there again, so a field that Docker adds later is refused too, without a list of fields.
-func checkServed(what string, request []byte, served any) error {
-	kept, err := json.Marshal(served)
+// be there again, so a field that a later version of Docker's types adds is refused too, without a list of fields.
+// Fields that these types do not have are not in the request any more. Docker ignores them too, and clients rely on that.
+func checkServed[T any](what string, request, served T) error {
+	asked, err := jsonValue(request)
 	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	var asked, have any
-	if err := decodeNumbers(request, &asked); err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "request body: %v", err)
 	}
-	if err := decodeNumbers(kept, &have); err != nil {
+	have, err := jsonValue(served)
+	if err != nil {
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	var c comparison
@@ -37,6 +35,15 @@ func checkServed(what string, request []byte, served any) error {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "%s: %s: not served by this version", what, strings.Join(c.lost, ", ")), hintFor(c.lost[0]))
+}
+
+// jsonValue returns v as maps, lists and plain values.
+func jsonValue(v any) (value any, err error) {
+	text, err := json.Marshal(v)
+	if err == nil {
+		err = decodeNumbers(text, &value)
+	}
+	return value, err
 }
 
 // decodeNumbers decodes JSON without rounding large numbers.
@@ -147,6 +154,7 @@ const maxSettings = 64
 // accepted lists the values that are accepted although they are not there again: they mean what the
 // swarm does anyway, or the same in other words.
 var accepted = map[string]func(asked, have any) bool{
+	"EndpointSpec.Ports.Name":                               always, // has no effect in Docker either, see spelling
 	"RollbackConfig.FailureAction":                          func(asked, have any) bool { return asked == "rollback" && have == "pause" },
 	"TaskTemplate.ContainerSpec.Image":                      sameImage,
 	"TaskTemplate.ContainerSpec.Isolation":                  func(asked, _ any) bool { return asked == "default" },
@@ -155,8 +163,6 @@ var accepted = map[string]func(asked, have any) bool{
 	"TaskTemplate.LogDriver.Options.max-size":               sameSize,
 	"TaskTemplate.Networks.Target":                          func(asked, have any) bool { return asked == bridgeNetwork && have == clusterspec.IsolatedNetwork },
 	"TaskTemplate.Placement.Platforms":                      always, // see platformWarnings
-	"CheckDuplicate":                                        always, // names of networks are unique
-	"Detach":                                                always, // also in the request that starts a program
 }
 
 func always(any, any) bool { return true }

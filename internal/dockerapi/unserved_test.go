@@ -19,8 +19,8 @@ func TestTheWorkForARequestGrowsWithItsSize(t *testing.T) { // AllocsPerRun perm
 		"subnets with a setting that the swarm does not have": func(n int) {
 			checkNetwork(t, `{"Name":"a","IPAM":{"Config":[`+repeat(`{"Subnet":"10.0.0.0/8","Gateway":"10.0.0.1"}`, n)+`]}}`)
 		},
-		"unknown objects below a long key": func(n int) {
-			checkNetwork(t, `{"`+strings.Repeat("x", 100*n)+`":[`+repeat(`{"a":{"b":1}}`, n)+`]}`)
+		"options with a long key": func(n int) {
+			checkNetwork(t, `{"IPAM":{"Options":{"`+strings.Repeat("x", 100*n)+`":"a"},"Config":[`+repeat(`{"AuxiliaryAddresses":{"b":"10.0.0.1"}}`, n)+`]}}`)
 		},
 		"ports": func(n int) {
 			text := `{"TaskTemplate":{"ContainerSpec":{"Image":"x"}},"EndpointSpec":{"Ports":[` + repeat(`{"TargetPort":80,"PublishMode":"host"},{"TargetPort":81}`, n) + `]}}`
@@ -54,7 +54,7 @@ func checkNetwork(t *testing.T, body string) {
 	if err := json.Unmarshal([]byte(body), &in); err != nil {
 		t.Fatal(err)
 	}
-	err := checkServed("network create", []byte(body), networkRequest(networkFromDocker(in)))
+	err := checkServed("network create", in, networkRequest(networkFromDocker(in)))
 	if !errdefs.IsNotImplemented(err) || len(err.Error()) > 2*maxLost*maxPlace {
 		t.Fatalf("%.300v, want a short refusal", err)
 	}

@@ -58,13 +58,12 @@ func (s *Server) getVolume(r *http.Request) (response, error) {
 // createVolume creates a volume on the node of the manager that answers.
 func (s *Server) createVolume(r *http.Request) (response, error) {
 	var in volume.CreateRequest
-	raw, err := readBody(r, &in)
-	if err != nil {
+	if _, err := readBody(r, &in); err != nil {
 		return response{}, err
 	}
 	req := &controlv1.CreateVolumeRequest{RequestId: requestID(), Name: in.Name, Node: "self", Labels: in.Labels, Driver: in.Driver, Options: in.DriverOpts}
 	kept := volume.CreateRequest{Name: req.GetName(), Labels: req.GetLabels(), Driver: req.GetDriver(), DriverOpts: req.GetOptions()}
-	if err := checkServed("volume create", raw, kept); err != nil {
+	if err := checkServed("volume create", in, kept); err != nil {
 		return response{}, err
 	}
 	resp, err := s.api.CreateVolume(r.Context(), req)
