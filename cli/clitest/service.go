@@ -34,7 +34,7 @@ func (s *Swarm) CreateService(_ context.Context, q *controlv1.CreateServiceReque
 			return nil, err
 		}
 		s.choosePorts(q.GetSpec(), q.GetTemplate())
-		s.add(q.GetSpec(), q.GetTemplate())
+		s.add(q.GetSpec(), q.GetTemplate()).Service.DockerSpelling = q.GetDockerSpelling()
 		s.Auth = q.GetRegistryAuth()
 	}
 	// The service exists despite an error from Fail, as if the response had been lost.

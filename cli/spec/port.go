@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -18,12 +19,6 @@ import (
 const (
 	ingressMode = "ingress"
 	hostMode    = "host"
-)
-
-// Managers choose from these ports if a flag leaves the published port open.
-const (
-	firstChosenPort = 30000
-	lastChosenPort  = 32767
 )
 
 // A port is one published port of a service.
@@ -97,7 +92,7 @@ func (p *parser) newPorts(name string, old []port) (out []port) {
 // isChosenAs reports whether the managers have chosen other for p, which has no published number.
 func (p port) isChosenAs(other port) bool {
 	p.published = other.published
-	return p == other && firstChosenPort <= p.published && p.published <= lastChosenPort
+	return p == other && clusterspec.FirstChosenPort <= p.published && p.published <= clusterspec.LastChosenPort
 }
 
 // setPorts stores ports in a fixed order, so that the order of the flags replaces no tasks. name

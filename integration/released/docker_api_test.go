@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"regexp"
 	"strconv"
 	"strings"
@@ -47,6 +48,7 @@ func TestDockerAPIKeepsKeysAndValues(t *testing.T) {
 				continue
 			}
 			was, now := parseJSON(r.T, r.read("output", "docker-api", file)), parseJSON(r.T, w.Body.Bytes())
+			dropDefaultNetwork(was, r.isolatedNetwork())
 			vary := varies["docker-api/"+file]
 			for _, fault := range missingKeys(shapeOf(was), shapeOf(now), vary) {
 				r.Errorf("%s %s: %s", method, path, fault)
@@ -58,6 +60,34 @@ func TestDockerAPIKeepsKeysAndValues(t *testing.T) {
 			}
 		}
 	})
+}
+
+// dropDefaultNetwork corrects the answers of a released version. It listed the network isolated in the spec of a service without
+// networks, so programs that compare specs replaced the service in each run.
+func dropDefaultNetwork(v any, isolated string) {
+	switch v := v.(type) {
+	case []any:
+		for _, item := range v {
+			dropDefaultNetwork(item, isolated)
+		}
+	case map[string]any:
+		if reflect.DeepEqual(v["Networks"], []any{map[string]any{"Target": isolated}}) {
+			delete(v, "Networks")
+		}
+		for _, item := range v {
+			dropDefaultNetwork(item, isolated)
+		}
+	}
+}
+
+// isolatedNetwork returns the id of the network isolated in the stored swarm.
+func (r release) isolatedNetwork() string {
+	for _, n := range parseJSON(r.T, r.read("output", "docker-api", "networks.json")) {
+		if fields, _ := n.(map[string]any); fields["Name"] == "isolated" {
+			return keyOf(n)
+		}
+	}
+	return ""
 }
 
 // execID matches the id of a program in a path, and currentVersion the version of a service. They are other ones in each swarm.

@@ -97,3 +97,12 @@ func DataPathPort(s *modelv1.NetworkSettings) uint32 {
 	}
 	return cmp.Or(s.GetDataPathPort(), port)
 }
+
+// Managers choose from these ports if a request leaves the published port open. They are those of Docker Swarm.
+const (
+	FirstChosenPort = 30000
+	LastChosenPort  = 32767
+)
+
+// MaxSpelling is the most bytes in Service.docker_spelling. Managers refuse a request with more.
+const MaxSpelling = 16 << 10

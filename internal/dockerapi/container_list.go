@@ -66,7 +66,7 @@ func (s *Server) listContainers(r *http.Request) (response, error) {
 		if svc == nil || !hasContainer(v.GetTask()) || !ended && taskstate.Terminal(v.GetTask().GetStatus().GetState()) {
 			continue
 		}
-		if c := containerSummary(v, svc); f.matchContainer(c, names, v.GetTask().GetStatus()) {
+		if c := containerSummary(v, svc); f.matchContainer(c, names, v.GetTask().GetStatus()) && f.matchImage(familiarImage(v.GetImage())) {
 			out = append(out, c)
 		}
 	}
@@ -96,7 +96,7 @@ func (f filters) matchContainer(c container.Summary, names filter.Names, status 
 	}
 	return f.hasPrefix("id", c.ID) && (names.Match(c.Names[0]) || names.Match(strings.TrimPrefix(c.Names[0], "/"))) && f.hasLabels("label", c.Labels) && f.has("status", string(c.State)) &&
 		(len(f["exited"]) == 0 || c.State == container.StateExited && f.has("exited", strconv.Itoa(int(status.GetExitCode())))) &&
-		f.hasAny("network", networks) && f.hasAny("volume", volumes) && f.matchImage(c.Image) && f.has("is-task", "true")
+		f.hasAny("network", networks) && f.hasAny("volume", volumes) && f.has("is-task", "true")
 }
 
 // hasAny reports whether a key has no values, or one of them is in have.

@@ -176,7 +176,7 @@ func (s *Server) createNetwork(r *http.Request) (response, error) {
 	if err := checkServed("network create", in, networkRequest(spec)); err != nil {
 		return response{}, err
 	}
-	if err := s.checkManagers(r.Context(), "network create"); err != nil {
+	if _, err := s.checkManagers(r.Context(), "network create"); err != nil {
 		return response{}, err
 	}
 	resp, err := s.api.CreateNetwork(r.Context(), &controlv1.CreateNetworkRequest{RequestId: requestID(), Spec: spec})

@@ -81,27 +81,29 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	if err := s.checkManagers(r.Context(), "service create"); err != nil {
+	cluster, err := s.checkManagers(r.Context(), "service create")
+	if err != nil {
 		return response{}, err
 	}
+	spelled, warnings := newSpelling(sent, cluster, nil).encode()
 	resp, err := s.api.CreateService(r.Context(), &controlv1.CreateServiceRequest{
-		RequestId: requestID(), Spec: want.spec, Template: want.template, Networks: want.networks, RegistryAuth: auth,
+		RequestId: requestID(), Spec: want.spec, Template: want.template, Networks: want.networks, RegistryAuth: auth, DockerSpelling: spelled,
 	})
 	if err != nil {
 		return response{}, err
 	}
-	warnings := append(resp.GetWarnings(), s.platformWarnings(r.Context(), sent)...)
+	warnings = slices.Concat(resp.GetWarnings(), warnings, s.platformWarnings(r.Context(), sent))
 	return response{status: http.StatusCreated, body: swarm.ServiceCreateResponse{ID: idText(resp.GetId()), Warnings: warnings}}, nil
 }
 
-// checkManagers returns an error while a manager can run the first version, during an upgrade. As the leader, it would
-// silently ignore the settings that it does not know, such as networks and published ports.
-func (s *Server) checkManagers(ctx context.Context, what string) error {
+// checkManagers returns the cluster, or an error while a manager can run the first version, during an upgrade. As the leader,
+// it would silently ignore the settings that it does not know, such as networks and published ports.
+func (s *Server) checkManagers(ctx context.Context, what string) (*modelv1.Cluster, error) {
 	resp, err := s.api.GetCluster(ctx, &controlv1.GetClusterRequest{})
 	if err != nil || resp.GetFeatureLevel().GetAvailable() >= completeLevel {
-		return err
+		return resp.GetCluster(), err
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a manager runs an older version, which would ignore a part of the request", what), "upgrade all managers first")
+	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a manager runs an older version, which would ignore a part of the request", what), "upgrade all managers first")
 }
 
 // completeLevel is the feature level whose managers know every setting that this package translates. The package uses only
@@ -189,20 +191,13 @@ func (s *Server) updateService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	var sent swarm.ServiceSpec
+	var warnings []string
 	image := v.GetPreviousTemplate().GetContainer().GetImage()
 	switch back := r.URL.Query().Get("rollback"); back {
 	case "previous":
 		req.Rollback = true
 	case "", "none":
-		var want serviceSpec
-		if sent, want, err = readService(r, v); err != nil {
-			return response{}, err
-		}
-		if err := s.checkManagers(r.Context(), "service update"); err != nil {
-			return response{}, err
-		}
-		if err := fillUpdate(req, v, want); err != nil {
+		if warnings, err = s.readUpdate(r, req, v); err != nil {
 			return response{}, err
 		}
 		image = req.GetTemplate().GetContainer().GetImage()
@@ -216,7 +211,21 @@ func (s *Server) updateService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	return response{body: swarm.ServiceUpdateResponse{Warnings: append(resp.GetWarnings(), s.platformWarnings(r.Context(), sent)...)}}, nil
+	return response{body: swarm.ServiceUpdateResponse{Warnings: append(resp.GetWarnings(), warnings...)}}, nil
+}
+
+// readUpdate fills in the changes that lead from a service to the spec in a request.
+func (s *Server) readUpdate(r *http.Request, req *controlv1.UpdateServiceRequest, now *controlv1.ServiceView) (warnings []string, err error) {
+	sent, want, err := readService(r, now)
+	if err != nil {
+		return nil, err
+	}
+	cluster, err := s.checkManagers(r.Context(), "service update")
+	if err != nil {
+		return nil, err
+	}
+	req.DockerSpelling, warnings = newSpelling(sent, cluster, now).encode()
+	return append(warnings, s.platformWarnings(r.Context(), sent)...), fillUpdate(req, now, want)
 }
 
 func (s *Server) removeService(r *http.Request) (response, error) {
@@ -235,11 +244,15 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 		UpdateStatus:  dockerUpdateStatus(svc.GetUpdate()),
 		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: v.GetDesired(), CompletedTasks: v.GetCompleted()},
 	}
-	if v.GetPreviousTemplate() != nil {
-		previous := storedSpec(v, v.GetPreviousTemplate(), defaults)
-		out.PreviousSpec = &previous
+	spelled := spellingOf(v)
+	if spelled.keptTemplate(svc) {
+		out.PreviousSpec = new(out.Spec)
+	} else if v.GetPreviousTemplate() != nil {
+		out.PreviousSpec = new(storedSpec(v, v.GetPreviousTemplate(), defaults))
 	}
-	out.Endpoint = swarm.Endpoint{Spec: *out.Spec.EndpointSpec, Ports: out.Spec.EndpointSpec.Ports}
+	out.Endpoint.Spec = *serviceSpec{spec: svc.GetSpec(), template: v.GetTemplate()}.endpointToDocker()
+	out.Endpoint.Ports = out.Endpoint.Spec.Ports
+	out.Endpoint.Spec.Ports = respellPorts(out.Endpoint.Ports, valueOr(spelled.Spec.EndpointSpec, swarm.EndpointSpec{}).Ports)
 	for _, a := range svc.GetVirtualAddresses() {
 		if address := addressIn(a, v.GetNetworks()); address.IsValid() {
 			out.Endpoint.VirtualIPs = append(out.Endpoint.VirtualIPs, swarm.EndpointVirtualIP{NetworkID: idText(a.GetNetwork()), Addr: address})
@@ -253,15 +266,6 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 		out.JobStatus = &swarm.JobStatus{JobIteration: swarm.Version{Index: last.GetNumber()}, LastExecution: timeOf(last.GetStartedAt())}
 	}
 	return out
-}
-
-// storedSpec translates the spec of a service with one of its templates.
-func storedSpec(v *controlv1.ServiceView, t *modelv1.TaskTemplate, defaults bool) swarm.ServiceSpec {
-	spec := serviceSpec{spec: v.GetService().GetSpec(), template: t, networks: networksOf(t)}.toDocker()
-	if !defaults {
-		hideDefaults(&spec)
-	}
-	return spec
 }
 
 // networksOf returns the networks of a template by id, or that of the hosts.

@@ -329,22 +329,3 @@ func defaultUpdate() *modelv1.UpdateConfig {
 		Parallelism: 1, Monitor: int64(5 * time.Second), FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
 	}
 }
-
-// hideDefaults removes the policies that have the defaults, which managers store with each service.
-// Otherwise tools that compare a spec with their own would find a difference.
-func hideDefaults(s *swarm.ServiceSpec) {
-	standard := updateToDocker(defaultUpdate())
-	if s.UpdateConfig != nil && *s.UpdateConfig == *standard {
-		s.UpdateConfig = nil
-	}
-	if s.RollbackConfig != nil && *s.RollbackConfig == *standard {
-		s.RollbackConfig = nil
-	}
-	if p := restartFromDocker(s.TaskTemplate.RestartPolicy); proto.Equal(p, &modelv1.RestartPolicy{
-		Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY, Delay: int64(defaultRestartDelay)}) {
-		s.TaskTemplate.RestartPolicy = nil
-	}
-	if c := s.TaskTemplate.ContainerSpec; c.StopGracePeriod != nil && *c.StopGracePeriod == defaultStopGrace {
-		c.StopGracePeriod = nil
-	}
-}

@@ -156,7 +156,7 @@ const maxSettings = 64
 var accepted = map[string]func(asked, have any) bool{
 	"EndpointSpec.Ports.Name":                               always, // has no effect in Docker either, see spelling
 	"RollbackConfig.FailureAction":                          func(asked, have any) bool { return asked == "rollback" && have == "pause" },
-	"TaskTemplate.ContainerSpec.Image":                      sameImage,
+	"TaskTemplate.ContainerSpec.Image":                      sameFamiliarImage,
 	"TaskTemplate.ContainerSpec.Isolation":                  func(asked, _ any) bool { return asked == "default" },
 	"TaskTemplate.ContainerSpec.Mounts.Consistency":         always, // has no effect on Linux
 	"TaskTemplate.ContainerSpec.Privileges.NoNewPrivileges": always, // holds for every container
@@ -167,7 +167,7 @@ var accepted = map[string]func(asked, have any) bool{
 
 func always(any, any) bool { return true }
 
-func sameImage(asked, have any) bool {
+func sameFamiliarImage(asked, have any) bool {
 	image, ok := asked.(string)
 	return ok && familiarImage(image) == have
 }

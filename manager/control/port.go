@@ -21,10 +21,6 @@ const (
 	// maxServicePorts is the maximum number of published ports of a service.
 	maxServicePorts = 200
 	maxPort         = 65535
-	// Managers choose from these ports if a request leaves the published port open. They are
-	// those of Docker Swarm.
-	firstChosenPort = 30000
-	lastChosenPort  = 32767
 )
 
 // These are the ports that Skep and its operators need on every node.
@@ -71,7 +67,7 @@ func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
 			kept := proto.CloneOf(p)
 			kept.Published = o.GetPublished()
 			free := !slices.ContainsFunc(ports, func(q *modelv1.PublishedPort) bool { return schedule.PortOf(q) == schedule.PortOf(kept) })
-			if proto.Equal(kept, o) && free && o.GetPublished() >= firstChosenPort && o.GetPublished() <= lastChosenPort {
+			if proto.Equal(kept, o) && free && o.GetPublished() >= clusterspec.FirstChosenPort && o.GetPublished() <= clusterspec.LastChosenPort {
 				p.Published = o.GetPublished()
 				break
 			}
@@ -293,16 +289,16 @@ func chooseHostPorts(tx *store.Tx, spec *modelv1.ServiceSpec, tpl *modelv1.TaskT
 // choosePort sets the published port of p to one that neither a service nor one of the others publishes. The search
 // begins at a random port, so that a port is seldom used again soon.
 func choosePort(tx *store.Tx, p *modelv1.PublishedPort, others []*modelv1.PublishedPort) error {
-	const count = lastChosenPort - firstChosenPort + 1
+	const count = clusterspec.LastChosenPort - clusterspec.FirstChosenPort + 1
 	start := rand.N[uint32](count)
 	for i := range uint32(count) {
-		p.Published = firstChosenPort + (start+i)%count
+		p.Published = clusterspec.FirstChosenPort + (start+i)%count
 		taken := slices.ContainsFunc(others, func(o *modelv1.PublishedPort) bool { return o != p && schedule.PortOf(o) == schedule.PortOf(p) })
 		if !taken && portUse(tx.Snapshot, p) == "" && tx.Publisher(p) == nil {
 			return nil
 		}
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "no port from %d to %d is free", firstChosenPort, lastChosenPort),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "no port from %d to %d is free", clusterspec.FirstChosenPort, clusterspec.LastChosenPort),
 		fmt.Sprintf("choose another port: --publish PORT:%d", p.GetTarget()))
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -185,7 +186,7 @@ func TestManagersChooseAPortOfTheTasksNodesThatTheServiceKeeps(t *testing.T) {
 	x := w.create(publishingOnHosts("agent", "80", "81", "9000:9000"))
 	chosen := w.view("agent").GetTemplate().GetHostPorts()
 	for _, p := range chosen[:2] {
-		if p.GetPublished() < firstChosenPort || p.GetPublished() > lastChosenPort || chosen[0].GetPublished() == chosen[1].GetPublished() {
+		if p.GetPublished() < clusterspec.FirstChosenPort || p.GetPublished() > clusterspec.LastChosenPort || chosen[0].GetPublished() == chosen[1].GetPublished() {
 			t.Errorf("ports %v, want different ones from 30000 to 32767", chosen)
 		}
 	}

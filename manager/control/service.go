@@ -140,12 +140,12 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		}
 		spec.Name = name
 		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec))
-		return createService(tx, x, spec, tpl, msg.GetRegistryAuth())
+		return createService(tx, x, spec, tpl, msg)
 	})
 	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: warnings}, err
 }
 
-func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, auth *modelv1.RegistryAuth) error {
+func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, msg *controlv1.CreateServiceRequest) error {
 	name := spec.GetName()
 	if holder, held := tx.Holder(store.ClaimServiceName, name); held {
 		return refuseName(tx.Service(holder), name)
@@ -176,7 +176,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	if err := publishPorts(tx, nil, v, "omit --network host, or publish a port of the task's own node: --publish mode=host,published=PORT,target=PORT"); err != nil {
 		return err
 	}
-	if err := updateAuths(tx, v, auth); err != nil {
+	if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil {
 		return err
 	}
 	return tx.PutService(v)
@@ -214,7 +214,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		}
 		changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
 		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()))
-		if err := updateAuths(tx, v, msg.GetRegistryAuth()); err != nil || proto.Equal(v, old) {
+		if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
 			return err
 		}
 		return tx.PutService(v)

@@ -34,7 +34,7 @@ const (
 	// space and exclusive services.
 	Second uint32 = 2
 	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
-	// volume options, and mounts that wait for the node of a pinned volume.
+	// volume options, mounts that wait for the node of a pinned volume, and the spelling of a service by clients of Docker's API.
 	Third uint32 = 3
 )
 

@@ -1,0 +1,39 @@
+package control
+
+import (
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/manager/featurelevel"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+)
+
+func TestASpellingIsStoredFromLevelThreeAndReplacesNoTask(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.raiseToLevelTwo()
+	w.create(web())
+	step := func(sent, want string) {
+		t.Helper()
+		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.DockerSpelling = []byte(sent) }); err != nil {
+			t.Fatal(err)
+		}
+		if v := w.view("web").GetService(); string(v.GetDockerSpelling()) != want || v.GetTarget() != 1 {
+			t.Errorf("after %q: spelling %q and revision %d, want %q and 1", sent, v.GetDockerSpelling(), v.GetTarget(), want)
+		}
+	}
+	step("one", "")
+	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+	step("two", "two")
+	step("", "two")
+	if got := discoveredService(w.view("web")).GetService().GetDockerSpelling(); len(got) > 0 {
+		t.Errorf("the role discovery sees the spelling %q", got)
+	}
+	err := w.update("web", func(req *controlv1.UpdateServiceRequest) {
+		req.DockerSpelling = make([]byte, clusterspec.MaxSpelling+1)
+	})
+	w.wantRefusal(err, errdefs.IsInvalidArgument, "at most 16384", "")
+}
