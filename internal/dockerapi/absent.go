@@ -27,3 +27,11 @@ func noObject(r *http.Request) (response, error) {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "s/") // "image" or "plugin"
 	return response{}, rpc.Errorf(errdefs.ErrNotFound, "No such %s: %s", kind, rpc.OneLine(name, 100))
 }
+
+// nothingPruned answers a request to remove ended containers, unused images or the cache of builds, so that "docker system prune"
+// goes on to networks and volumes. The nodes remove containers and images themselves.
+func nothingPruned(list string) handler {
+	return func(*http.Request) (response, error) {
+		return response{body: map[string]any{list: []any{}, "SpaceReclaimed": 0}}, nil
+	}
+}

@@ -1,16 +1,27 @@
 package dockerapi_test
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/common"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/system"
+	"github.com/moby/moby/api/types/volume"
+	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // The tests in this file send the requests of programs that were written for Docker.
@@ -47,4 +58,129 @@ func TestNetworksBesideTheTemplateAreServed(t *testing.T) {
 		t.Errorf("networks %v, want %s", web.Spec.TaskTemplate.Networks, front.ID)
 	}
 	c.refused(c.send("POST", "/services/create", strings.Replace(service, `"front"`, `"front","DriverOpts":{"a":"b"}`, 1), nil), 501, "DriverOpts.a: not served")
+}
+
+func TestAnObjectThatIsBeingRemovedIsNotFound(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	c := newClient(t, s)
+	var paths []string
+	for kind, body := range map[string]string{"/networks/": `{"Name":"a"}`, "/secrets/": `{"Name":"b","Data":"b25l"}`, "/configs/": `{"Name":"c","Data":"b25l"}`} {
+		var created common.IDResponse
+		c.send("POST", kind+"create", body, &created)
+		c.send("GET", kind+created.ID, "", new(any))
+		paths = append(paths, kind+created.ID)
+	}
+	s.Edit(func(s *clitest.Swarm) {
+		s.Networks[0].Removing, s.Files[0].Removing, s.Files[1].Removing = true, true, true
+	})
+	for _, path := range paths {
+		c.refused(c.send("GET", path, "", nil), 404, " not found")
+	}
+}
+
+func TestErrorsHaveTheWordsThatClientsCompare(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.AddVolume(0, "data", 0, "db")
+	s.Fail = map[string][]error{
+		"CreateNetwork": {rpc.Errorf(errdefs.ErrAlreadyExists, "network front already exists")},
+		"UpdateNode":    {rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "update out of sequence: node dev02 is at version 9"), "read it again")},
+	}
+	c := newClient(t, s)
+	c.refused(c.send("DELETE", "/volumes/data", "", nil), 409, "volume is in use: volume data is in use by service db")
+	c.refused(c.send("POST", "/networks/create", `{"Name":"front"}`, nil), 409, "network with name front already exists")
+	if w := c.send("POST", "/nodes/dev02/update?version=1", `{"Availability":"drain"}`, nil); !strings.HasSuffix(w.Body.String(), "version 9; read it again: update out of sequence\"}\n") {
+		t.Errorf("an update of an old version: %s, want Docker's words at the end", w.Body)
+	}
+}
+
+func TestEventsSinceZeroAreAllThatTheManagersHave(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.EventMessages = []*controlv1.WatchEventsResponse{{Index: 1}}
+	c := newClient(t, s)
+	for i, tt := range []struct {
+		query   string
+		replays bool
+	}{{"since=0&until=9", true}, {"since=0.000000000&until=9", true}, {"until=9", false}} {
+		c.send("GET", "/events?"+tt.query, "", nil)
+		s.Edit(func(s *clitest.Swarm) {
+			if got := s.EventRequests[i].GetSince(); got > 0 != tt.replays {
+				t.Errorf("%s: the managers get since %d, want past events: %v", tt.query, got, tt.replays)
+			}
+		})
+	}
+}
+
+func TestAManagerThatCannotAnswerDescribesItsNode(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.Fail = map[string][]error{"GetCluster": {rpc.RefuseNotManager(nil)}}
+	c := newClient(t, s, func(cfg *dockerapi.Config) { cfg.Local = promotedDaemon{} })
+	var info system.Info
+	if c.send("GET", "/info", "", &info); info.Name != "dev04" || info.Swarm.LocalNodeState != swarm.LocalNodeStateActive || info.Swarm.ControlAvailable || info.Swarm.Error == "" {
+		t.Errorf("%s has %+v, want an active dev04 without control, and the reason", info.Name, info.Swarm)
+	}
+}
+
+// A promotedDaemon is the daemon of a node that has just become a manager.
+type promotedDaemon struct{ localv1.LocalClient }
+
+func (promotedDaemon) Info(context.Context, *localv1.InfoRequest, ...grpc.CallOption) (*localv1.InfoResponse, error) {
+	return &localv1.InfoResponse{Hostname: "dev04", State: localv1.State_STATE_ACTIVE, Role: modelv1.Role_ROLE_MANAGER}, nil
+}
+
+func TestTheVersionSortsAfterOldVersionsOfDocker(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers())
+	var version system.VersionResponse
+	var info system.Info
+	c.send("GET", "/version", "", &version)
+	c.send("GET", "/info", "", &info)
+	for _, got := range []string{version.Version, info.ServerVersion} {
+		if !strings.HasPrefix(got, "28.2.0+skep.") {
+			t.Errorf("version %q, want that of Docker with the same API, and then that of Skep", got)
+		}
+	}
+}
+
+func TestAChangeOfAContainerNamesTheCommandForItsService(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers().AddPing())
+	for action, want := range map[string]string{
+		"kill?signal=HUP": "docker exec ping.1 kill -s SIGNAL 1", "restart": "docker service update --force ping", "stop": "docker service scale ping=0",
+	} {
+		c.refused(c.send("POST", "/containers/ping.1/"+action, "", nil), 501, "belong to services\nhint: "+want)
+	}
+	c.refused(c.send("POST", "/images/create?fromImage=nginx", "", nil), 501, "docker stack deploy -c FILE NAME")
+}
+
+// TestPruneRemovesVolumesWithoutAName sends the requests of "docker system prune --volumes".
+func TestPruneRemovesVolumesWithoutAName(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	c := newClient(t, s)
+	c.send("POST", "/volumes/create", `{}`, new(any))
+	c.send("POST", "/volumes/create", `{"Name":"named"}`, new(any))
+	s.Edit(func(s *clitest.Swarm) { s.Volumes[0].Volume.Name = "f00d" }) // the managers choose it
+	for _, kind := range []string{"containers", "networks", "volumes", "images", "build"} {
+		c.send("POST", "/"+kind+"/prune", "", new(any))
+	}
+	var left volume.ListResponse
+	if c.send("GET", "/volumes", "", &left); len(left.Volumes) != 1 || left.Volumes[0].Name != "named" {
+		t.Errorf("volumes %+v, want only the one with a name", left.Volumes)
+	}
+}
+
+func TestAContainerShowsItsLimitsAndMounts(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers())
+	c.send("POST", "/services/create", `{"Name":"web","TaskTemplate":{"Resources":{"Limits":{"MemoryBytes":64,"Pids":300},"SwapBytes":32},
+		"ContainerSpec":{"Image":"nginx","Init":false,"Sysctls":{"net.ipv4.ip_nonlocal_bind":"1"},"Mounts":[{"Type":"tmpfs","Target":"/tmp"}]}}}`, new(any))
+	var got container.InspectResponse
+	c.send("GET", "/containers/web.1/json", "", &got)
+	if h := got.HostConfig; h.PidsLimit == nil || *h.PidsLimit != 300 || h.MemorySwap != 96 || len(h.Sysctls) != 1 || len(h.Mounts) != 1 || h.Init == nil || *h.Init {
+		t.Errorf("%+v, want the settings of the service", *h)
+	}
 }

@@ -38,6 +38,7 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 		HostConfig: &container.HostConfig{
 			NetworkMode: networkMode(t), RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyDisabled}, // the managers replace tasks
 			CapAdd: spec.CapabilityAdd, CapDrop: spec.CapabilityDrop, ReadonlyRootfs: spec.ReadOnly, Init: spec.Init, PortBindings: network.PortMap{},
+			Sysctls: spec.Sysctls, Mounts: spec.Mounts, GroupAdd: spec.Groups, OomScoreAdj: int(spec.OomScoreAdj), Resources: containerResources(t.Spec),
 		},
 		Config: &container.Config{
 			Hostname: spec.Hostname, User: spec.User, Tty: spec.TTY, Env: spec.Env, Cmd: spec.Args, Entrypoint: spec.Command, Healthcheck: spec.Healthcheck,
@@ -48,9 +49,6 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 	if command := slices.Concat(spec.Command, spec.Args); len(command) > 0 {
 		out.Path, out.Args = command[0], command[1:]
 	}
-	if r := t.Spec.Resources; r != nil && r.Limits != nil {
-		out.HostConfig.Memory, out.HostConfig.NanoCPUs = r.Limits.MemoryBytes, r.Limits.NanoCPUs
-	}
 	for _, p := range templateOf(v.GetTask(), svc).GetHostPorts() {
 		published := portToDocker(p, swarm.PortConfigPublishModeHost)
 		if port, ok := network.PortFrom(uint16(published.TargetPort), published.Protocol); ok { //nolint:gosec // a port
@@ -59,6 +57,23 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 		}
 	}
 	maps.Copy(out.HostConfig.PortBindings, out.NetworkSettings.Ports)
+	return out
+}
+
+// containerResources returns the limits of a container. MemorySwap is the limit of memory and swap space together.
+func containerResources(t swarm.TaskSpec) container.Resources {
+	out := container.Resources{Ulimits: t.ContainerSpec.Ulimits}
+	r := valueOr(t.Resources, swarm.ResourceRequirements{})
+	limits := valueOr(r.Limits, swarm.Limit{})
+	out.Memory, out.NanoCPUs, out.MemorySwappiness = limits.MemoryBytes, limits.NanoCPUs, r.MemorySwappiness
+	if limits.Pids > 0 {
+		out.PidsLimit = &limits.Pids
+	}
+	if swap := valueOr(r.SwapBytes, 0); swap < 0 {
+		out.MemorySwap = swap
+	} else {
+		out.MemorySwap = limits.MemoryBytes + swap
+	}
 	return out
 }
 

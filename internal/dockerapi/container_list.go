@@ -168,10 +168,20 @@ func runs(v *controlv1.TaskView) int {
 // refuseContainer refuses to change a container. Clients that wait for the end of a container expect to hear
 // that it does not exist.
 func (s *Server) refuseContainer(r *http.Request) (response, error) {
-	if _, _, err := s.container(r.Context(), r.PathValue("id")); err != nil {
+	v, _, err := s.container(r.Context(), r.PathValue("id"))
+	if err != nil {
 		return response{}, err
 	}
-	return response{}, refuseRoute(r)
+	hint := "docker service update " + v.GetServiceName() + " changes all its containers"
+	switch action := r.PathValue("action"); {
+	case action == "kill" && r.URL.Query().Get("signal") != "":
+		hint = "docker exec " + taskName(v) + " kill -s SIGNAL 1"
+	case action == "kill", action == "restart":
+		hint = "docker service update --force " + v.GetServiceName()
+	case action == "stop", r.Method == http.MethodDelete:
+		hint = "docker service scale " + v.GetServiceName() + "=0, or docker service rm " + v.GetServiceName()
+	}
+	return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "%v", refuseRoute(r)), hint)
 }
 
 func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) container.Summary {

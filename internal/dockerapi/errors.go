@@ -18,11 +18,39 @@ func writeError(w http.ResponseWriter, err error) {
 
 // errorMessage returns an error with its hint on a second line, which the docker command prints too.
 func errorMessage(err error) string {
-	message := err.Error()
-	if hint := rpc.HintOf(err); hint != "" {
+	message, hint := err.Error(), rpc.HintOf(err)
+	if detail, ok := strings.CutPrefix(message, outOfSequence+": "); ok && hint != "" { // clients expect these words at the end
+		return detail + "; " + hint + ": " + outOfSequence
+	}
+	for _, w := range dockersWords {
+		if strings.HasPrefix(message, w.ours) {
+			message = w.dockers + ": " + message
+		}
+	}
+	if hint != "" {
 		message += "\nhint: " + hint
 	}
 	return message
+}
+
+// outOfSequence begins the error of a change that is based on an old version of its object.
+const outOfSequence = "update out of sequence"
+
+// dockersWords lists words that clients search in errors, by the beginning of the daemon's error.
+var dockersWords = []struct{ ours, dockers string }{
+	{"this node is not locked", "swarm is not locked"},
+	{"this manager is locked", "Swarm is encrypted and needs to be unlocked"},
+	{"token: ", "invalid join token"},
+}
+
+// notFound returns the error for an object that is being removed. The managers still have it, but for clients it is gone.
+func notFound(kind, ref string) error {
+	return rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", kind, rpc.OneLine(ref, 100))
+}
+
+// withWords returns an error of a kind that begins with the words by which clients know it.
+func withWords(kind error, words string, err error) error {
+	return rpc.Refuse(rpc.Errorf(kind, "%s: %v", words, err), rpc.HintOf(err))
 }
 
 // statusOf returns the HTTP status for an error of the control API.
@@ -58,9 +86,11 @@ func statusOf(err error) int {
 // refusals lists requests of Docker that a swarm does not serve, by the first part of the path, each
 // with the reason and a hint.
 var refusals = []struct{ path, why, hint string }{
+	{"/containers/create", "a swarm's containers belong to services", "docker service create IMAGE; for a Compose file: docker stack deploy -c FILE NAME"},
 	{"/containers", "a swarm's containers belong to services", "docker service create IMAGE"},
 	{"/networks", "the networks of a container are those of its service", "docker service update --network-add NETWORK SERVICE, or --network-rm"},
 	{"/build", "a swarm does not build images", "build the image with another Docker context, and push it to a registry"},
+	{"/images/create", "the nodes pull images when their tasks need them", "docker service create IMAGE; for a Compose file: docker stack deploy -c FILE NAME"},
 	{"/images", "the nodes pull images when their tasks need them", "ctl image ls and ctl image prune show and remove the images of a node"},
 	{"/swarm", "a node creates, joins, leaves and unlocks a swarm itself", "run ctl swarm init, join, leave or unlock on the node"},
 	{"/plugins", "a swarm has no plugins", ""},

@@ -60,6 +60,9 @@ func readEventsRequest(r *http.Request) (filters, *controlv1.WatchEventsRequest,
 	if req.Since, err = readTime(r, "since"); err != nil {
 		return nil, nil, err
 	}
+	if req.GetSince() == 0 && r.URL.Query().Get("since") != "" { // all that the managers have; for them 0 means none
+		req.Since = 1
+	}
 	req.Until, err = readTime(r, "until")
 	return f, req, err
 }

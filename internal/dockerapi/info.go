@@ -21,24 +21,39 @@ const product = "Skep"
 
 func serverName() string { return product + "/" + version.Version + " (linux)" }
 
+// engineVersion returns the version of Docker that has the newest version of the API, followed by that of Skep. Clients compare it
+// with versions of Docker to decide what they can use.
+func engineVersion(own string) string { return "28.2.0+skep." + own }
+
 // version returns the versions of this server. It has no components: the docker command prints
 // only those if there are any.
 func (s *Server) version(*http.Request) (response, error) {
 	return response{body: system.VersionResponse{
-		Platform: system.PlatformInfo{Name: product}, Version: version.Version,
+		Platform: system.PlatformInfo{Name: product}, Version: engineVersion(version.Version),
 		APIVersion: apiVersion(newestMinor), MinAPIVersion: apiVersion(oldestMinor),
 		Os: "linux", Arch: runtime.GOARCH, GoVersion: runtime.Version(),
 	}}, nil
 }
 
-// info returns the swarm, and the manager that answers.
+// info returns the swarm, and the manager that answers. A node whose manager cannot answer describes itself, with the reason.
 func (s *Server) info(r *http.Request) (response, error) {
-	if s.local != nil {
-		own, err := s.local.Info(r.Context(), &localv1.InfoRequest{})
-		if err != nil || own.GetState() != localv1.State_STATE_ACTIVE || own.GetRole() != modelv1.Role_ROLE_MANAGER {
-			return response{body: nodeInfo(own)}, err
-		}
+	if s.local == nil {
+		return s.managerInfo(r)
 	}
+	own, err := s.local.Info(r.Context(), &localv1.InfoRequest{})
+	if err != nil || own.GetState() != localv1.State_STATE_ACTIVE || own.GetRole() != modelv1.Role_ROLE_MANAGER {
+		return response{body: nodeInfo(own)}, err
+	}
+	resp, err := s.managerInfo(r)
+	if err == nil || statusOf(err) != http.StatusServiceUnavailable {
+		return resp, err
+	}
+	info := nodeInfo(own)
+	info.Swarm.Error = err.Error()
+	return response{body: info}, nil
+}
+
+func (s *Server) managerInfo(r *http.Request) (response, error) {
 	cluster, err := s.api.GetCluster(r.Context(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		return response{}, err
@@ -57,7 +72,7 @@ func (s *Server) info(r *http.Request) (response, error) {
 func dockerInfo(cluster *controlv1.GetClusterResponse, self *modelv1.Node, tasks []*controlv1.TaskView) system.Info {
 	d := self.GetDescription()
 	info := system.Info{
-		ID: idText(self.GetId()), Name: cmp.Or(self.GetSpec().GetName(), d.GetHostname()), ServerVersion: d.GetVersion(),
+		ID: idText(self.GetId()), Name: cmp.Or(self.GetSpec().GetName(), d.GetHostname()), ServerVersion: engineVersion(d.GetVersion()),
 		OSType: "linux", OperatingSystem: d.GetOs(), Architecture: d.GetArchitecture(),
 		NCPU: int(d.GetResources().GetNanoCpus() / 1e9), MemTotal: d.GetResources().GetMemoryBytes(),
 		SystemTime: time.Now().UTC().Format(time.RFC3339Nano), LoggingDriver: "local", DefaultRuntime: "runc",

@@ -116,7 +116,7 @@ func availabilityText(a modelv1.Availability) swarm.NodeAvailability {
 // nodeInfo describes a node that is no manager, or in no swarm, by what its daemon knows.
 func nodeInfo(own *localv1.InfoResponse) system.Info {
 	info := dockerInfo(nil, &modelv1.Node{Id: own.GetNode(), Description: own.GetDescription()}, nil)
-	info.Name, info.ServerVersion = own.GetHostname(), own.GetVersion()
+	info.Name, info.ServerVersion = own.GetHostname(), engineVersion(own.GetVersion())
 	info.ContainersRunning, info.Containers = int(own.GetRunning()), int(own.GetRunning())
 	info.Swarm = swarm.Info{
 		NodeID: idText(own.GetNode()), NodeAddr: own.GetAddress(), Error: own.GetError(), RemoteManagers: []swarm.Peer{},

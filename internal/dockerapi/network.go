@@ -85,6 +85,9 @@ func (s *Server) getNetwork(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	if resp.GetNetwork().GetRemoving() {
+		return response{}, notFound("network", ref)
+	}
 	out := network.Inspect{Network: dockerNetwork(resp.GetNetwork())}
 	if out.Containers, err = s.containersIn(r.Context(), resp.GetNetwork()); err == nil && isSet(r, "verbose") {
 		out.Services, err = s.servicesIn(r.Context(), resp.GetNetwork())
@@ -180,6 +183,9 @@ func (s *Server) createNetwork(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	resp, err := s.api.CreateNetwork(r.Context(), &controlv1.CreateNetworkRequest{RequestId: requestID(), Spec: spec})
+	if errdefs.IsAlreadyExists(err) && strings.HasSuffix(err.Error(), " already exists") { // and not one of its subnets
+		err = rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network with name %s already exists", spec.GetName()), rpc.HintOf(err))
+	}
 	if err != nil {
 		return response{}, err
 	}

@@ -64,6 +64,9 @@ func TestTheRoleIsCheckedBeforeTheBodyIsRead(t *testing.T) {
 		"POST /swarm/unlock":             true,
 		"POST /containers/{id}/{action}": true, // not supported for any role, as is the next one
 		"DELETE /containers/{id}":        true,
+		"POST /containers/prune":         true, // changes nothing and reads no body, as do the next two
+		"POST /images/prune":             true,
+		"POST /build/prune":              true,
 	}
 	for route := range New(Config{}).routes() {
 		method, target := routePath(route)

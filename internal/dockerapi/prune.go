@@ -57,8 +57,9 @@ func (s *Server) pruneVolumes(r *http.Request) (response, error) {
 	out := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, v := range all {
 		from := v.GetVolume()
+		_, unnamed := from.GetLabels()[anonymousLabel]
 		if len(v.GetServices()) > 0 || v.GetPinned() || len(from.GetId()) > 0 || !selected.Matches(from.GetLabels(), 0) ||
-			!from.GetAnonymous() && (len(f["all"]) == 0 || !isTrue(f["all"][0])) {
+			!from.GetAnonymous() && !unnamed && (len(f["all"]) == 0 || !isTrue(f["all"][0])) {
 			continue
 		}
 		ref := v.GetNodeName() + "/" + from.GetName()

@@ -40,6 +40,9 @@ func (s *Server) getSecret(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	if resp.GetSecret().GetRemoving() {
+		return response{}, notFound("secret", r.PathValue("id"))
+	}
 	return response{body: dockerSecret(resp.GetSecret())}, nil
 }
 
@@ -133,6 +136,9 @@ func (s *Server) getConfig(r *http.Request) (response, error) {
 	resp, err := s.api.GetConfig(r.Context(), &controlv1.GetConfigRequest{Ref: r.PathValue("id")})
 	if err != nil {
 		return response{}, err
+	}
+	if resp.GetConfig().GetRemoving() {
+		return response{}, notFound("config", r.PathValue("id"))
 	}
 	return response{body: dockerConfig(resp.GetConfig())}, nil
 }

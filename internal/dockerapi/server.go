@@ -207,6 +207,9 @@ func (s *Server) answers() map[string]handler {
 		"GET /plugins":           emptyList,
 		"GET /plugins/{name...}": noObject,
 		"GET /system/df":         diskUsage,
+		"POST /containers/prune": nothingPruned("ContainersDeleted"),
+		"POST /images/prune":     nothingPruned("ImagesDeleted"),
+		"POST /build/prune":      nothingPruned("CachesDeleted"),
 	}
 }
 

@@ -67,7 +67,7 @@ func (s *Server) getService(r *http.Request) (response, error) {
 func (s *Server) service(ctx context.Context, ref string) (*controlv1.ServiceView, error) {
 	resp, err := s.api.GetService(ctx, &controlv1.GetServiceRequest{Ref: ref})
 	if err == nil && resp.GetService().GetService().GetRemoving() {
-		return nil, rpc.Errorf(errdefs.ErrNotFound, "service %s not found", ref)
+		return nil, notFound("service", ref)
 	}
 	return resp.GetService(), err
 }

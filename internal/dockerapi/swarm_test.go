@@ -143,7 +143,7 @@ func TestWrongSettingsOfTheSwarmAreRefused(t *testing.T) {
 		want        string
 	}{
 		{"version=0", `{}`, 400, "update out of sequence"},
-		{"version=6", `{}`, 409, "update out of sequence: the swarm's settings have version "},
+		{"version=6", `{}`, 409, "the change is based on version 6; read them again and repeat the change: update out of sequence"},
 		{current, `{"Orchestration":{"TaskHistoryRetentionLimit":0}}`, 400, "task history limit 0: want 1 or more"},
 		{current, `{"Raft":{"ElectionTick":20,"HeartbeatTick":1}}`, 501, "swarm update: Raft.ElectionTick: not served"},
 		{current, `{"CAConfig":{"SigningCACert":"PEM"}}`, 501, "CAConfig.SigningCACert: not served by this version\nhint: ctl swarm ca"},

@@ -2,6 +2,7 @@ package dockerapi
 
 import (
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -55,6 +56,9 @@ func (s *Server) getVolume(r *http.Request) (response, error) {
 	return response{body: dockerVolume(resp.GetVolume())}, nil
 }
 
+// anonymousLabel marks a volume that a client has created without a name, as in Docker.
+const anonymousLabel = "com.docker.volume.anonymous"
+
 // createVolume creates a volume on the node of the manager that answers.
 func (s *Server) createVolume(r *http.Request) (response, error) {
 	var in volume.CreateRequest
@@ -65,6 +69,10 @@ func (s *Server) createVolume(r *http.Request) (response, error) {
 	kept := volume.CreateRequest{Name: req.GetName(), Labels: req.GetLabels(), Driver: req.GetDriver(), DriverOpts: req.GetOptions()}
 	if err := checkServed("volume create", in, kept); err != nil {
 		return response{}, err
+	}
+	if in.Name == "" {
+		req.Labels = orEmpty(req.GetLabels())
+		req.Labels[anonymousLabel] = ""
 	}
 	resp, err := s.api.CreateVolume(r.Context(), req)
 	if err != nil {
@@ -77,6 +85,9 @@ func (s *Server) removeVolume(r *http.Request) (response, error) {
 	_, err := s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: r.PathValue("name")})
 	if errdefs.IsNotFound(err) && isSet(r, "force") { // as in Docker
 		err = nil
+	}
+	if errdefs.IsFailedPrecondition(err) && strings.Contains(err.Error(), " is in use by ") { // Terraform then tries again
+		err = withWords(errdefs.ErrConflict, "volume is in use", err)
 	}
 	return response{status: http.StatusNoContent}, err
 }
