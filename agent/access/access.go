@@ -9,6 +9,10 @@
 package access
 
 import (
+	"context"
+	"errors"
+	"time"
+
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
@@ -31,17 +35,42 @@ type Server struct {
 	Cluster, Node id.ID
 	// Retries returns the reason for each task of which the agent retries a step. May be nil.
 	Retries func() map[id.ID]string
+	// IsStarting reports whether the agent is starting the container of a task. If nil, requests do not wait for that.
+	IsStarting func(task id.ID) bool
+}
+
+// Clients list a container from the moment at which its task is starting. A request for it then asks every startPause
+// whether it runs, and fails after startWait.
+const (
+	startPause = 50 * time.Millisecond
+	startWait  = 4 * time.Second
+)
+
+// onceStarted returns the result of use, which it repeats while the container of a task is about to run.
+func onceStarted[T any](ctx context.Context, s *Server, task id.ID, use func() (T, error)) (T, error) {
+	for end := time.Now().Add(startWait); ; {
+		starting := s.IsStarting != nil && s.IsStarting(task) // before the attempt, because the start can end during it
+		result, err := use()
+		if !starting || !errors.Is(err, exec.ErrGone) || !time.Now().Before(end) {
+			return result, err
+		}
+		select {
+		case <-time.After(startPause):
+		case <-ctx.Done():
+			return result, err
+		}
+	}
 }
 
 var errNotRunning = rpc.Errorf(errdefs.ErrFailedPrecondition, "the container of the task is not running")
 
-// task returns the controller of the container of a task.
-func (s *Server) task(ref string) (exec.Controller, error) {
+// task returns the id of a task and the controller of its container.
+func (s *Server) task(ref string) (id.ID, exec.Controller, error) {
 	task, err := id.Parse(ref)
 	if err != nil {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q: want an id", ref)
+		return task, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q: want an id", ref)
 	}
-	return s.Runtime.Task(exec.Spec{Cluster: s.Cluster, Node: s.Node, Task: task}), nil
+	return task, s.Runtime.Task(exec.Spec{Cluster: s.Cluster, Node: s.Node, Task: task}), nil
 }
 
 func decode(request []byte, m proto.Message) error {

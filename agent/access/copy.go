@@ -30,7 +30,7 @@ func (s *Server) openRoot(ctx context.Context, ref string) (*tarcopy.Tree, error
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q: want an id", ref)
 	}
-	root, err := rt.OpenRoot(ctx, task)
+	root, err := onceStarted(ctx, s, task, func() (*tarcopy.Tree, error) { return rt.OpenRoot(ctx, task) })
 	if errors.Is(err, exec.ErrGone) {
 		return nil, errNotRunning
 	}

@@ -31,7 +31,7 @@ func (s *Server) Exec(ctx context.Context, request []byte, stream Stream) error 
 	if err := decode(request, start); err != nil {
 		return err
 	}
-	task, err := s.task(start.GetRef())
+	task, container, err := s.task(start.GetRef())
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *Server) Exec(ctx context.Context, request []byte, stream Stream) error 
 	// The end of the context ends the process. A client that breaks the protocol ends it, too.
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	process, err := task.Exec(ctx, spec)
+	process, err := onceStarted(ctx, s, task, func() (exec.Process, error) { return container.Exec(ctx, spec) })
 	if err != nil {
 		return sendFailure(stream, err)
 	}

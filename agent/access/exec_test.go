@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -199,5 +200,32 @@ func TestAProgramThatDoesNotStartHasAnExitStatus(t *testing.T) {
 	err := (&Server{Runtime: &fakeRuntime{err: exec.ErrGone}}).Exec(t.Context(), nil, newStream(t.Context()))
 	if !errdefs.IsInvalidArgument(err) {
 		t.Errorf("request without a task: %v", err)
+	}
+}
+
+func TestExecWaitsForAContainerThatIsStarting(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		starting        bool
+		runsAfter, took time.Duration
+		want            error
+	}{
+		"it runs soon":  {true, time.Second, time.Second, nil},
+		"it never runs": {true, time.Hour, startWait, errNotRunning},
+		"it has ended":  {false, time.Hour, 0, errNotRunning},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began, runtime := time.Now(), &fakeRuntime{program: func(*fakeProcess) exec.Exit { return exec.Exit{} }, err: exec.ErrGone}
+			server := &Server{Runtime: runtime, IsStarting: func(id.ID) bool {
+				if time.Since(began) >= tt.runsAfter {
+					runtime.err = nil
+				}
+				return tt.starting
+			}}
+			request, _ := proto.Marshal(&controlv1.ExecStart{Ref: id.New().String(), Command: []string{"x"}, Detach: true})
+			if err := server.Exec(t.Context(), request, newStream(t.Context())); !errors.Is(err, tt.want) || time.Since(began) != tt.took {
+				t.Errorf("%s: %v after %v, want %v after %v", name, err, time.Since(began), tt.want, tt.took)
+			}
+		})
 	}
 }

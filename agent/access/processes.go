@@ -17,7 +17,7 @@ type processRuntime interface {
 }
 
 // Processes returns the processes in the container of a task.
-func (s *Server) Processes(_ context.Context, req *controlv1.ListProcessesRequest) (*controlv1.ListProcessesResponse, error) {
+func (s *Server) Processes(ctx context.Context, req *controlv1.ListProcessesRequest) (*controlv1.ListProcessesResponse, error) {
 	rt, ok := s.Runtime.(processRuntime)
 	if !ok {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "the runtime of this node does not list processes")
@@ -26,7 +26,7 @@ func (s *Server) Processes(_ context.Context, req *controlv1.ListProcessesReques
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q: want an id", req.GetRef())
 	}
-	found, err := rt.Processes(task)
+	found, err := onceStarted(ctx, s, task, func() ([]exec.ProcessInfo, error) { return rt.Processes(task) })
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
 	}

@@ -100,6 +100,12 @@ func (w *Worker) reportUnacknowledged() {
 	}
 }
 
+// IsStarting reports whether the container of a task is being started, or is not healthy yet.
+func (w *Worker) IsStarting(t id.ID) bool {
+	status, _ := w.status(t)
+	return status.GetState() == taskstate.Starting
+}
+
 // status returns a task's known status, and whether the task is assigned.
 func (w *Worker) status(t id.ID) (*modelv1.TaskStatus, bool) {
 	w.mu.Lock()

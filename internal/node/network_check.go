@@ -33,7 +33,10 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 
 // streamHandlers returns the handlers for the streams that managers open to this node.
 func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
-	server := &access.Server{Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node, Retries: func() map[id.ID]string { return l.agent.Retries() }}
+	server := &access.Server{
+		Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node,
+		Retries: func() map[id.ID]string { return l.agent.Retries() }, IsStarting: func(task id.ID) bool { return l.agent.IsStarting(task) },
+	}
 	return map[dispatchv1.StreamKind]streams.Handler{
 		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(l.checkNetwork),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(l.node.volumes.List),
