@@ -68,7 +68,10 @@ const (
 	MetadataAllowed = "allow"
 )
 
-// AllowsMetadata reports whether a network has that option.
+// EncryptedOption is the option of a network by which users of Docker ask for encryption. Here that is a setting of the swarm.
+const EncryptedOption = "encrypted"
+
+// AllowsMetadata reports whether a network has the option MetadataOption.
 func AllowsMetadata(s *modelv1.NetworkSpec) bool {
 	return s.GetOptions()[MetadataOption] == MetadataAllowed
 }

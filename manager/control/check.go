@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -129,7 +130,7 @@ func sharedBlock(subnet netip.Prefix, n *modelv1.Network) (block netip.Prefix, s
 func CheckNetwork(spec *modelv1.NetworkSpec) error {
 	options := make(map[string]string)
 	for key, value := range spec.GetOptions() {
-		if key != "encrypted" {
+		if key != clusterspec.EncryptedOption {
 			options[key] = value
 		}
 	}

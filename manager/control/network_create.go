@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -32,6 +33,9 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 			return x, err
 		}
 		spec, subnets, err = checkNetwork(withoutEncrypted(snap.Cluster().GetSpec(), msg.GetSpec()))
+		if value, has := msg.GetSpec().GetOptions()[clusterspec.EncryptedOption]; has && err == nil && featurelevel.OfCluster(snap.Cluster()) >= featurelevel.Third {
+			keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
+		}
 		return id.New(), err
 	}
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
@@ -42,6 +46,13 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 	}
 	snap := s.snapshot()
 	return &controlv1.CreateNetworkResponse{Id: a.object.Bytes(), Warnings: subnetWarnings(snap, snap.Network(a.object))}, nil
+}
+
+func keepOption(spec *modelv1.NetworkSpec, key, value string) {
+	if spec.Options == nil {
+		spec.Options = map[string]string{}
+	}
+	spec.Options[key] = value
 }
 
 // checkNetwork returns a copy of spec with normalised subnets, or one error with all faults.
@@ -72,14 +83,14 @@ func checkNetwork(spec *modelv1.NetworkSpec) (*modelv1.NetworkSpec, []netip.Pref
 
 // withoutEncrypted returns spec without Docker's option "encrypted" if the swarm encrypts all networks anyway.
 func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *modelv1.NetworkSpec {
-	value, has := spec.GetOptions()["encrypted"]
+	value, has := spec.GetOptions()[clusterspec.EncryptedOption]
 	wanted, err := strconv.ParseBool(cmp.Or(strings.TrimSpace(value), "true"))
 	off := cluster.GetNetworks().GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
 	if !has || !wanted || err != nil || off {
 		return spec
 	}
 	spec = proto.CloneOf(spec)
-	delete(spec.Options, "encrypted")
+	delete(spec.Options, clusterspec.EncryptedOption)
 	return spec
 }
 
@@ -91,7 +102,7 @@ func (f *validationErrors) networkOption(spec *modelv1.NetworkSpec, key string) 
 		spec.Options[key] = strings.ToLower(strings.TrimSpace(value))
 		f.check(clusterspec.AllowsMetadata(spec), "option %q: want metadata=allow", text)
 		f.check(!spec.GetInternal(), "option %q: the containers of an internal network reach no address outside of it", text)
-	case "encrypted":
+	case clusterspec.EncryptedOption:
 		f.check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
 	case "com.docker.network.driver.mtu", "mtu":
 		f.check(false, "option %q: the size of packets is a setting of the swarm, not of a network: ctl swarm update --data-path-mtu", text)

@@ -213,6 +213,14 @@ func TestTheOptionEncryptedIsAcceptedWhileTheSwarmEncrypts(t *testing.T) {
 		}
 	}
 	w.wantRefusal(create("plain", "false"), errdefs.IsInvalidArgument, refusal, "")
+	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
+	if err := create("kept", ""); err != nil {
+		t.Fatal(err)
+	}
+	resp, err := w.GetNetwork(w.ctx(), &controlv1.GetNetworkRequest{Ref: "kept"})
+	if got := fmt.Sprint(resp.GetNetwork().GetSpec().GetOptions()); err != nil || got != "map[encrypted:]" {
+		t.Errorf("options %s (%v), want the option as it was given", got, err)
+	}
 }
 
 func TestTheOptionMetadataCanOnlyBeAllow(t *testing.T) {

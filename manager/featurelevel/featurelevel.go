@@ -34,7 +34,8 @@ const (
 	// space and exclusive services.
 	Second uint32 = 2
 	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
-	// volume options, mounts that wait for the node of a pinned volume, and the spelling of a service by clients of Docker's API.
+	// volume options, mounts that wait for the node of a pinned volume, the spelling of a service by clients of Docker's API,
+	// and the option encrypted of networks.
 	Third uint32 = 3
 )
 
