@@ -216,7 +216,7 @@ cli: build $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) ## scripts that run ctl, most w
 	$(call phase,cli,PATH="$$PATH:$(dir $(DOCKER))" SKEP_CFSSL=$(CFSSL) $(call gotest,cli) -count=1 ./integration/cli/...)
 
 released: $(GOTESTSUM) ## data and clients of the released versions still work
-	$(call phase,released,$(call gotest,released) ./integration/released/...)
+	$(call phase,released,$(call gotest,released) -count=1 ./integration/released/...)
 
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)

@@ -61,7 +61,7 @@ func (r release) serve(m *manager) *swarm {
 	}
 	localv1.RegisterLocalServer(server, localDaemon(snap, self))
 	server.Offer(&controlv1.Control_ServiceDesc)
-	server.Mount(&controlv1.Control_ServiceDesc, api)
+	server.Mount(&controlv1.Control_ServiceDesc, stoppedClock{api, r.savedAt()})
 
 	dir, err := os.MkdirTemp("", "ctl") // TempDir may be too long for a socket's path
 	if err != nil {
