@@ -64,7 +64,7 @@ const electionTime = 2 * time.Second
 // Read makes a reading call. If a host cannot serve it, Read tries the others. With several
 // hosts, it retries all of them for electionTime.
 func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, false, func(api controlv1.ControlClient) (err error) {
+	err = c.retry(ctx, reading, func(api controlv1.ControlClient) (err error) {
 		var header metadata.MD
 		if a, err = method(api, ctx, q, grpc.Header(&header)); err == nil {
 			c.markStale(header)
@@ -78,7 +78,7 @@ func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A
 // outcome is unknown or no manager can serve it. It returns an error about a missing
 // quorum or manager only if every host does and no earlier attempt may have succeeded.
 func Change[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, true, func(api controlv1.ControlClient) (err error) {
+	err = c.retry(ctx, changing, func(api controlv1.ControlClient) (err error) {
 		a, err = method(api, ctx, q)
 		return err
 	})
@@ -110,16 +110,33 @@ func classify(err error) outcome {
 	return final
 }
 
+// A callKind states how retry treats a call.
+type callKind struct {
+	// change is true if the call changes the swarm.
+	change bool
+	// patience is how long the manager may be silent while another one answers. 0: until the keepalive fails.
+	patience time.Duration
+}
+
+var (
+	reading  = callKind{patience: readPatience}
+	changing = callKind{change: true, patience: longPatience}
+	// opening is the start of a stream that no other manager can continue.
+	opening = callKind{}
+)
+
 // retry repeats call, at other hosts if there are any, until its outcome is final, all hosts
 // refuse it, or the time is over.
-func (c *Conn) retry(ctx context.Context, change bool, call func(controlv1.ControlClient) error) error {
+func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.ControlClient) error) error {
 	if err := c.open(ctx); err != nil {
 		return err
 	}
 	defer func() { c.unsure = false }()
-	began, pause, refused := time.Now(), firstPause, 0
+	change, began, pause, refused := kind.change, time.Now(), firstPause, 0
 	for tries := 1; ; tries++ {
+		stop := c.watchSilence(ctx, kind.patience)
 		err := call(controlv1.NewControlClient(c.cc))
+		stop()
 		result := classify(err)
 		if result == final {
 			return err
@@ -181,7 +198,8 @@ func (c *Conn) hasQuorum(ctx context.Context) bool {
 
 // Watch opens a stream at the current host. broke is the error of the previous stream, or
 // nil. If a retry or another host may help, Watch waits and reconnects until ctx ends.
-// Otherwise it returns broke.
+// Otherwise it returns broke. The stream also breaks if its manager is silent for longPatience while
+// another one answers.
 func Watch[Q, S any](ctx context.Context, c *Conn, method Method[Q, S], q Q, broke error) (s S, err error) {
 	if broke != nil {
 		if !c.recoverable(ctx, broke) {
@@ -199,6 +217,8 @@ func Watch[Q, S any](ctx context.Context, c *Conn, method Method[Q, S], q Q, bro
 	if err := c.open(ctx); err != nil {
 		return s, err
 	}
+	c.unwatch()
+	c.stopWatch = c.watchSilence(ctx, longPatience)
 	return method(controlv1.NewControlClient(c.cc), ctx, q)
 }
 

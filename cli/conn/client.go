@@ -80,7 +80,7 @@ func (k *Client) Invoke(ctx context.Context, method string, q, a any, opts ...gr
 		ctx, stop = context.WithTimeout(ctx, AnswerTimeout)
 		defer stop()
 	}
-	err = c.retry(ctx, isChange(q), func(controlv1.ControlClient) error { return c.cc.Invoke(ctx, method, q, a, opts...) })
+	err = c.retry(ctx, kindOf(q), func(controlv1.ControlClient) error { return c.cc.Invoke(ctx, method, q, a, opts...) })
 	k.put(c, err)
 	return withRPCHint(err)
 }
@@ -126,10 +126,12 @@ func (k localClient) Invoke(ctx context.Context, method string, q, a any, opts .
 	return withRPCHint(err)
 }
 
-// isChange reports whether a request changes the swarm: only those have an id.
-func isChange(q any) bool {
-	m, ok := q.(proto.Message)
-	return ok && m.ProtoReflect().Descriptor().Fields().ByName("request_id") != nil
+// kindOf returns whether a request reads or changes the swarm: only changes have an id.
+func kindOf(q any) callKind {
+	if m, ok := q.(proto.Message); ok && m.ProtoReflect().Descriptor().Fields().ByName("request_id") != nil {
+		return changing
+	}
+	return reading
 }
 
 // take returns a connection that no other call uses.

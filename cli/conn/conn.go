@@ -34,10 +34,12 @@ type Conn struct {
 	remote         Remote
 	current        int // index of the current host
 	cc             *grpc.ClientConn
-	contact        bool // false if the current host is a manager without contact to the quorum
-	unsure         bool // the current change may have been made: switch only to hosts that see the same caller
-	warnedStale    bool // the warning about stale answers was printed
-	warnedRotation bool // the warning about the root rotation was printed
+	attempt        *attempt // has made cc; nil for a socket
+	stopWatch      func()   // ends watchSilence for the last stream of Watch; may be nil
+	contact        bool     // false if the current host is a manager without contact to the quorum
+	unsure         bool     // the current change may have been made: switch only to hosts that see the same caller
+	warnedStale    bool     // the warning about stale answers was printed
+	warnedRotation bool     // the warning about the root rotation was printed
 	waiting        string
 	hint           string
 }
@@ -48,10 +50,10 @@ func New(s *iostreams.Streams, hosts []Host) *Conn {
 	return &Conn{streams: s, hosts: hosts, current: -1, waiting: "the daemon to answer"}
 }
 
-// open connects to a host if there is no connection yet. Its error explains how to start
+// open connects to a host if there is no usable connection. Its error explains how to start
 // a daemon.
 func (c *Conn) open(ctx context.Context) error {
-	if c.cc != nil {
+	if _, abandoned := c.attempt.successor(); c.cc != nil && !abandoned {
 		return nil
 	}
 	return c.next(ctx)
@@ -59,6 +61,7 @@ func (c *Conn) open(ctx context.Context) error {
 
 // Close closes the connection.
 func (c *Conn) Close() {
+	c.unwatch()
 	if c.cc != nil {
 		_ = c.cc.Close() // no call is pending, and the process is about to end
 		c.cc = nil

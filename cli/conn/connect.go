@@ -97,19 +97,25 @@ func peerOf(m *cav1.Manager, listedAt time.Time) rpc.Peer {
 type hostConn struct {
 	at int
 	cc *grpc.ClientConn
+	// attempt has made cc. It is nil for a socket.
+	attempt *attempt
 	// contact is false for a manager without contact to the quorum.
 	contact bool
 }
 
-// next connects to the next host that answers, after the current one. It chooses a
-// manager without contact to the quorum only if no other one answers.
+// next connects to the next host that answers, after the current one, or from the one that has
+// answered in its place. It chooses a manager without contact to the quorum only if no other one answers.
 func (c *Conn) next(ctx context.Context) error {
 	var errs []error
 	var spare *hostConn
+	first := c.current + 1
+	if at, abandoned := c.attempt.successor(); abandoned {
+		first = at
+	}
 	for i, named := 0, len(c.hosts); i < len(c.hosts); i++ {
 		at := i // a host added during this loop
 		if i < named {
-			at = (c.current + 1 + i) % named
+			at = (first + i) % named
 		}
 		if c.unsure && !c.sameCaller(at) {
 			continue
@@ -145,7 +151,7 @@ func (r *hostConn) close() {
 // setCurrent makes r the current host.
 func (c *Conn) setCurrent(r *hostConn) error {
 	c.Close()
-	c.cc, c.current, c.contact = r.cc, r.at, r.contact
+	c.cc, c.attempt, c.current, c.contact = r.cc, r.attempt, r.at, r.contact
 	return nil
 }
 
@@ -193,22 +199,15 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 		return nil, iostreams.WithHint(iostreams.UsageError("host %s: a remote manager requires a user certificate, and no context is selected", h),
 			`create one from the file that "ctl user create" wrote: ctl context create NAME --from FILE; or select one with --context`)
 	}
-	ctx, stop := context.WithTimeout(ctx, connectTimeout)
-	defer stop()
-	a := &attempt{host: h, who: who}
-	cc, err := rpc.Dial(h.Address, a.tls(), grpc.WithContextDialer(a.dialer(c.remote.Dial)), rpc.WithKeepalive())
+	a := newAttempt(ctx, h, who)
+	var header metadata.MD
+	cc, resp, err := a.connect(ctx, c.remote.Dial, grpc.Header(&header))
 	if err != nil {
 		return nil, err
 	}
-	var header metadata.MD
-	resp, err := controlv1.NewControlClient(cc).ListManagers(rpc.Stale(ctx), &controlv1.ListManagersRequest{}, grpc.Header(&header))
-	if err != nil {
-		_ = cc.Close() // no call is pending on it
-		return nil, a.explain(err)
-	}
 	f, _ := rpc.FreshnessOf(header)
 	c.updateContext(resp, h.Address, f.InContact)
-	return &hostConn{at: at, cc: cc, contact: f.InContact}, nil
+	return &hostConn{at: at, cc: cc, attempt: a, contact: f.InContact}, nil
 }
 
 // updateContext updates the context with a manager's list of managers.
@@ -248,9 +247,54 @@ func (c *Conn) find(address string) int {
 type attempt struct {
 	host Host
 	who  *contextstore.Context
+	// abandoned is cancelled by abandon.
+	abandoned context.Context //nolint:containedctx // it ends the dials and sockets of gRPC, which outlive each call
+	cancel    context.CancelFunc
 
-	mu  sync.Mutex // guards the field below; never held during I/O
-	err error      // of the dial or the certificate check
+	mu   sync.Mutex // guards the fields below; never held during I/O
+	err  error      // of the dial or the certificate check
+	next int        // index of the host that has answered in place of an abandoned one
+}
+
+func newAttempt(ctx context.Context, h Host, who *contextstore.Context) *attempt {
+	a := &attempt{host: h, who: who}
+	a.abandoned, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	return a
+}
+
+// connect returns a connection to the manager and its list of managers.
+func (a *attempt) connect(ctx context.Context, dial dialFunc, opts ...grpc.CallOption) (*grpc.ClientConn, *controlv1.ListManagersResponse, error) {
+	ctx, stop := context.WithTimeout(ctx, connectTimeout)
+	defer stop()
+	cc, err := rpc.Dial(a.host.Address, a.tls(), grpc.WithContextDialer(a.dialer(dial)), rpc.WithKeepalive())
+	if err != nil {
+		return nil, nil, err
+	}
+	resp, err := controlv1.NewControlClient(cc).ListManagers(rpc.Stale(ctx), &controlv1.ListManagersRequest{}, opts...)
+	if err != nil {
+		_ = cc.Close() // no call is pending on it
+		return nil, nil, a.explain(err)
+	}
+	return cc, resp, nil
+}
+
+// abandon breaks the connection for good, because the host with the index next answers and this one does
+// not. Its calls fail as after any loss of a connection.
+func (a *attempt) abandon(next int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.next = next
+	a.cancel()
+}
+
+// successor returns the argument of abandon, if it was called. a may be nil.
+func (a *attempt) successor() (next int, abandoned bool) {
+	if a == nil {
+		return 0, false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.next, a.abandoned.Err() != nil
 }
 
 func (a *attempt) setError(err error) error {
@@ -267,9 +311,17 @@ func (a *attempt) tls() *tls.Config {
 	return conf
 }
 
-func (a *attempt) dialer(dial func(context.Context, string) (net.Conn, error)) func(context.Context, string) (net.Conn, error) {
+type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
+func (a *attempt) dialer(dial dialFunc) dialFunc {
 	return func(ctx context.Context, address string) (net.Conn, error) {
+		ctx, stop := context.WithCancel(ctx)
+		defer stop()
+		defer context.AfterFunc(a.abandoned, stop)()
 		conn, err := dial(ctx, address)
+		if err == nil {
+			context.AfterFunc(a.abandoned, func() { _ = conn.Close() }) // gRPC may have closed it before
+		}
 		return conn, a.setError(err)
 	}
 }

@@ -31,8 +31,9 @@ func Streaming(s *iostreams.Streams, act func(ctx context.Context, c *cli.Contex
 func Open[S any](ctx context.Context, c *Conn, limit time.Duration, open func(context.Context, controlv1.ControlClient) (S, error)) (s S, err error) {
 	ctx, end := context.WithCancelCause(ctx)
 	late := time.AfterFunc(limit, func() { end(errNoAnswer) })
+	c.unwatch()
 	var lost error
-	err = c.retry(ctx, false, func(api controlv1.ControlClient) (err error) {
+	err = c.retry(ctx, opening, func(api controlv1.ControlClient) (err error) {
 		if s, err = open(ctx, api); classify(err) == unknown {
 			lost, err = err, nil // the manager may have accepted it
 		}
