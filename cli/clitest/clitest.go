@@ -79,6 +79,8 @@ type Swarm struct {
 	DefaultsChanged []string
 	// NodeNetwork is the answer of each node about its container network.
 	NodeNetwork *controlv1.CheckNodeNetworkResponse
+	// AskNode is called without the lock by CheckNodeNetwork and GetVolume, which wait for nodes. It may be nil.
+	AskNode func(context.Context)
 	// NetworkCheck is the answer to "network check".
 	NetworkCheck *localv1.CheckNetworkResponse
 	// Images lists the images on the host. Prune removes those that no task uses.

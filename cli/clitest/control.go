@@ -140,7 +140,10 @@ func (s *Swarm) GetNode(_ context.Context, q *controlv1.GetNodeRequest) (*contro
 }
 
 // CheckNodeNetwork implements the Control service. It returns NodeNetwork.
-func (s *Swarm) CheckNodeNetwork(_ context.Context, q *controlv1.CheckNodeNetworkRequest) (*controlv1.CheckNodeNetworkResponse, error) {
+func (s *Swarm) CheckNodeNetwork(ctx context.Context, q *controlv1.CheckNodeNetworkRequest) (*controlv1.CheckNodeNetworkResponse, error) {
+	if s.AskNode != nil {
+		s.AskNode(ctx)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.NodeNetwork, s.recordCall(strings.TrimSpace("CheckNodeNetwork " + q.GetFrom() + " " + q.GetTo()))

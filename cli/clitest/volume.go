@@ -48,7 +48,10 @@ func (s *Swarm) ListVolumes(context.Context, *controlv1.ListVolumesRequest) (*co
 }
 
 // GetVolume implements the Control service.
-func (s *Swarm) GetVolume(_ context.Context, q *controlv1.GetVolumeRequest) (*controlv1.GetVolumeResponse, error) {
+func (s *Swarm) GetVolume(ctx context.Context, q *controlv1.GetVolumeRequest) (*controlv1.GetVolumeResponse, error) {
+	if s.AskNode != nil {
+		s.AskNode(ctx)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := s.recordCall("GetVolume"); err != nil {

@@ -38,13 +38,12 @@ func inspect(s *iostreams.Streams) *cli.Command {
 				if err != nil {
 					return err
 				}
-				n := inspected{GetNodeResponse: resp}
-				if showsNetwork(c) {
-					n.network = getNetwork(ctx, api, resp.GetNode().GetNode().GetId())
-				}
-				found = append(found, n)
+				found = append(found, inspected{GetNodeResponse: resp})
 				return nil
 			})
+			if showsNetwork(c) {
+				addNetworks(ctx, api, found)
+			}
 			if err := print(s, c, found); err != nil {
 				return err
 			}

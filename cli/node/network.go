@@ -48,9 +48,19 @@ func showsNetwork(c *cli.Context) bool {
 	return format == "" || strings.Contains(format, "json") || strings.Contains(format, "Network")
 }
 
-// getNetwork asks a node for its container network. The result is empty if the node has none.
-func getNetwork(ctx context.Context, api *conn.Conn, id []byte) network {
-	resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckNodeNetwork, &controlv1.CheckNodeNetworkRequest{Ref: formatter.ID(id)})
+// addNetworks asks the nodes for their container networks, at the same time, because each silent one takes seconds.
+func addNetworks(ctx context.Context, api *conn.Conn, nodes []inspected) {
+	var requests []*controlv1.CheckNodeNetworkRequest
+	for _, n := range nodes {
+		requests = append(requests, &controlv1.CheckNodeNetworkRequest{Ref: formatter.ID(n.GetNode().GetNode().GetId())})
+	}
+	for i, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.CheckNodeNetwork, requests) {
+		nodes[i].network = networkOf(r.Answer, r.Err)
+	}
+}
+
+// networkOf returns the container network in a node's answer. The result is empty if the node has none.
+func networkOf(resp *controlv1.CheckNodeNetworkResponse, err error) network {
 	switch {
 	case err == nil:
 		return newNetwork(resp)

@@ -2,6 +2,7 @@ package objects
 
 import (
 	"context"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,6 +18,8 @@ type Inspect[V any] struct {
 	// Before refuses a command line without arguments.
 	Before cli.BeforeFunc
 	Get    func(ctx context.Context, api *conn.Conn, ref string) (V, error)
+	// GetAll replaces Get for objects that the managers get from nodes. It returns one result for each ref.
+	GetAll func(ctx context.Context, api *conn.Conn, refs []string) []conn.Result[V]
 	// Object converts V for JSON and templates. It may be nil if V needs no conversion.
 	Object func(V) any
 	// Pretty formats V for --pretty.
@@ -41,8 +44,9 @@ func (i Inspect[V]) Command(s *iostreams.Streams) *cli.Command {
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			var found []V
+			get := i.getter(ctx, api, c.Args().Slice())
 			missing := conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
-				v, err := i.Get(ctx, api, ref)
+				v, err := get(ctx, api, ref)
 				if err == nil {
 					found = append(found, v)
 				}
@@ -53,6 +57,18 @@ func (i Inspect[V]) Command(s *iostreams.Streams) *cli.Command {
 			}
 			return missing
 		}),
+	}
+}
+
+// getter returns Get, or a function that returns the results of GetAll.
+func (i Inspect[V]) getter(ctx context.Context, api *conn.Conn, refs []string) func(context.Context, *conn.Conn, string) (V, error) {
+	if i.GetAll == nil {
+		return i.Get
+	}
+	results := i.GetAll(ctx, api, refs)
+	return func(_ context.Context, _ *conn.Conn, ref string) (V, error) {
+		r := results[slices.Index(refs, ref)]
+		return r.Answer, r.Err
 	}
 }
 

@@ -43,11 +43,20 @@ func inspect(s *iostreams.Streams) *cli.Command {
 	return objects.Inspect[*controlv1.VolumeView]{
 		Usage: "show details of volumes", ArgsUsage: "VOLUME|NODE/VOLUME...", Before: requireVolume, Pretty: pretty,
 		Object: func(v *controlv1.VolumeView) any { return newObject(v) },
-		Get: func(ctx context.Context, api *conn.Conn, ref string) (*controlv1.VolumeView, error) {
-			resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetVolume, &controlv1.GetVolumeRequest{Ref: ref})
-			return resp.GetVolume(), explainOldManager(err)
-		},
+		GetAll: getAll,
 	}.Command(s)
+}
+
+// getAll reads the volumes at the same time, because each read waits for nodes.
+func getAll(ctx context.Context, api *conn.Conn, refs []string) (views []conn.Result[*controlv1.VolumeView]) {
+	var requests []*controlv1.GetVolumeRequest
+	for _, ref := range refs {
+		requests = append(requests, &controlv1.GetVolumeRequest{Ref: ref})
+	}
+	for _, r := range conn.ReadAll(ctx, api, controlv1.ControlClient.GetVolume, requests) {
+		views = append(views, conn.Result[*controlv1.VolumeView]{Answer: r.Answer.GetVolume(), Err: explainOldManager(r.Err)})
+	}
+	return views
 }
 
 func pretty(view *controlv1.VolumeView) *formatter.Details {
