@@ -171,7 +171,7 @@ func (g group) MissedSince(raftID uint64) int64 {
 	return 0
 }
 
-// Reachability returns whether a member responds to this manager.
+// Reachability returns whether a member responds to this manager and to the leader.
 func (g group) Reachability(raftID uint64) controlv1.ManagerStatus_Reachability {
 	s := g.raft.Status() // Progress and InContact depend on the role of the raft core, not on Leadership
 	switch {
@@ -264,6 +264,7 @@ type transport struct{ *wire.Transport }
 func (m *Manager) connect() {
 	m.transport.Transport = wire.New(wire.Config{
 		RaftID: m.raft.Status().RaftID, Address: m.cfg.Address, Hello: m.hello, Check: m.isMember, Probe: m.cfg.Dial, Log: m.cfg.Log,
+		Silent:       func() []uint64 { return silentMembers(m.raft.Status()) },
 		FIPS:         func() bool { return m.store.Snapshot().Cluster().GetFips() },
 		FeatureLevel: func() uint32 { return m.store.Snapshot().FeatureLevel() },
 		Dial: func(_ context.Context, raftID uint64, address string) (*grpc.ClientConn, error) {

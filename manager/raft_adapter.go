@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -131,12 +132,18 @@ func (o raftAdapter) noLeader() error {
 }
 
 // responds reports whether a member responds, as far as this manager can tell. Its stream
-// must be open. Without a leader, a recent message is also required, because the stream
-// to a dead host stays open until the keepalive fails. While the log has failed, this
+// must be open, but the stream to a dead host stays open until the keepalive fails. So the member
+// must also respond to the leader, or have sent a recent message. While the log has failed, this
 // manager reads no messages, so only the stream counts.
 func (o raftAdapter) responds(raftID uint64) bool {
 	s := o.raft.Status()
-	return o.transport.Connected(raftID) && (s.Failed != nil || s.Leader != 0 && s.InContact || s.Reachable[raftID])
+	switch {
+	case !o.transport.Connected(raftID):
+		return false
+	case s.Failed != nil || s.Reachable[raftID]:
+		return true
+	}
+	return s.Leader != 0 && s.InContact && !slices.Contains(silentMembers(s), raftID) && !o.transport.SilentAt(s.Leader, raftID)
 }
 
 // memberName returns the name of a member for messages.

@@ -13,6 +13,17 @@ type unreachable struct {
 	since map[uint64]time.Time
 }
 
+// silentMembers returns the members that do not respond to the leader; none on a follower. A new leader
+// first waits for their answers.
+func silentMembers(s consensus.Status) (silent []uint64) {
+	for raftID, p := range s.Progress {
+		if !p.Active && !p.Unjudged {
+			silent = append(silent, raftID)
+		}
+	}
+	return silent
+}
+
 // updateUnreachable updates the unreachable members for all voters, so that it is current even without calls.
 func (m *Manager) updateUnreachable(s consensus.Status) {
 	o := raftAdapter{m}

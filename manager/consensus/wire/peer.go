@@ -349,7 +349,7 @@ func (p *peer) sendAll(s grpc.BidiStreamingClient[raftv1.StreamRequest, raftv1.S
 		if err != nil || len(msgs) == 0 {
 			return err
 		}
-		if err := s.Send(&raftv1.StreamRequest{Messages: msgs}); err != nil {
+		if err := s.Send(&raftv1.StreamRequest{Messages: msgs, Silent: p.t.cfg.Silent()}); err != nil {
 			return fmt.Errorf("send: %w", err)
 		}
 	}

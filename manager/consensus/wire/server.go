@@ -62,6 +62,7 @@ func (s *server) Stream(stream grpc.BidiStreamingServer[raftv1.StreamRequest, ra
 		return err
 	}
 	for {
+		s.t.setSilent(from, in.GetSilent())
 		if err := s.deliver(ctx, h, from, in.GetMessages()); err != nil {
 			return err
 		}

@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 
 	"github.com/skep-project/skep/internal/wait"
@@ -36,7 +37,7 @@ const (
 	chunkBytes = 64 << 10
 )
 
-// Config configures a Transport. FIPS, FeatureLevel, OnHello, Check and Probe may be nil.
+// Config configures a Transport. FIPS, FeatureLevel, OnHello, Check, Silent and Probe may be nil.
 type Config struct {
 	// RaftID is this member's raft id.
 	RaftID uint64
@@ -57,6 +58,9 @@ type Config struct {
 	OnHello func(raftID uint64, hello *rpcv1.Hello)
 	// Check returns an error if the caller of ctx may not act as the member raftID.
 	Check func(ctx context.Context, raftID uint64) error
+	// Silent returns the members that do not respond to this one while it leads. Every frame
+	// carries them. It must not block.
+	Silent func() []uint64
 	// Probe opens a plain connection to an address. Nil means a TCP connection with
 	// net.Dialer.
 	Probe func(ctx context.Context, address string) (net.Conn, error)
@@ -72,6 +76,7 @@ type Transport struct {
 	peers           map[uint64]*peer
 	records         map[uint64]string         // addresses set by SetPeer
 	streamAddresses map[uint64]*streamAddress // addresses that peers sent on their open streams
+	silent          map[uint64][]uint64       // Config.Silent of each peer, from its last frame
 	handler         consensus.Handler         // nil unless Run is running
 	start           func(*peer)               // starts a peer's goroutines; nil unless Run is running
 }
@@ -86,7 +91,10 @@ func New(cfg Config) *Transport {
 			return d.DialContext(ctx, "tcp", address)
 		}
 	}
-	return &Transport{cfg: cfg, peers: map[uint64]*peer{}, records: map[uint64]string{}, streamAddresses: map[uint64]*streamAddress{}}
+	if cfg.Silent == nil {
+		cfg.Silent = func() []uint64 { return nil }
+	}
+	return &Transport{cfg: cfg, peers: map[uint64]*peer{}, records: map[uint64]string{}, streamAddresses: map[uint64]*streamAddress{}, silent: map[uint64][]uint64{}}
 }
 
 // Run connects to the peers and passes received messages to h until ctx ends. All of its
@@ -192,6 +200,7 @@ func (t *Transport) RemovePeer(raftID uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.records, raftID)
+	delete(t.silent, raftID)
 	delete(t.streamAddresses, raftID)
 	if p := t.peers[raftID]; p != nil {
 		p.leave()
@@ -205,6 +214,23 @@ func (t *Transport) Connected(raftID uint64) bool {
 	p := t.peers[raftID]
 	t.mu.Unlock()
 	return p != nil && p.isUp()
+}
+
+// SilentAt reports whether the last frame of leader named raftID as a member that does not respond.
+func (t *Transport) SilentAt(leader, raftID uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Contains(t.silent[leader], raftID)
+}
+
+func (t *Transport) setSilent(from uint64, silent []uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(silent) == 0 {
+		delete(t.silent, from)
+		return
+	}
+	t.silent[from] = silent
 }
 
 // Send queues messages for their receivers. It does not block.
