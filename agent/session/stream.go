@@ -28,7 +28,7 @@ type streamEvent uint8
 const (
 	welcomed    streamEvent = iota // the manager has sent its hello
 	confirmed                      // the leader has confirmed another heartbeat
-	unconfirmed                    // a heartbeat has waited for a third of the lease
+	unconfirmed                    // a heartbeat has waited for a third of the lease, or the manager is silent
 	ended                          // the stream has ended with err
 )
 
@@ -39,8 +39,8 @@ type event struct {
 	err    error
 }
 
-// A managerStream is one stream to one manager. It has two goroutines: run receives, and starts
-// send, which alone writes to the stream.
+// A managerStream is one stream to one manager. It has three goroutines: run receives, and starts
+// watchManager and send, which alone writes to the stream.
 type managerStream struct {
 	client  *Client
 	manager *cav1.Manager
@@ -114,6 +114,7 @@ func (l *managerStream) run(ctx context.Context, timeout time.Duration) error {
 			stop(fmt.Errorf("send: %w", err))
 		}
 	})
+	sending.Go(func() { l.watchManager(ctx, conn) })
 	return cause(ctx, l.receive(ctx, stream, late))
 }
 
