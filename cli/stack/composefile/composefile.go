@@ -156,11 +156,14 @@ func (f *File) Merged(ctx context.Context, variables bool) (text []byte, err err
 	} else if err := f.checkVariables(); err != nil {
 		return nil, err
 	}
-	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, func(o *loader.Options) { o.SkipInterpolation = variables })
+	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, func(o *loader.Options) {
+		o.SkipInterpolation, o.SkipValidation = variables, variables // its schema refuses variables in settings with fixed values
+	})
 	if err != nil {
 		return nil, f.locate(err)
 	}
 	delete(model, "name") // Docker refuses it in stack files
+	delete(model, "version")
 	hideData(model)
 	if !variables {
 		escapeDollars(model)

@@ -122,27 +122,34 @@ func (d document) findings(s *jsonschema.Schema) ([]finding, error) {
 	if err := d.root.Decode(&content); err != nil {
 		return nil, syntaxError(d.file, nil, err)
 	}
-	err := validate(s, content)
-	if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok {
-		return findings(invalid), nil
-	}
+	found, err := checkWritten(s, content)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", d.file, err) // .nan and .inf
 	}
-	return nil, nil
+	return found, nil
 }
 
-// validate checks the content of a document.
-func validate(s *jsonschema.Schema, content any) error {
+// checkWritten checks content whose variables are not replaced. It omits the settings that a variable can make valid.
+func checkWritten(s *jsonschema.Schema, content any) ([]finding, error) {
+	found, err := validate(s, content)
+	return slices.DeleteFunc(found, func(x finding) bool { return x.wantsScalar() && hasVariable(content, x.path) }), err
+}
+
+// validate returns the settings in the content of a document that do not fit the schema.
+func validate(s *jsonschema.Schema, content any) ([]finding, error) {
 	text, err := json.Marshal(content)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	value, err := jsonschema.UnmarshalJSON(strings.NewReader(string(text))) // the library expects its own type of numbers
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return s.Validate(value)
+	err = s.Validate(value)
+	if invalid, ok := errors.AsType[*jsonschema.ValidationError](err); ok {
+		return findings(invalid), nil
+	}
+	return nil, err
 }
 
 // minSettingPath is the length of the path of an object's setting: services.web.image.
@@ -165,16 +172,15 @@ func (d document) without(s *jsonschema.Schema, paths [][]string) map[string]any
 			}
 			remove(content, path)
 		}
-		err := validate(s, content)
-		if err == nil {
-			return content
-		}
-		invalid, ok := errors.AsType[*jsonschema.ValidationError](err)
-		if !ok {
+		found, err := checkWritten(s, content)
+		if err != nil {
 			return nil
 		}
+		if len(found) == 0 {
+			return content
+		}
 		paths = nil
-		for _, x := range findings(invalid) {
+		for _, x := range found {
 			paths = append(paths, x.path)
 		}
 	}
@@ -201,6 +207,13 @@ type finding struct {
 	// got and want are set instead of text if the value has another type.
 	got  string
 	want []string
+	// choice reports that the setting accepts only certain texts.
+	choice bool
+}
+
+// wantsScalar reports whether another text, number or truth value can be valid for the setting.
+func (x finding) wantsScalar() bool {
+	return x.choice || slices.ContainsFunc(x.want, func(name string) bool { return name == "boolean" || name == "integer" || name == "number" })
 }
 
 func (x finding) place(d document, number int) Place {
@@ -284,6 +297,10 @@ func describe(e *jsonschema.ValidationError) (all []finding) {
 		return all
 	case *kind.Required:
 		return []finding{{path: e.InstanceLocation, text: strings.Join(k.Missing, ", ") + " is missing"}}
+	case *kind.Pattern: // the message of the library has the value, which can come from a variable
+		return []finding{{path: e.InstanceLocation, text: "value must match " + k.Want, choice: true}}
+	case *kind.Enum:
+		return []finding{{path: e.InstanceLocation, text: k.LocalizedString(message.NewPrinter(language.English)), choice: true}}
 	}
 	return []finding{{path: e.InstanceLocation, text: e.ErrorKind.LocalizedString(message.NewPrinter(language.English))}}
 }

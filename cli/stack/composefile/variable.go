@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/template"
 	"go.yaml.in/yaml/v4"
@@ -45,7 +47,78 @@ func (f *File) checkVariables() error {
 			faults = append(faults, fmt.Errorf("%s: %w", at, err))
 		}
 	})
+	if len(faults) > 0 {
+		return errors.Join(faults...)
+	}
+	return f.checkChoices()
+}
+
+// checkChoices returns an error for each setting that accepts only certain texts, and gets another one from its variables.
+func (f *File) checkChoices() error {
+	s, err := composeSchema()
+	if err != nil {
+		return fmt.Errorf("schema of stack files: %w", err)
+	}
+	var faults []error
+	for i, d := range f.documents {
+		var content any
+		if err := d.root.Decode(&content); err != nil {
+			return syntaxError(d.file, nil, err)
+		}
+		found, err := validate(s, f.replaceVariables(content))
+		if err != nil {
+			return fmt.Errorf("%s: %w", d.file, err)
+		}
+		slices.SortStableFunc(found, func(a, b finding) int { return a.place(d, i).Compare(b.place(d, i)) })
+		for _, x := range found {
+			if x.choice && hasVariable(content, x.path) {
+				faults = append(faults, d.fault(x.place(d, i), x.path, x.message()+", also as the value of a variable"))
+			}
+		}
+	}
 	return errors.Join(faults...)
+}
+
+// replaceVariables returns a copy of content with the values of its variables.
+func (f *File) replaceVariables(content any) any {
+	switch content := content.(type) {
+	case string:
+		text, _ := template.Substitute(content, f.LookupEnv) // checkVariables returns the error
+		return text
+	case map[string]any:
+		out := make(map[string]any, len(content))
+		for key, item := range content {
+			out[key] = f.replaceVariables(item)
+		}
+		return out
+	case []any:
+		out := make([]any, len(content))
+		for i, item := range content {
+			out[i] = f.replaceVariables(item)
+		}
+		return out
+	}
+	return content
+}
+
+// hasVariable reports whether the setting at a path is a text with a dollar sign.
+func hasVariable(content any, path []string) bool {
+	for _, key := range path {
+		switch parent := content.(type) {
+		case map[string]any:
+			content = parent[key]
+		case []any:
+			i, err := strconv.Atoi(key)
+			if err != nil || i < 0 || i >= len(parent) {
+				return false
+			}
+			content = parent[i]
+		default:
+			return false
+		}
+	}
+	text, _ := content.(string)
+	return strings.Contains(text, "$")
 }
 
 // invalidVariable is the text of the error for a value with a dollar sign that begins no variable.
