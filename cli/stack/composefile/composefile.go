@@ -103,7 +103,7 @@ func (f *File) add(path string, text []byte) error {
 	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
 		path = absolute // compose-go compares it with the files that services extend
 	}
-	f.details.ConfigFiles = append(f.details.ConfigFiles, types.ConfigFile{Filename: path, Content: text})
+	f.details.ConfigFiles = append(f.details.ConfigFiles, types.ConfigFile{Filename: path, Content: keepLiterals(text, documents)})
 	return nil
 }
 

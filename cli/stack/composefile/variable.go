@@ -16,9 +16,9 @@ import (
 var variable = regexp.MustCompile(`\$(?:\$|([A-Za-z_][A-Za-z0-9_]*)|\{([A-Za-z_][A-Za-z0-9_]*)\})`)
 
 // Warnings returns a warning for each variable that the files use without a default value and that is not set, for
-// each option of a volume that has no effect, and for each mode that is probably another one than meant.
+// each option of a volume that has no effect, and for each mode or other value that is probably another one than meant.
 func (f *File) Warnings() (warnings []string) {
-	warnings = slices.Concat(f.envWarnings, f.volumeWarnings(), f.modeWarnings())
+	warnings = slices.Concat(f.envWarnings, f.volumeWarnings(), f.modeWarnings(), f.literalWarnings())
 	warned := make(map[string]bool)
 	f.visitValues(func(at Place, value string) {
 		for _, m := range variable.FindAllStringSubmatch(value, -1) {
