@@ -86,6 +86,9 @@ func Read(o Options) (*File, error) {
 		}
 		return f, err
 	}
+	if err := f.checkSpaces(); err != nil {
+		return nil, err
+	}
 	return f, nil
 }
 

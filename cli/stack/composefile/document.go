@@ -93,7 +93,7 @@ var noBreakSpaceFault = textfile.NoBreakSpaceFault("YAML")
 
 // syntaxError returns an error of the YAML parser with its place. Editors insert tabs, which YAML does not accept as
 // indentation, and text copied from web pages has no-break spaces or marks of Markdown. The parser's message does not
-// say so. Texts of several lines can contain all of these, so only those beside the error count.
+// say so. Texts of several lines can contain all of these, so they count only beside the error, or if the text is valid without them.
 func syntaxError(file string, text []byte, err error) error {
 	at, message := syntaxLine(err)
 	if at == 0 {
@@ -113,6 +113,9 @@ func syntaxError(file string, text []byte, err error) error {
 		case bytes.HasPrefix(line, []byte("```")):
 			return fmt.Errorf("%s: line %d: %s", file, n, textfile.MarkdownFault)
 		}
+	}
+	if n := noBreakSpaceBefore(text, at); n > 0 {
+		return fmt.Errorf("%s: line %d: %s", file, n, noBreakSpaceFault)
 	}
 	return fmt.Errorf("%s: line %d: %s", file, at, cmp.Or(plainMessages[message], message))
 }
