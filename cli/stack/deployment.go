@@ -83,6 +83,9 @@ func (d *deployment) prunedServices() (actions []action) {
 	for _, v := range d.Services {
 		delete(left, v.Spec.GetName())
 	}
+	for _, name := range d.Inactive {
+		delete(left, name)
+	}
 	for _, name := range slices.SortedFunc(maps.Keys(left), formatter.CompareNatural) {
 		actions = append(actions, action{removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], "-", "service " + name, nil})
 	}

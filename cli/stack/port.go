@@ -105,7 +105,7 @@ func (d *deployment) newPorts(v stackspec.Service) (all []port) {
 func (d *deployment) replaces(v *controlv1.ServiceView) bool {
 	name := nameOf(v)
 	inFiles := slices.ContainsFunc(d.Services, func(s stackspec.Service) bool { return s.Spec.GetName() == name })
-	return d.have.services[name] != nil && (inFiles || d.c.Bool("prune"))
+	return d.have.services[name] != nil && (inFiles || d.c.Bool("prune") && !slices.Contains(d.Inactive, name))
 }
 
 // portsReleased returns how many of its present ports a service gives up.

@@ -126,3 +126,17 @@ func TestAnImageWithoutAnAnswerFromItsRegistry(t *testing.T) {
 		}
 	}
 }
+
+func TestPruningKeepsAServiceWhoseProfileIsNotActive(t *testing.T) {
+	t.Parallel()
+	flags := flag.NewFlagSet("deploy", flag.ContinueOnError)
+	flags.Bool("prune", true, "")
+	old := stored(t, wanted())
+	d := &deployment{c: cli.NewContext(nil, flags, nil), source: source{Stack: &stackspec.Stack{}}, have: state{services: map[string]*controlv1.ServiceView{"shop_web": old}}}
+	if len(d.prunedServices()) != 1 || !d.replaces(old) {
+		t.Error("a service that the files do not have stays, or keeps its ports")
+	}
+	if d.Inactive = []string{"shop_web"}; len(d.prunedServices()) != 0 || d.replaces(old) {
+		t.Error("a service whose profile is not active is removed, or gives up its ports")
+	}
+}

@@ -15,13 +15,24 @@ import (
 // defaultFileMode is the mode of the file of a secret or config in a container.
 const defaultFileMode = 0o444
 
-// files translates all secrets and configs. Docker also creates those that no service uses.
+// files translates the secrets and configs, except those that only inactive services use. Docker also creates those that
+// no service uses.
 func (t *translator) files() {
 	for _, key := range slices.Sorted(maps.Keys(t.project.Secrets)) {
-		t.file(Path{"secrets", key}, modelv1.FileKind_FILE_KIND_SECRET, types.FileObjectConfig(t.project.Secrets[key]))
+		uses := func(s types.ServiceConfig) bool {
+			return slices.ContainsFunc(s.Secrets, func(r types.ServiceSecretConfig) bool { return r.Source == key })
+		}
+		if !t.isLeftOut(uses) {
+			t.file(Path{"secrets", key}, modelv1.FileKind_FILE_KIND_SECRET, types.FileObjectConfig(t.project.Secrets[key]))
+		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.project.Configs)) {
-		t.file(Path{"configs", key}, modelv1.FileKind_FILE_KIND_CONFIG, types.FileObjectConfig(t.project.Configs[key]))
+		uses := func(s types.ServiceConfig) bool {
+			return slices.ContainsFunc(s.Configs, func(r types.ServiceConfigObjConfig) bool { return r.Source == key })
+		}
+		if !t.isLeftOut(uses) {
+			t.file(Path{"configs", key}, modelv1.FileKind_FILE_KIND_CONFIG, types.FileObjectConfig(t.project.Configs[key]))
+		}
 	}
 }
 

@@ -23,9 +23,6 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	at, d := Path{"services", key}, valueOr(s.Deploy, types.DeployConfig{})
 	t.checkKeys(at, s, serviceKeys, ignoredServiceKeys)
 	t.checkKeys(at.With("deploy"), d, "mode replicas labels update_config rollback_config resources restart_policy placement endpoint_mode", nil)
-	if len(s.Profiles) > 0 {
-		t.unsupported(at.With("profiles"), "a stack runs all its services")
-	}
 	if len(s.Gpus) > 0 {
 		t.unsupported(at.With("gpus"), gpusAreDevices)
 	}

@@ -57,6 +57,8 @@ type Stack struct {
 	Networks []Network
 	Files    []File
 	Services []Service
+	// Inactive contains the names of the services that are left out because of their profiles.
+	Inactive []string
 	// Faults prevent the deployment, Warnings do not.
 	Faults, Warnings []Fault
 }
@@ -108,11 +110,15 @@ type Options struct {
 func Translate(p *types.Project, o Options) *Stack {
 	t := &translator{Options: o, project: p, out: &Stack{Name: o.Stack}, networks: make(map[string]bool)}
 	t.checkKeys(nil, p, "name services networks volumes secrets configs", nil)
-	if len(p.Services) == 0 {
-		t.fault(Path{"services"}, "the stack has no service")
-	}
 	for _, key := range slices.Sorted(maps.Keys(p.Services)) {
-		t.out.Services = append(t.out.Services, t.service(key, p.Services[key]))
+		if t.isActive(key) {
+			t.out.Services = append(t.out.Services, t.service(key, p.Services[key]))
+		} else {
+			t.leaveOut(key)
+		}
+	}
+	if len(t.out.Services) == 0 {
+		t.fault(Path{"services"}, "the stack has no service")
 	}
 	t.stackNetworks()
 	t.checkVolumes()

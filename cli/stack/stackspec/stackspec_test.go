@@ -214,7 +214,7 @@ func TestAFaultNamesItsSetting(t *testing.T) {
 		"no image":         {func(s *types.ServiceConfig) { s.Image = "" }, "services.web: the service has no image"},
 		"unknown mode":     {func(s *types.ServiceConfig) { s.Deploy = &types.DeployConfig{Mode: "all"} }, `services.web.deploy.mode: "all": want replicated`},
 		"global replicas":  {func(s *types.ServiceConfig) { s.Deploy = &types.DeployConfig{Mode: "global", Replicas: new(2)} }, "services.web.deploy.replicas: a service in mode global"},
-		"profile":          {func(s *types.ServiceConfig) { s.Profiles = []string{"debug"} }, "services.web.profiles: "},
+		"only a profile":   {func(s *types.ServiceConfig) { s.Profiles = []string{"debug"} }, "services: the stack has no service"},
 		"compose-only key": {func(s *types.ServiceConfig) { s.Runtime = "runsc" }, "services.web.runtime: not supported"},
 		"network":          {func(s *types.ServiceConfig) { s.Networks = map[string]*types.ServiceNetworkConfig{"x": nil} }, "services.web.networks.x: network x is not declared"},
 		"network mode":     {func(s *types.ServiceConfig) { s.NetworkMode = "none" }, `services.web.network_mode: "none"`},
