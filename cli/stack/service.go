@@ -144,6 +144,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, v stackspec.Service) 
 	was, wasTemplate := old.GetService().GetSpec(), old.GetTemplate()
 	wanted := proto.CloneOf(v.Spec)
 	wanted.Exclusive = was.GetExclusive()
+	if v.DefaultReplicas {
+		keepReplicas(wanted, was)
+	}
 	spec, template, err := control.CheckService(was, wanted, connected(v))
 	if err != nil {
 		return u, err
@@ -181,6 +184,16 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, v stackspec.Service) 
 	u.goal.Update = paused || u.hasPassword || !maps.Equal(before, after)
 	u.goal.NoRun = spec.GetSchedule() != nil
 	return u, nil
+}
+
+// keepReplicas gives a spec the number of tasks that another one has, if both have the same mode.
+func keepReplicas(spec, was *modelv1.ServiceSpec) {
+	if spec.GetReplicated() != nil && was.GetReplicated() != nil {
+		spec.GetReplicated().Replicas = was.GetReplicated().GetReplicas()
+	}
+	if job, old := spec.GetReplicatedJob(), was.GetReplicatedJob(); job != nil && old != nil {
+		job.Completions, job.MaxConcurrent = old.GetCompletions(), old.GetMaxConcurrent()
+	}
 }
 
 // withVolumeOptions returns a template with the options of the volumes in another one, for the same targets.

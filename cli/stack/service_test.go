@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
@@ -138,5 +139,31 @@ func TestPruningKeepsAServiceWhoseProfileIsNotActive(t *testing.T) {
 	}
 	if d.Inactive = []string{"shop_web"}; len(d.prunedServices()) != 0 || d.replaces(old) {
 		t.Error("a service whose profile is not active is removed, or gives up its ports")
+	}
+}
+
+func TestAFileWithoutReplicasKeepsTheNumberOfAService(t *testing.T) {
+	t.Parallel()
+	translate := func(mode string, replicas, scale *int) stackspec.Service {
+		s := types.ServiceConfig{Name: "x"}
+		s.Image, s.NetworkMode, s.Scale, s.Deploy = "alpine", stackspec.HostNetwork, scale, &types.DeployConfig{Mode: mode, Replicas: replicas}
+		return stackspec.Translate(&types.Project{Services: types.Services{"x": s}}, stackspec.Options{Stack: "s", LookupEnv: func(string) (string, bool) { return "", false }}).Services[0]
+	}
+	for _, mode := range []string{"replicated", "replicated-job"} {
+		for name, tt := range map[string]struct {
+			have            int
+			replicas, scale *int
+			want            uint64
+		}{
+			"scaled": {3, nil, nil, 3}, "replicas": {3, new(1), nil, 1}, "scale": {3, nil, new(1), 1},
+		} {
+			old := stored(t, translate(mode, &tt.have, nil))
+			old.Template.Networks = nil
+			u, err := (&deployment{}).newUpdate(old, translate(mode, tt.replicas, tt.scale))
+			spec := u.request.GetSpec()
+			if got := spec.GetReplicated().GetReplicas() + spec.GetReplicatedJob().GetCompletions(); err != nil || got != tt.want || (len(u.differences) == 0) != (tt.want == 3) {
+				t.Errorf("%s, %s: %d replicas, differences %v, error %v; want %d", mode, name, got, u.differences, err, tt.want)
+			}
+		}
 	}
 }

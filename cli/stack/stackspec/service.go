@@ -53,6 +53,7 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	out.Template.LogDriver = t.logDriver(at.With("logging"), s.Logging)
 	out.Template.Secrets, out.Template.Configs = t.secretRefs(at, s.Secrets), t.configRefs(at, s.Configs)
 	t.setMode(at, out.Spec, s, d)
+	out.DefaultReplicas = d.Replicas == nil && s.Scale == nil
 	t.setPorts(at, out, s.Ports)
 	return out
 }

@@ -88,6 +88,8 @@ type Service struct {
 	Spec     *modelv1.ServiceSpec
 	Template *modelv1.TaskTemplate
 	Networks []*controlv1.NetworkRef
+	// DefaultReplicas reports that the files have no number of replicas. That of Spec applies only to a new service.
+	DefaultReplicas bool
 }
 
 // Options contains what a translation needs besides the project. Every function is required.
