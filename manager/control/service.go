@@ -139,7 +139,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 			return err
 		}
 		spec.Name = name
-		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec))
+		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), dockerSocketWarnings(name, tpl))
 		return createService(tx, x, spec, tpl, msg)
 	})
 	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: warnings}, err
@@ -214,6 +214,9 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		}
 		changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
 		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()))
+		if v.GetTarget() != old.GetTarget() {
+			warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
+		}
 		if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
 			return err
 		}

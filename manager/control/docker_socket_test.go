@@ -1,0 +1,37 @@
+package control
+
+import (
+	"strings"
+	"testing"
+
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
+	t.Parallel()
+	for source, want := range map[string]bool{"/var/run/docker.sock": true, "/run/docker.sock": true, "/run/skep/docker": false} {
+		w := newNetworkWorld(t)
+		check := func(what string, warnings []string, err error, want bool) {
+			t.Helper()
+			text := strings.Join(warnings, "\n")
+			if got := strings.Contains(text, "service proxy mounts "+source) && strings.Contains(text, "--docker-socket"); err != nil || got != want {
+				t.Errorf("%s with %s: warnings %q, error %v; want a hint: %t", what, source, warnings, err, want)
+			}
+		}
+		req := publishing("proxy")
+		req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: source, Target: "/var/run/docker.sock"}}
+		created, err := w.CreateService(w.ctx(), req)
+		check("create", created.GetWarnings(), err, want)
+		update := func(tpl *modelv1.TaskTemplate) ([]string, error) {
+			v := w.view("proxy").GetService()
+			resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "proxy", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: tpl})
+			return resp.GetWarnings(), err
+		}
+		warnings, err := update(nil)
+		check("update without new tasks", warnings, err, false)
+		req.Template.Force++
+		warnings, err = update(req.GetTemplate())
+		check("update", warnings, err, want)
+	}
+}
