@@ -16,12 +16,15 @@ type program struct {
 	tags  []string
 }
 
-// programs are the images that the registry gets on request. The image postgres has the tag of the
-// guides; its version is Debian's.
+// baseImages are the names of the image that the registry always has.
+var baseImages = []string{"library/alpine:latest", "library/alpine:3", "library/busybox:latest"}
+
+// programs are the images that the registry gets on request. They have the tags of the guides; their
+// versions are Debian's.
 var programs = map[string]program{
-	"nginx":    {nginx, []string{"latest", "alpine"}},
+	"nginx":    {nginx, []string{"latest", "alpine", "1", "1.29"}},
 	"postgres": {postgres, []string{"latest", "17"}},
-	"redis":    {redis, []string{"latest"}},
+	"redis":    {redis, []string{"latest", "7"}},
 }
 
 // PushImages adds images of real programs to the registry of the lab: nginx, postgres or redis, with or without a tag.

@@ -100,7 +100,7 @@ func (l *Lab) open(ctx context.Context) error {
 		return err
 	}
 	at := netip.AddrPortFrom(l.net.gateway(), registryPort)
-	if l.registry, err = serveRegistry(ctx, at, nil, "library/alpine:latest", "library/busybox:latest"); err != nil {
+	if l.registry, err = serveRegistry(ctx, at, nil, baseImages...); err != nil {
 		return err
 	}
 	l.log.Info("lab is ready", slog.String("name", l.name), slog.String("subnet", l.net.subnet.String()))
