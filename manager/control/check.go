@@ -44,6 +44,8 @@ func CheckPorts(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
 	f.publishedPorts(spec, tpl, func(*modelv1.PublishedPort) string { return "" })
 	fault := hostNetworkFault(spec, tpl)
 	f.check(fault == "", "%s", fault)
+	fault = portBackendsFault(spec, fixedTasks(spec))
+	f.check(fault == "", "%s; for more, %s", fault, manyPortsHint)
 	return f.invalidArgument("service " + spec.GetName())
 }
 

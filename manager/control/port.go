@@ -18,9 +18,7 @@ import (
 )
 
 const (
-	// maxServicePorts is the maximum number of published ports of a service.
-	maxServicePorts = 200
-	maxPort         = 65535
+	maxPort = 65535
 )
 
 // These are the ports that Skep and its operators need on every node.
@@ -59,16 +57,27 @@ func publishes(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) bool {
 // keepChosenPorts gives each port whose published port is open the one that managers have chosen
 // for the same target before.
 func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
+	taken := make(map[schedule.Port]bool, len(ports))
+	for _, p := range ports {
+		taken[schedule.PortOf(p)] = true
+	}
+	chosen := make(map[uint32][]*modelv1.PublishedPort) // by target
+	for _, o := range old {
+		if o.GetPublished() >= clusterspec.FirstChosenPort && o.GetPublished() <= clusterspec.LastChosenPort {
+			chosen[o.GetTarget()] = append(chosen[o.GetTarget()], o)
+		}
+	}
 	for _, p := range ports {
 		if p.GetPublished() != 0 {
 			continue
 		}
-		for _, o := range old {
+		for _, o := range chosen[p.GetTarget()] {
+			if taken[schedule.PortOf(o)] {
+				continue
+			}
 			kept := proto.CloneOf(p)
-			kept.Published = o.GetPublished()
-			free := !slices.ContainsFunc(ports, func(q *modelv1.PublishedPort) bool { return schedule.PortOf(q) == schedule.PortOf(kept) })
-			if proto.Equal(kept, o) && free && o.GetPublished() >= clusterspec.FirstChosenPort && o.GetPublished() <= clusterspec.LastChosenPort {
-				p.Published = o.GetPublished()
+			if kept.Published = o.GetPublished(); proto.Equal(kept, o) {
+				p.Published, taken[schedule.PortOf(o)] = o.GetPublished(), true
 				break
 			}
 		}
@@ -87,6 +96,9 @@ func publishPorts(tx *store.Tx, old, v *modelv1.Service, hint string) error {
 		if err := checkPorts(tx, v, hint); err != nil {
 			return err
 		}
+	}
+	if err := checkPortBackends(tx.Snapshot, old.GetSpec(), v.GetSpec()); err != nil {
+		return err
 	}
 	return claimPorts(tx, v)
 }
@@ -108,8 +120,11 @@ func checkPorts(tx *store.Tx, v *modelv1.Service, hint string) error {
 
 // publishedPorts validates the ports of a service together. use returns what the swarm uses a port for, or "".
 func (f *validationErrors) publishedPorts(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, use func(*modelv1.PublishedPort) string) {
+	if fault := portCountFault(spec, tpl); fault != "" {
+		f.check(false, "%s", fault)
+		return
+	}
 	all := slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
-	f.check(len(all) <= maxServicePorts, "%d published ports: at most %d", len(all), maxServicePorts)
 	seen := make(map[schedule.Port]bool)
 	for i, p := range all {
 		port := schedule.PortOf(p)

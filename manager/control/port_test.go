@@ -86,10 +86,6 @@ func TestAnInvalidPortIsNamedWithTheReason(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
 	w.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 1, Node: num(1).Bytes(), Address: "[2001:db8::1]:7000", Voter: true}}})
-	var many []string
-	for n := range maxServicePorts + 1 {
-		many = append(many, strconv.Itoa(1000+n)+":80")
-	}
 	startFirst := publishingOnHosts("x", "80:80")
 	startFirst.Spec.Mode, startFirst.Spec.Update = &modelv1.ServiceSpec_Global{}, &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
 	both := publishing("x", "80:80")
@@ -102,7 +98,8 @@ func TestAnInvalidPortIsNamedWithTheReason(t *testing.T) {
 	}{
 		{publishing("x", "65536:80", "80:0", "80:65536"), "service x: port 65536: want 1 to 65535; target port 0: want 1 to 65535; target port 65536: want 1 to 65535"},
 		{sctp, "port 80: want the protocol tcp or udp"},
-		{publishing("x", many...), "201 published ports: at most 200"},
+		{publishing("x", udpRange(10000, 2401)...), "2401 published ports: at most 2400; for more, publish none, and use the network of the hosts: --network host"},
+		{publishingOnHosts("x", udpRange(10000, 501)...), "501 published ports in mode host: at most 500; for more, publish none"},
 		{publishing("x", "80:80", "80:80/udp", "80:81"), "service x: port 80: it is published twice"},
 		{both, "service x: port 80: it is published twice, on every node and in mode host; --publish-rm target=81,mode=host removes the second one"},
 		{publishing("x", "22:22"), "port 22: operators would lose their SSH access to the nodes"},
