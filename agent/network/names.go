@@ -60,6 +60,7 @@ func (l nameList) update(s *state, namespace func(task string) string) (next nam
 		for x := range s.networks {
 			next.dns.Networks[x] = next.network(x)
 		}
+		next = next.withScopes()
 		return next, l.state == nil || !reflect.DeepEqual(l.dns, next.dns)
 	}
 	next = nameList{s, l.entries, l.dns}
@@ -73,10 +74,12 @@ func (l nameList) update(s *state, namespace func(task string) string) (next nam
 	}
 	if local {
 		next.dns.Containers, next.dns.Nameservers = s.containers(), s.nameservers(namespace)
-		changed = !reflect.DeepEqual(l.dns.Containers, next.dns.Containers) || !reflect.DeepEqual(l.dns.Nameservers, next.dns.Nameservers)
 	}
 	if len(removed)+len(added) == 0 {
-		return next, changed
+		if local {
+			next = next.withScopes()
+		}
+		return next, local && !reflect.DeepEqual(l.dns, next.dns) // cheap for the networks, which are the same map
 	}
 	next.entries = replaceSorted(l.entries, removed, added, compareNames)
 	next.dns.Networks = maps.Clone(l.dns.Networks)
@@ -87,7 +90,7 @@ func (l nameList) update(s *state, namespace func(task string) string) (next nam
 	for x := range touched {
 		next.dns.Networks[x] = next.network(x)
 	}
-	return next, true
+	return next.withScopes(), true
 }
 
 // network returns the names of a network for the DNS server.

@@ -89,7 +89,7 @@ func TestAChangeOfSomeServicesGivesTheSameNamesAsAllServices(t *testing.T) {
 					continue
 				}
 				v = proto.CloneOf(v)
-				v.Name = rapid.SampledFrom([]string{"", "a", "b"}).Draw(t, "name")
+				v.Name = rapid.SampledFrom([]string{"", "a", "b", "s_a", "t_a"}).Draw(t, "name")
 				v.Memberships[0].Aliases = rapid.SliceOfN(rapid.SampledFrom([]string{"a", "A", "b", "tasks.a"}), 0, 3).Draw(t, "aliases")
 				in.Services[i] = v
 			}

@@ -24,21 +24,21 @@ func FuzzState(f *testing.F) {
 		for _, m := range newNames(s) {
 			for _, n := range m.membership {
 				for name := range n.addresses {
-					checkAnswer(t, m.membership, name, dns.TypeA)
+					checkAnswer(t, m, name, dns.TypeA)
 				}
 				for a := range n.reverse {
 					name, err := dns.ReverseAddr(a.String())
 					if err != nil {
 						t.Fatal(err)
 					}
-					checkAnswer(t, m.membership, name, dns.TypePTR)
+					checkAnswer(t, m, name, dns.TypePTR)
 				}
 			}
 		}
 	})
 }
 
-func checkAnswer(t *testing.T, m membership, name string, kind uint16) {
+func checkAnswer(t *testing.T, m container, name string, kind uint16) {
 	q := new(dns.Msg).SetQuestion(name, kind)
 	records, exists := m.lookup(q.Question[0], 100)
 	if !exists || reply(q, client{network: "udp"}, dns.RcodeSuccess, records) == nil {

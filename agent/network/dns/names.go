@@ -25,6 +25,28 @@ type container struct {
 	membership
 	// nameservers contains its own name servers. Empty: those of the host.
 	nameservers []nameserver
+	// stack contains the names of its stack, as in [State.Stacks].
+	stack scope
+}
+
+// scope contains the addresses of a [Scope], by network and canonical name.
+type scope map[*network]map[string][]netip.Addr
+
+// newScopes returns the scopes by the addresses of their containers.
+func newScopes[K comparable](scopes map[K]Scope, networks map[id.ID]*network) map[netip.Addr]scope {
+	all := map[netip.Addr]scope{}
+	for _, s := range scopes {
+		one := scope{}
+		for x, list := range s.Names {
+			if n := networks[x]; n != nil {
+				one[n] = newNetwork(Network{Names: list}).addresses
+			}
+		}
+		for _, address := range s.Containers {
+			all[address] = one
+		}
+	}
+	return all
 }
 
 // membership lists the networks of a container.
@@ -43,7 +65,7 @@ func newNames(s State) names {
 	for x, n := range s.Networks {
 		networks[x] = newNetwork(n)
 	}
-	all := make(names, len(s.Containers))
+	all, stacks := make(names, len(s.Containers)), newScopes(s.Stacks, networks)
 	for address, ids := range s.Containers {
 		m := make(membership, 0, len(ids))
 		for _, x := range ids {
@@ -52,7 +74,7 @@ func newNames(s State) names {
 			}
 			m = append(m, networks[x])
 		}
-		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal())}
+		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address]}
 	}
 	return all
 }
@@ -101,16 +123,20 @@ func (m membership) isInternal() bool {
 
 // lookup returns at most limit records for a question. It reports whether the name exists,
 // also if it has no records of the requested type.
-func (m membership) lookup(q dns.Question, limit int) (records []dns.RR, exists bool) {
+func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists bool) {
 	if q.Qclass != dns.ClassINET {
 		return nil, false
 	}
 	name := dns.CanonicalName(q.Name)
 	if address, ok := reverseAddress(name); ok {
-		return m.lookupAddress(q, address)
+		return c.lookupAddress(q, address)
 	}
-	for _, n := range m {
+	inStack := slices.ContainsFunc(c.membership, func(n *network) bool { _, has := c.stack[n][name]; return has })
+	for _, n := range c.membership {
 		addresses, ok := n.addresses[name]
+		if inStack {
+			addresses, ok = c.stack[n][name]
+		}
 		exists = exists || ok
 		for _, i := range rand.Perm(len(addresses)) {
 			records = append(records, n.records(q, addresses[i])...)

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/id"
@@ -31,6 +33,17 @@ type State struct {
 	// Nameservers contains the containers that have their own name servers, by each of their
 	// addresses. All others use those of the host.
 	Nameservers map[netip.Addr]Nameservers `json:"nameservers,omitempty"`
+	// Stacks contains names of stacks, by the name of the stack. For the containers of a stack, a name that it has in
+	// one of their networks hides the same name in Networks.
+	Stacks map[string]Scope `json:"stacks,omitempty"`
+}
+
+// Scope contains names that only some containers find.
+type Scope struct {
+	// Containers lists each address of these containers.
+	Containers []netip.Addr `json:"containers"`
+	// Names contains the names by network.
+	Names map[id.ID][]Name `json:"names"`
 }
 
 // Nameservers contains the name servers of a container for names that its networks do not have.
@@ -126,8 +139,15 @@ func (s State) check() error {
 			return fmt.Errorf("container %q: want an IPv4 address", a)
 		}
 	}
+	var lists [][]Name
 	for _, n := range s.Networks {
-		for _, name := range n.Names {
+		lists = append(lists, n.Names)
+	}
+	for _, x := range s.Stacks {
+		lists = slices.AppendSeq(lists, maps.Values(x.Names))
+	}
+	for _, list := range lists {
+		for _, name := range list {
 			for _, a := range name.Addresses {
 				if !a.Is4() {
 					return fmt.Errorf("name %q, address %q: want an IPv4 address", name.Name, a)

@@ -1,0 +1,45 @@
+package network
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skep-project/skep/agent/network/dns"
+)
+
+// scopeText returns the containers and the sorted names of a scope.
+func scopeText(s dns.Scope) string {
+	var names []string
+	for _, n := range slices.Concat(slices.Collect(maps.Values(s.Names))...) {
+		names = append(names, fmt.Sprint(n.Name, n.Addresses))
+	}
+	slices.Sort(names)
+	return fmt.Sprint(s.Containers, " ", strings.Join(names, " "))
+}
+
+func TestTheServicesOfAStackWinInItsContainers(t *testing.T) {
+	s := newSwarm("10.99.0.11", "10.99.0.12")
+	public := s.network("public", "10.0.1.0/24")
+	one, two := s.service("one_api", public, "10.0.1.2", "api"), s.service("two_api", public, "10.0.1.3", "api")
+	web, proxy := s.service("one_web_main", public, "10.0.1.4", "main", "web_main"), s.service("proxy", public, "10.0.1.5")
+	s.task(2, one, public, "10.0.1.12")
+	s.task(2, two, public, "10.0.1.13")
+	s.task(1, web, public, "10.0.1.14")
+	s.task(1, proxy, public, "10.0.1.15")
+	for node, want := range map[uint32]map[string]string{
+		1: {"one": "[10.0.1.14] api[10.0.1.2] tasks.api[10.0.1.12]"},
+		2: {"one": "[10.0.1.12] api[10.0.1.2] tasks.api[10.0.1.12]", "two": "[10.0.1.13] api[10.0.1.3] tasks.api[10.0.1.13]"},
+	} {
+		names, _ := nameList{}.update(parse(t, s.stateOf(node)), nil)
+		got := map[string]string{}
+		for stack, scope := range names.dns.Stacks {
+			got[stack] = scopeText(scope)
+		}
+		if !maps.Equal(got, want) {
+			t.Errorf("node %d: stacks %q\nwant %q", node, got, want)
+		}
+	}
+}
