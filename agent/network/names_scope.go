@@ -10,7 +10,8 @@ import (
 
 // withScopes returns the list with the names that only some containers of this node find. The entries must be those of the state.
 func (l nameList) withScopes() nameList {
-	l.dns.Stacks = l.stacks(l.state.localAddresses())
+	local := l.state.localAddresses()
+	l.dns.Stacks, l.dns.Starting = l.stacks(local), l.state.starting(local)
 	return l
 }
 
@@ -86,4 +87,42 @@ func (l nameList) sharedNames(stacks map[id.ID]string) map[string]bool {
 		}
 	}
 	return shared
+}
+
+// starting returns the names "tasks.NAME" with the starting tasks of the services that have local tasks, or nil if there is
+// none. The members of a cluster often become healthy only after they have found each other.
+func (s *state) starting(local map[id.ID][]netip.Addr) (all map[id.ID]dns.Scope) {
+	for service, containers := range local {
+		addresses := s.groups.get(service).startingAddresses()
+		if len(addresses) == 0 {
+			continue
+		}
+		names := map[id.ID][]dns.Name{}
+		for _, e := range s.namesOf(service) {
+			if e.order == taskNames && len(addresses[e.network]) > 0 {
+				names[e.network] = append(names[e.network], dns.Name{Name: e.name, Addresses: addresses[e.network]})
+			}
+		}
+		if len(names) == 0 {
+			continue
+		}
+		if all == nil {
+			all = map[id.ID]dns.Scope{}
+		}
+		all[service] = dns.Scope{Containers: containers, Names: names}
+	}
+	return all
+}
+
+// startingAddresses returns the addresses of the tasks that are neither ready nor stopping, by network.
+func (g group) startingAddresses() map[id.ID][]netip.Addr {
+	all := map[id.ID][]netip.Addr{}
+	for _, r := range g.tasks {
+		if t := r.value; !t.ready && !t.stopping {
+			for _, a := range t.attachments {
+				all[a.network] = append(all[a.network], a.address)
+			}
+		}
+	}
+	return all
 }

@@ -3,11 +3,13 @@ package network
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/agent/network/dns"
+	"github.com/skep-project/skep/internal/id"
 )
 
 // scopeText returns the containers and the sorted names of a scope.
@@ -40,6 +42,28 @@ func TestTheServicesOfAStackWinInItsContainers(t *testing.T) {
 		}
 		if !maps.Equal(got, want) {
 			t.Errorf("node %d: stacks %q\nwant %q", node, got, want)
+		}
+	}
+}
+
+func TestTheMembersOfAClusterFindEachOtherBeforeTheyAreHealthy(t *testing.T) {
+	for _, virtual := range []string{"10.0.1.2", ""} {
+		s := newSwarm("10.99.0.11", "10.99.0.12")
+		n := s.network("net1", "10.0.1.0/24")
+		clu := s.service("clu", n, virtual)
+		s.task(1, clu, n, "10.0.1.11").Ready = false
+		last, _ := nameList{}.update(parse(t, s.stateOf(1)), nil)
+		s.task(2, clu, n, "10.0.1.12").Ready = false
+		s.task(2, clu, n, "10.0.1.13").Ready = false
+		old := s.task(2, clu, n, "10.0.1.14")
+		old.Ready, old.Stopping = false, true
+		next, changed := last.update(parse(t, s.stateOf(1)), nil)
+		scope := next.dns.Starting[id.ID(clu.GetId())]
+		for _, name := range scope.Names[id.ID(n.GetId())] {
+			slices.SortFunc(name.Addresses, netip.Addr.Compare)
+		}
+		if got, want := scopeText(scope), "[10.0.1.11] tasks.clu[10.0.1.11 10.0.1.12 10.0.1.13]"; !changed || got != want {
+			t.Errorf("virtual address %q: %s, changed: %t; want %s", virtual, got, changed, want)
 		}
 	}
 }

@@ -68,6 +68,12 @@ func TestNamesResolveToVirtualAddressesOrReadyTasks(t *testing.T) {
 			{Name: "tasks.shared", Addresses: addresses("10.0.1.11", "10.0.1.12", "10.0.1.21")},
 		}}},
 	}
+	want.Starting = map[id.ID]dns.Scope{
+		id.ID(api.GetId()): {Containers: addresses("10.0.1.12"), Names: map[id.ID][]dns.Name{n: {
+			{Name: "tasks.api", Addresses: addresses("10.0.1.13")}, {Name: "tasks.shared", Addresses: addresses("10.0.1.13")},
+		}}},
+		id.ID(idle.GetId()): {Containers: addresses("10.0.1.31"), Names: map[id.ID][]dns.Name{n: {{Name: "tasks.idle", Addresses: addresses("10.0.1.31")}}}},
+	}
 	if got, _ := (nameList{}).update(parse(t, s.stateOf(1)), nil); !reflect.DeepEqual(got.dns, want) {
 		t.Errorf("names: %v\nwant %v", got.dns, want)
 	}

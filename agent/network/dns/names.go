@@ -25,8 +25,8 @@ type container struct {
 	membership
 	// nameservers contains its own name servers. Empty: those of the host.
 	nameservers []nameserver
-	// stack contains the names of its stack, as in [State.Stacks].
-	stack scope
+	// stack and starting are its parts of [State.Stacks] and [State.Starting].
+	stack, starting scope
 }
 
 // scope contains the addresses of a [Scope], by network and canonical name.
@@ -65,7 +65,7 @@ func newNames(s State) names {
 	for x, n := range s.Networks {
 		networks[x] = newNetwork(n)
 	}
-	all, stacks := make(names, len(s.Containers)), newScopes(s.Stacks, networks)
+	all, stacks, starting := make(names, len(s.Containers)), newScopes(s.Stacks, networks), newScopes(s.Starting, networks)
 	for address, ids := range s.Containers {
 		m := make(membership, 0, len(ids))
 		for _, x := range ids {
@@ -74,7 +74,7 @@ func newNames(s State) names {
 			}
 			m = append(m, networks[x])
 		}
-		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address]}
+		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address], starting[address]}
 	}
 	return all
 }
@@ -136,6 +136,9 @@ func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists b
 		addresses, ok := n.addresses[name]
 		if inStack {
 			addresses, ok = c.stack[n][name]
+		}
+		if more := c.starting[n][name]; len(more) > 0 {
+			addresses, ok = slices.Concat(addresses, more), true
 		}
 		exists = exists || ok
 		for _, i := range rand.Perm(len(addresses)) {

@@ -42,3 +42,14 @@ func TestANameOfTheOwnStackHidesTheOthers(t *testing.T) {
 	s.Stacks["one"].Containers[0] = addresses(secretOnly)[0]
 	wantAddresses(t, s, webAndDB, "api", "10.0.1.2 10.0.2.2 10.0.2.3")
 }
+
+func TestOnlyTheContainersOfAServiceFindItsStartingTasks(t *testing.T) {
+	t.Parallel()
+	s := testState()
+	s.Starting = map[id.ID]Scope{{9}: {Containers: addresses(webOnly), Names: map[id.ID][]Name{
+		web: {{"tasks.api", addresses("10.0.1.14")}}, db: {{"tasks.api", addresses("10.0.2.14")}},
+	}}}
+	wantAddresses(t, s, webOnly, "tasks.api", "10.0.1.11 10.0.1.12 10.0.1.13 10.0.1.14")
+	wantAddresses(t, s, webOnly, "api", "10.0.1.2")
+	wantAddresses(t, s, webAndDB, "tasks.api", "10.0.1.11 10.0.1.12 10.0.1.13")
+}

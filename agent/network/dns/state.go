@@ -36,6 +36,9 @@ type State struct {
 	// Stacks contains names of stacks, by the name of the stack. For the containers of a stack, a name that it has in
 	// one of their networks hides the same name in Networks.
 	Stacks map[string]Scope `json:"stacks,omitempty"`
+	// Starting contains addresses of tasks that are not ready yet, by service. The containers of the service get them in
+	// addition to the other addresses of a name.
+	Starting map[id.ID]Scope `json:"starting,omitempty"`
 }
 
 // Scope contains names that only some containers find.
@@ -143,7 +146,7 @@ func (s State) check() error {
 	for _, n := range s.Networks {
 		lists = append(lists, n.Names)
 	}
-	for _, x := range s.Stacks {
+	for _, x := range slices.AppendSeq(slices.Collect(maps.Values(s.Stacks)), maps.Values(s.Starting)) {
 		lists = slices.AppendSeq(lists, maps.Values(x.Names))
 	}
 	for _, list := range lists {
