@@ -13,8 +13,11 @@ import (
 
 var (
 	seedFlag  = flag.Uint64("seed", 0, "run this seed only (or SKEP_SIM_SEED)")
-	spendFlag = flag.Duration("spend", 20*time.Second, "how long to run new seeds")
+	spendFlag = flag.Duration("spend", 0, "run further seeds until this time has passed")
 )
+
+// leastSeeds is the number of seeds that run however busy the machine is.
+const leastSeeds = 200
 
 // configs are the configurations. A seed selects one by its remainder.
 var configs = []Options{
@@ -74,8 +77,8 @@ func TestInvariants(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			for time.Now().Before(deadline) && !t.Failed() {
-				w := runSeed(t, next.Add(1))
+			for seed := next.Add(1); (seed <= leastSeeds || time.Now().Before(deadline)) && !t.Failed(); seed = next.Add(1) {
+				w := runSeed(t, seed)
 				acked.Add(uint64(w.Acked))
 				worlds.Add(1)
 			}
