@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
-# checkout.sh DIR makes DIR a clean checkout of this repository's HEAD. Files that
+# checkout.sh DIR COMMIT makes DIR a clean checkout of a commit of this repository. Files that
 # are equal in the former commit keep their time.
 set -euo pipefail
-dir=$1
-head=$(git rev-parse HEAD)
+dir=$1 head=$2
 shallow=$(git rev-parse --is-shallow-repository)
 
 # A push reads a repository of another user, and a shallow one; a fetch refuses both.
 bring() {
 	git -C "$dir" config receive.shallowUpdate true &&
-		git push --quiet --no-verify --force --prune "$dir" HEAD:refs/ci/head 'refs/tags/*:refs/tags/*' &&
+		git push --quiet --no-verify --force --prune "$dir" "$head:refs/ci/head" 'refs/tags/*:refs/tags/*' &&
 		git -C "$dir" checkout --quiet --force --detach refs/ci/head &&
 		git -C "$dir" clean --quiet -ffdx
 }
