@@ -49,10 +49,9 @@ RESULTS := bin/test
 
 space := $(subst ,, )
 
-# phase runs a recipe line, and prints and stores its duration. It exits explicitly, because the
-# shell's -e ignores a failure before the last && of a line.
-phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; { $(2); } || exit; \
-	echo "== $(1): $$((SECONDS - began)) s"; printf '%s\t%d\n' "$(1)" $$((SECONDS - began)) >>$(RESULTS)/phases
+# phase runs a recipe line, and prints and stores its duration and whether it has failed.
+phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; status=0; { $(2); } || { status=$$?; name+=" (FAILED)"; }; \
+	echo "== $$name: $$((SECONDS - began)) s"; printf '%s\t%d\n' "$$name" $$((SECONDS - began)) >>$(RESULTS)/phases; exit $$status
 
 # gotest runs "go test" with the flags and packages that follow, and stores the results as $(1).json. The linter has the
 # analyzers of "go vet", which "go test" would otherwise run again.
@@ -133,20 +132,17 @@ SUITES := sim virtualtime cli released security
 test check: ## everything CI runs (as root)
 	@rm -rf $(RESULTS) && mkdir -p $(RESULTS)
 	@began=$$SECONDS; $(MAKE) --no-print-directory phases && failed=0 || failed=$$?; \
-		printf 'together\t%d\n' $$((SECONDS - began)) >>$(RESULTS)/phases; \
+		printf 'together%s\t%d\n' "$$([ $$failed = 0 ] || echo ' (FAILED)')" $$((SECONDS - began)) >>$(RESULTS)/phases; \
 		$(GO) run ./integration/cmd/testtable $(RESULTS); exit $$failed
 
-# Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority. They have a
-# session of their own, because Linux first shares the processors between sessions (see autogroup in sched(7)).
+# Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority.
 CODE_PHASES    := lint proto-lint proto-current mod-current unit-code fuzz-short sim virtualtime released
 MACHINE_PHASES := lab-test cli security soak-short bench-short unit-machine
 # The managers of this suite have to be fast enough for its writers, so it runs alone.
 LAST_PHASE     := quorum
 
 phases: build runtime $(GOTESTSUM)
-	@failed=0; setsid sh -c '{ echo 5 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 10 "$$@"' - \
-			$(MAKE) --no-print-directory --keep-going $(CODE_PHASES) </dev/null & code=$$!; \
-		trap 'kill -- -$$code 2>/dev/null || :' EXIT; \
+	@set +m; failed=0; tools/background.sh $(MAKE) --no-print-directory --keep-going $(CODE_PHASES) </dev/null & code=$$!; \
 		$(MAKE) --no-print-directory --keep-going $(MACHINE_PHASES) || failed=1; \
 		wait $$code || failed=1; \
 		$(MAKE) --no-print-directory $(LAST_PHASE) || failed=1; \
@@ -161,12 +157,16 @@ changed: $(GOTESTSUM) ## lint all, and test the packages that differ from BASE (
 		$(MAKE) --no-print-directory --keep-going lint test-packages PACKAGES="$$(sed 's|^github.com/skep-project/skep/||' <<<"$$packages" | tr '\n' ' ')" && failed=0 || failed=$$?; \
 		$(GO) run ./integration/cmd/testtable $(RESULTS); exit $$failed
 
+# The programs that tests on lab hosts need.
+LAB_PROGRAMS := build runtime $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
+
 # test-packages tests PACKAGES, which are directories: those of a suite as the target of the suite does.
 below   = $(filter $(1:%=%/%) $(1),$(PACKAGES))
 CHANGED_UNITS = $(filter-out $(call below,integration $(RUN_EACH_TIME)),$(PACKAGES))
-CHANGED_LABS  = $(filter-out %/quorum,$(call below,integration/lab))
-test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/$(s)),$(s))) $(if $(filter %/quorum,$(PACKAGES)),quorum) $(if $(CHANGED_LABS),build runtime)
+CHANGED_LABS  = $(filter-out %/quorum,$(call below,integration/lab integration/cmd integration/internal integration/security))
+test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/$(s)),$(s))) $(if $(filter %/quorum,$(PACKAGES)),quorum) $(if $(CHANGED_LABS),$(LAB_PROGRAMS))
 	$(if $(CHANGED_UNITS),$(call phase,unit,$(call gorace,unit) $(CHANGED_UNITS:%=./%)))
+	$(if $(filter manager/store,$(PACKAGES)),$(call phase,invariants,$(INVARIANTS)))
 	$(if $(call below,$(RUN_EACH_TIME)),$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) $(call gorace,unit-machine) -count=1 $(addprefix ./,$(call below,$(RUN_EACH_TIME)))))
 	$(if $(CHANGED_LABS),$(call phase,lab,$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(CHANGED_LABS:%=./%)))
 
@@ -192,11 +192,14 @@ RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/ne
 # gorace is gotest with the race detector, which needs cgo.
 gorace = $(subst $(PRODUCT),CGO_ENABLED=1,$(gotest)) -race
 
+# The linter does not see the files with this tag, so "go test" runs all analyzers of "go vet".
+INVARIANTS = $(call gotest,unit-invariants) -vet=all -tags invariants ./manager/store
+
 unit race: unit-code unit-machine ## unit tests under the race detector
 
 unit-code: $(GOTESTSUM)
 	$(call phase,unit,$(call gorace,unit) $$($(GO) list ./... | grep -vE '/skep/($(subst $(space),|,integration $(RUN_EACH_TIME)))(/|$$)') && \
-		$(call gotest,unit-invariants) -tags invariants ./manager/store)
+		$(INVARIANTS))
 
 # As root, the tests of the container runtime must not be skipped.
 NEED_CONTAINERD = SKEP_NEED_CONTAINERD=$(if $(filter 0,$(shell id -u)),1)
@@ -221,13 +224,13 @@ released: $(GOTESTSUM) ## data and clients of the released versions still work
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)
 
-# The programs that tests on lab hosts use.
+# The environment in which these tests find LAB_PROGRAMS.
 LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_NFPM=$(NFPM) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS)
 
 # These suites take longest, so they begin first.
 LONGEST := membership walkthrough networks upgrade
 
-lab-test: build runtime $(GOTESTSUM) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby ## tests on several hosts made of network namespaces (as root)
+lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network namespaces (as root)
 	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 -timeout 20m ./integration/internal/... && \
 		suites=$$($(GO) list -tags lab ./integration/lab/... ./integration/cmd/lab ./integration/security) && \
 		$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(LONGEST:%=./integration/lab/%) $$(grep -v /lab/quorum <<<"$$suites"))
@@ -304,7 +307,7 @@ bench: build runtime ## measure the control plane (as root; FORMAT=json, SCENARI
 
 bench-short: ## run each benchmark once with small sizes, to check that it works
 	@$(PRODUCT) $(GO) build -o bin/bench ./integration/cmd/bench
-	$(call phase,bench,$(call gotest,bench) ./integration/cmd/bench ./integration/cmd/testtable && bin/bench -short)
+	$(call phase,bench,$(call gotest,bench) -count=1 ./integration/cmd/bench ./integration/cmd/testtable && bin/bench -short)
 
 microbench: ## the benchmarks of each package
 	$(GO) test -run '^$$' -bench . -benchmem $(UNITS)

@@ -23,7 +23,11 @@ package_of() {
 code=() tests=(./internal/arch) # which checks all sources, documents and the Makefile
 while read -r file; do
 	case $file in
+	tools/runtime/*) code+=(./agent/containerd) ;;
+	tools/nfpm/* | packaging/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
+	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
 	tools/*) ;; # modules of their own
+	agent/guard/guardinit/testdata/*) code+=(./agent/guard/guardtest) tests+=(./agent/guard/guardinit) ;; # a program that tests build
 	*/testdata/*) tests+=("$(package_of "${file%%/testdata/*}")") ;;
 	*_test.go) tests+=("$(package_of "$(dirname "$file")")") ;;
 	*.md) tests+=(./cli $(git grep -lF "$(basename "$file")" -- '*_test.go' | xargs -r -n 1 dirname | sed 's|^|./|' || true)) ;;

@@ -10,7 +10,10 @@ import (
 
 // machineImports are the imports with which a test uses other programs and features of the kernel. Go does not know what
 // these do, so it would reuse the result of such a test when they have changed.
-var machineImports = []string{"os/exec", "golang.org/x/sys/unix"}
+var machineImports = []string{
+	"os/exec", "golang.org/x/sys/unix",
+	"github.com/skep-project/skep/agent/containerd/containerdtest", "github.com/skep-project/skep/agent/guard/guardtest",
+}
 
 func TestGoReusesNoResultOfTestsThatUseTheMachine(t *testing.T) {
 	makefile, err := os.ReadFile(root + "/Makefile")
