@@ -83,7 +83,8 @@ func TestTheGuideMovesAStackFromDockerSwarm(t *testing.T) {
 	run(0, step("4. Deploy the stack"), "converged")
 	run(0, "ctl exec shop_db.1 cat /data/pot /run/secrets/db-password /etc/shop.conf", "honey\nwaxport=1\n")
 	run(0, "ctl stack ps shop", "dev01")
-	run(1, "ctl stack deploy -c shop.yml shop", "volume shop_data is pinned")
+	run(0, "ctl volume inspect shop_data", "shop_db")
+	run(0, "ctl stack deploy -c shop.yml shop", "nothing has changed")
 
 	run(0, "ctl stack rm --detach=false shop && docker stack deploy -c shop.yml shop", "Creating service shop_db")
 	s.Until("dev01", "/run/docker/docker exec shop_db.1 cat /data/pot", "honey")
