@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/sealed"
 )
 
 // fileWith writes data to a new file and returns its path.
@@ -124,6 +126,31 @@ func TestDataOfARotationFromStandardInput(t *testing.T) {
 	}
 	check(t, clitest.Run(t, s, "config", "rotate", "app"), 1, "", "rotate config: standard input is empty")
 	check(t, clitest.Run(t, s, "config", "rotate"), 2, "", "config rotate: no config given")
+}
+
+func TestASecretIsRotatedOnlyIfItsDataIsTypedTwice(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		typed         []string
+		code          int
+		message, data string
+	}{
+		{[]string{"hunter2", "hunter2"}, 0, "", "hunter2"},
+		{[]string{"hunter2", "hunter3"}, 2, "secret key was not changed: the two entries differ", "old"},
+		{[]string{""}, 1, "no data was typed", "old"},
+	} {
+		s, left := clitest.ThreeManagers(), tt.typed
+		check(t, clitest.Run(t, s, "secret", "create", "key", fileWith(t, "old")), 0, "")
+		r := clitest.RunIn(t, t.Context(), s, iostreams.Streams{Console: &fakeConsole{}, Ask: func(context.Context, string) (sealed.Secret, error) {
+			next := left[0]
+			left = left[1:]
+			return sealed.NewSecret([]byte(next)), nil
+		}}, "secret", "rotate", "key")
+		check(t, r, tt.code, "", tt.message)
+		if got := string(s.Files[0].GetData()); got != tt.data || len(left) > 0 || strings.Contains(r.Out+r.Err, "hunter") {
+			t.Errorf("typed %q: data %q, %d entries unread, output %q; want %q, all entries read and none shown", tt.typed, got, len(left), r.Out+r.Err, tt.data)
+		}
+	}
 }
 
 func TestLabelsOfASecretCanChange(t *testing.T) {

@@ -3,8 +3,11 @@ package iostreams
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"strings"
+
+	"github.com/skep-project/skep/internal/sealed"
 )
 
 // Confirm asks a question and reports whether the answer on standard input is yes. No
@@ -22,4 +25,24 @@ func (s *Streams) Confirm(ctx context.Context, question string) (bool, error) {
 	case text := <-answer:
 		return text == "y" || text == "yes", nil
 	}
+}
+
+// ErrEntriesDiffer is the error of AskNew after a typing error.
+var ErrEntriesDiffer = errors.New("the two entries differ")
+
+// AskNew asks twice for a hidden value that nothing else can check, such as a new password. It does not ask
+// again for an empty value. Ask must not be nil.
+func (s *Streams) AskNew(ctx context.Context, prompt, again string) (sealed.Secret, error) {
+	first, err := s.Ask(ctx, prompt)
+	if err != nil || len(first.Reveal()) == 0 {
+		return sealed.Secret{}, err
+	}
+	second, err := s.Ask(ctx, again)
+	if err != nil {
+		return sealed.Secret{}, err
+	}
+	if !first.Equal(second) {
+		return sealed.Secret{}, ErrEntriesDiffer
+	}
+	return first, nil
 }

@@ -36,7 +36,7 @@ type Streams struct {
 	// terminal. Nil means the same.
 	Width func() int
 	// Ask prompts on the terminal and reads a line without echo. Nil means that there is
-	// no terminal.
+	// no terminal. For a new value, use AskNew.
 	Ask func(ctx context.Context, prompt string) (sealed.Secret, error)
 	// Console is the terminal behind In and Out. Nil means that In is no terminal.
 	Console Console

@@ -57,8 +57,8 @@ func (n noun) rotateCommand(s *iostreams.Streams) *cli.Command {
 	}
 }
 
-// newData returns the bytes of the file. Without a file, it reads standard input, and asks for the data
-// of a secret if that is a terminal.
+// newData returns the bytes of the file. Without a file, it reads standard input, and asks twice for the
+// data of a secret if that is a terminal.
 func (n noun) newData(ctx context.Context, s *iostreams.Streams, ref, path string) ([]byte, error) {
 	switch {
 	case path != "":
@@ -68,7 +68,10 @@ func (n noun) newData(ctx context.Context, s *iostreams.Streams, ref, path strin
 	case s.Ask == nil || n.name != secrets.name:
 		return nil, iostreams.WithHint(iostreams.UsageError("%s rotate: no file given", n.name), fmt.Sprintf(`"ctl %s rotate %s FILE"`, n.name, ref))
 	}
-	typed, err := s.Ask(ctx, "New data of secret "+ref+": ")
+	typed, err := s.AskNew(ctx, "New data of secret "+ref+": ", "Repeat the data: ")
+	if errors.Is(err, iostreams.ErrEntriesDiffer) {
+		return nil, iostreams.WithHint(iostreams.UsageError("secret %s was not changed: %v", ref, err), "try again: ctl secret rotate "+ref)
+	}
 	if err == nil && len(typed.Reveal()) == 0 {
 		err = errors.New("rotate secret: no data was typed")
 	}

@@ -87,21 +87,16 @@ func askTwice(ctx context.Context, s *iostreams.Streams) (sealed.Secret, error) 
 	if s.Ask == nil {
 		return sealed.Secret{}, iostreams.WithHint(iostreams.UsageError("swarm backup: the backup contains the swarm's keys and must be encrypted"), sealHint)
 	}
-	first, err := s.Ask(ctx, "Passphrase for the backup: ")
-	if ctx.Err() != nil {
+	p, err := s.AskNew(ctx, "Passphrase for the backup: ", "Repeat the passphrase: ")
+	switch {
+	case ctx.Err() != nil:
 		return sealed.Secret{}, ctx.Err()
-	}
-	if err != nil {
+	case errors.Is(err, iostreams.ErrEntriesDiffer):
+		return sealed.Secret{}, iostreams.UsageError("swarm backup: the two passphrases differ")
+	case err != nil:
 		return sealed.Secret{}, iostreams.WithHint(iostreams.UsageError("swarm backup: the backup contains the swarm's keys and must be encrypted: %v", err), sealHint)
 	}
-	second, err := s.Ask(ctx, "Repeat the passphrase: ")
-	if err != nil {
-		return sealed.Secret{}, err
-	}
-	if !first.Equal(second) {
-		return sealed.Secret{}, iostreams.UsageError("swarm backup: the two passphrases differ")
-	}
-	return first, nil
+	return p, nil
 }
 
 // readPassphrase returns the first non-empty line of a file. If a byte order mark or
