@@ -1,9 +1,12 @@
 package virtualtime
 
 import (
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -89,5 +92,34 @@ func TestDaemonStoppedDuringLeaveKeepsIdentity(t *testing.T) {
 			return m.state(w) == ready && m.nodes()[w.name].GetNode().GetRole() == modelv1.Role_ROLE_WORKER
 		})
 		c.until(30*time.Second, "its tasks running", func() bool { return len(w.containers.Running()) == 2 })
+	})
+}
+
+func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		gone := ms[2]
+		if err := <-gone.leaving(false); err == nil || !strings.Contains(err.Error(), "one of 3 managers") || !strings.Contains(rpc.HintOf(err), "ctl node demote") {
+			t.Fatalf("a manager leaves: %v, hint %q; want a refusal that suggests a demotion", err, rpc.HintOf(err))
+		}
+		gone.kill()
+		if err := ms[0].update(gone, asWorker, 0); err != nil {
+			t.Fatal(err)
+		}
+		c.until(time.Minute, "the former manager removed", func() bool {
+			ctx, stop := c.within(10 * time.Second)
+			defer stop()
+			_, err := ms[0].control().RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: requestID(), Ref: gone.id.String(), Force: true})
+			return err == nil
+		})
+		gone.start()
+		c.until(time.Minute, "the host aware of its removal", func() bool { return strings.Contains(gone.info().GetError(), "was removed from the swarm") })
+		err := <-gone.leaving(false)
+		if hint := rpc.HintOf(err); err == nil || !strings.Contains(err.Error(), "was removed from the swarm") || hint != `leave anyway with "ctl swarm leave --force"` {
+			t.Errorf("a removed manager leaves: %v, hint %q; want its removal, and only --force as the way out", err, hint)
+		}
+		if err := <-gone.leaving(true); err != nil {
+			t.Errorf("leave with force: %v", err)
+		}
 	})
 }

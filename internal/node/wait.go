@@ -148,17 +148,20 @@ func (l *member) leaveRaft(ctx context.Context) {
 	}
 }
 
-// refuseToLeave returns an error with the number of managers that would remain.
+// refuseToLeave returns an error with what the swarm would lose. It suggests a demotion only if this node can learn of one.
 func (l *member) refuseToLeave(v view) error {
-	total := 1
-	if v.manager != nil {
-		total = v.manager.Voters()
+	onlyForce := func(format string, args ...any) error {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), `leave anyway with "ctl swarm leave --force"`)
 	}
-	if total <= 1 {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
-			"this node is the last manager: if it leaves, the swarm's state is lost"),
-			`leave anyway with "ctl swarm leave --force"`)
+	switch {
+	case v.manager != nil && v.manager.Voters() <= 1:
+		return onlyForce("this node is the last manager: if it leaves, the swarm's state is lost")
+	case v.revoked != "":
+		return onlyForce("this node still has the state of a manager, but the managers refuse it: %s", v.revoked)
+	case v.manager == nil:
+		return onlyForce("this node is a manager that does not run now: if it is the last one and leaves, the swarm's state is lost")
 	}
+	total := v.manager.Voters()
 	left := total - 1
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
 		"this node is one of %d managers: %d would remain, which tolerate the loss of %d", total, left, (left-1)/2),
