@@ -154,7 +154,7 @@ func printSaved(s *iostreams.Streams, path string, im *backup.Image, size int64)
 // contents formats the numbers of objects in a backup.
 func contents(im *backup.Image) string {
 	n := im.Manifest.GetCounts()
-	return fmt.Sprintf("%s (%s), %s, %s", formatter.Count(n.GetNodes(), "node"), formatter.Count(n.GetMembers(), "manager"), formatter.Count(n.GetServices(), "service"), formatter.Count(n.GetTasks(), "task"))
+	return fmt.Sprintf("%s (%s), %s, %s", formatter.Count(n.GetNodes(), "node"), formatter.Count(im.Managers(), "manager"), formatter.Count(n.GetServices(), "service"), formatter.Count(n.GetTasks(), "task"))
 }
 
 // formatTime formats a time for people and programs.

@@ -96,3 +96,13 @@ func (im *Image) Preview() Preview {
 	slices.SortFunc(p.Services, func(a, b ServiceView) int { return strings.Compare(a.Name, b.Name) })
 	return p
 }
+
+// Managers returns the number of managers in the backup. The witness is a member of the raft group, but no manager.
+func (im *Image) Managers() (count uint64) {
+	for m := range im.Store.Snapshot().Members() {
+		if !store.IsWitness(m) {
+			count++
+		}
+	}
+	return count
+}
