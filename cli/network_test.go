@@ -269,3 +269,23 @@ func TestInvalidNetworkSettingsOfANewSwarmAreRefused(t *testing.T) {
 		check(t, clitest.Run(t, clitest.ThreeManagers(), append([]string{"swarm", "init"}, strings.Fields(line)...)...), 2, "", want)
 	}
 }
+
+func TestSettingsThatTakeIPv6AwayWarn(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddNetworks()
+	for _, step := range []struct{ flags, needs string }{
+		{"--data-path-mtu 1410", ""},
+		{"--data-path-mtu 1409", "1410"},
+		{"--task-history-limit 3", ""},
+		{"--data-path-encryption off", ""},
+		{"--data-path-encryption on", "1410"},
+		{"--data-path-encryption off --data-path-mtu 1329", "1330"},
+		{"--data-path-mtu 0", ""},
+	} {
+		r := clitest.Run(t, s, strings.Fields("swarm update "+step.flags)...)
+		if _, needs, _ := strings.Cut(r.Err, "IPv6 needs at least: ctl swarm update --data-path-mtu "); r.Code != 0 || strings.TrimSpace(needs) != step.needs {
+			t.Errorf("%s: exit %d, %q; want a warning with the MTU %q", step.flags, r.Code, r.Err, step.needs)
+		}
+	}
+	check(t, clitest.Run(t, swarmFor("fresh.txt"), "swarm", "init", "--data-path-mtu", "1400"), 0, "", "containers have no IPv6 addresses")
+}

@@ -37,6 +37,7 @@ func initialise(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			warnOfLostIPv6(s, c, req.GetSpec())
 			return printInitialised(s, resp, req.GetForceNewCluster())
 		}),
 	}

@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"cmp"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/control"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -105,6 +107,14 @@ func setDataPathMTU(spec *modelv1.ClusterSpec, text string) error {
 	}
 	spec.Networks.DataPathMtu = uint32(mtu)
 	return want(err == nil && control.CheckNetworkSettings(&modelv1.NetworkSettings{DataPathMtu: uint32(mtu)}) == nil, "a number from 1280 to 65535, or 0 for the MTU of the hosts")
+}
+
+// warnOfLostIPv6 warns if the flags have set an MTU or an encryption with which packets are too small for IPv6.
+func warnOfLostIPv6(s *iostreams.Streams, c *cli.Context, spec *modelv1.ClusterSpec) {
+	if n := spec.GetNetworks(); clusterspec.PreventsIPv6(n) && (c.IsSet("data-path-mtu") || c.IsSet("data-path-encryption")) {
+		s.Warn(fmt.Sprintf("with a data path MTU of %d, containers have no IPv6 addresses, and published ports accept only IPv4 clients; IPv6 needs at least: ctl swarm update --data-path-mtu %d",
+			n.GetDataPathMtu(), clusterspec.IPv6DataPathMTU(n)))
+	}
 }
 
 // setEncryption parses --data-path-encryption.

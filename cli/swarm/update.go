@@ -100,6 +100,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		api.Waiting("the swarm to apply the new settings")
 		_, err = conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
+			warnOfLostIPv6(api.Streams(), c, req.GetSpec())
 			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {

@@ -109,3 +109,16 @@ const (
 
 // MaxSpelling is the most bytes in Service.docker_spelling. Managers refuse a request with more.
 const MaxSpelling = 16 << 10
+
+// IPv6DataPathMTU returns the smallest data path MTU with which containers have IPv6: 1280 bytes and the headers between hosts.
+func IPv6DataPathMTU(s *modelv1.NetworkSettings) uint32 {
+	if s.GetEncryption() == modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF {
+		return 1330
+	}
+	return 1410
+}
+
+// PreventsIPv6 reports whether the data path MTU of the settings is too small for IPv6.
+func PreventsIPv6(s *modelv1.NetworkSettings) bool {
+	return s.GetDataPathMtu() != 0 && s.GetDataPathMtu() < IPv6DataPathMTU(s)
+}

@@ -45,7 +45,12 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 		return nil, err
 	}
 	snap := s.snapshot()
-	return &controlv1.CreateNetworkResponse{Id: a.object.Bytes(), Warnings: subnetWarnings(snap, snap.Network(a.object))}, nil
+	warnings := subnetWarnings(snap, snap.Network(a.object))
+	if n := snap.Cluster().GetSpec().GetNetworks(); msg.GetSpec().GetIpv6() && clusterspec.PreventsIPv6(n) {
+		warnings = append(warnings, fmt.Sprintf("the containers of network %s get no IPv6 addresses, because the swarm's data path MTU is %d; IPv6 needs at least: ctl swarm update --data-path-mtu %d",
+			msg.GetSpec().GetName(), n.GetDataPathMtu(), clusterspec.IPv6DataPathMTU(n)))
+	}
+	return &controlv1.CreateNetworkResponse{Id: a.object.Bytes(), Warnings: warnings}, nil
 }
 
 func keepOption(spec *modelv1.NetworkSpec, key, value string) {

@@ -463,3 +463,18 @@ func TestTheIsolatedNetworkIsCreatedForItsFirstService(t *testing.T) {
 		}
 	}
 }
+
+func TestANetworkWithIPv6WarnsOfASmallMTU(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		mtu         uint32
+		ipv6, warns bool
+	}{{1409, true, true}, {1410, true, false}, {0, true, false}, {1409, false, false}} {
+		w := newNetworkWorld(t)
+		w.mustSet(&modelv1.NetworkSettings{DataPathMtu: tt.mtu})
+		resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "shop", Ipv6: tt.ipv6}})
+		if err != nil || strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "--data-path-mtu 1410") != tt.warns {
+			t.Errorf("%+v: warnings %q, %v", tt, resp.GetWarnings(), err)
+		}
+	}
+}
