@@ -113,6 +113,9 @@ func dockerEvent(at int64, v *controlv1.Event) (events.Message, bool) {
 // The other states of tasks are not those of containers.
 func containerEvent(out events.Message, v *controlv1.Event) (events.Message, bool) {
 	name := v.GetName() + "." + out.Actor.ID
+	if node := v.GetAttributes()["nodeid"]; node != "" { // a task without a slot, as in taskName
+		name = v.GetAttributes()["service"] + "." + node + "." + out.Actor.ID
+	}
 	out.Type, out.Scope = events.ContainerEventType, "local"
 	out.Actor.Attributes = map[string]string{
 		"name": name, "node": v.GetAttributes()["node"], swarmLabel + "task.id": out.Actor.ID, swarmLabel + "task.name": name,

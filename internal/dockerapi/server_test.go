@@ -252,6 +252,19 @@ func TestLogsHaveFramesAndDetails(t *testing.T) {
 	c.refused(c.send("GET", "/services/ping/logs?stdout=1&since=yesterday", "", nil), 400, "since")
 }
 
+func TestTheContainerOfAGlobalTaskHasTheIDOfItsNodeInEvents(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.EventMessages = []*controlv1.WatchEventsResponse{{Index: 1}, {Index: 2, At: 5e9, Last: true, Events: []*controlv1.Event{
+		{Type: "task", Action: "running", Id: clitest.ID("web1"), Name: "web.dev01", Attributes: map[string]string{"service": "web", "node": "dev01", "nodeid": "7ww95"}},
+	}}}
+	var m events.Message
+	err := json.NewDecoder(newClient(t, s).send("GET", "/events?until=9", "", nil).Body).Decode(&m)
+	if got, want := m.Actor.Attributes["name"], "web.7ww95."+m.Actor.ID; err != nil || got != want {
+		t.Errorf("name %q, %v; want %q", got, err, want)
+	}
+}
+
 func TestEventsAreThoseThatDockerKnows(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()

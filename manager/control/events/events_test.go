@@ -303,6 +303,20 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 
 // TestEventsContainNoSecrets checks that events contain no tokens, keys or environment of
 // containers.
+func TestAGlobalTaskHasTheNameOfItsNode(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.do(putCluster(func(*modelv1.Cluster) {}), putNode(dev01, func(*modelv1.NodeSpec) {}), seen(dev01, "dev01", ready, ""))
+	w.do(putService(func(*modelv1.Service) {}), revision(1, "alpine"))
+	w.next()
+	global := task(dev01, "")
+	global.GetCreateTask().Slot = 0
+	w.do(global)
+	if got, want := w.next(), "task create web.dev01 node=dev01 nodeid="+dev01.String()+" service=web"; !slices.Equal(got, []string{want}) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestEventsContainNoSecrets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -39,12 +39,15 @@ func (v *taskEvent) toEntry() Entry {
 	if t.Slot != 0 {
 		name += decimal(t.Slot)
 	} else {
-		name += t.Node.String()
+		name += cut(cmp.Or(v.node, t.Node.String()), maxAttribute)
 	}
 	event := &controlv1.Event{Type: TypeTask, Action: v.action, Id: t.ID.Bytes(), Name: name, Reason: oneLine(v.reason()),
 		Attributes: map[string]string{"service": cut(v.details.name, maxAttribute)}}
 	if !t.Node.IsZero() {
 		event.Attributes["node"] = cut(cmp.Or(v.node, t.Node.Short()), maxAttribute)
+	}
+	if t.Slot == 0 { // two nodes can have one name, and Docker names such a task by the id
+		event.Attributes["nodeid"] = t.Node.String()
 	}
 	if v.action == taskstate.Name(t.Observed) && t.Terminal() && t.Detail != nil && t.Detail.ExitCode != nil {
 		event.Attributes["exitcode"] = strconv.Itoa(int(t.Detail.GetExitCode()))
