@@ -3,6 +3,7 @@ package control
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -255,9 +256,10 @@ func refusalLines(refusals []reconcile.Refusal) (lines []string) {
 
 // remedies lists the causes for which a node gets no task, the easiest to correct first.
 var remedies = []schedule.Cause{
-	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoEncryption, schedule.NoIPv4, schedule.ViolatedConstraint, schedule.NoDevice,
+	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
+	schedule.ViolatedConstraint, schedule.NoDevice, // the task is meant for the other nodes, if there are any
 	schedule.OtherVolume, // then another node has the volume, and its refusal counts
 }
 
@@ -278,7 +280,9 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 	switch r.Cause {
 	case schedule.Drained, schedule.Paused:
 		return "ctl node update --availability active " + node
-	case schedule.ViolatedConstraint, schedule.NoDevice:
+	case schedule.ViolatedConstraint:
+		return cmp.Or(e.labelCommand(refusals), "ctl node inspect --pretty "+node)
+	case schedule.NoDevice:
 		return "ctl node inspect --pretty " + node
 	case schedule.LacksMemory:
 		return "ctl service update --reserve-memory SIZE " + service
@@ -294,4 +298,27 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 		return "ctl service inspect --pretty " + service
 	}
 	return "ctl explain " + node
+}
+
+// plainLabel matches labels that a shell passes on unchanged. A user chooses them, and an admin copies the command.
+var plainLabel = regexp.MustCompile(`^\w[\w./:@+-]*=[\w./:@+-]+$`)
+
+// labelCommand returns the command that adds the fewest labels with which a node gets the task, or "" if labels do not help.
+// If they help on several nodes, only the operator knows of which one they are true.
+func (e *explainer) labelCommand(refusals []reconcile.Refusal) string {
+	var labels []string
+	node := ""
+	for _, r := range refusals {
+		switch {
+		case len(r.MissingLabels) == 0 || slices.ContainsFunc(r.MissingLabels, func(l string) bool { return !plainLabel.MatchString(l) }):
+		case labels == nil || len(r.MissingLabels) < len(labels):
+			labels, node = r.MissingLabels, e.nodeRef(r.Node)
+		case slices.Equal(r.MissingLabels, labels):
+			node = "NODE"
+		}
+	}
+	if labels == nil {
+		return ""
+	}
+	return "ctl node update --label-add " + strings.Join(labels, " --label-add ") + " " + node
 }

@@ -186,7 +186,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 				w.threeWebs(nil)
 				w.settle(nil)
 			}},
-		{name: "constraint that no node satisfies", ref: "web.2", cause: "web.2: no suitable node among 3 (3 do not satisfy node.labels.zone==a)", command: "ctl node inspect --pretty dev01",
+		{name: "constraint that no node satisfies", ref: "web.2", cause: "web.2: no suitable node among 3 (3 do not satisfy node.labels.zone==a)", command: "ctl node update --label-add zone=a NODE",
 			fault: func(w *world) {
 				w.threeWebs(func(req *controlv1.CreateServiceRequest) {
 					req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.labels.zone==a"}}

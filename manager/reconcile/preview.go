@@ -43,8 +43,11 @@ func NewPreview(snap *store.Snapshot) *Preview {
 type Refusal struct {
 	Node id.ID
 	// Name is the name of the node.
-	Name  string
+	Name string
+	// Cause is the reason that an operator must correct first.
 	Cause schedule.Cause
+	// MissingLabels are the labels, as "KEY=VALUE", that would correct a violated constraint.
+	MissingLabels []string
 	// Reason describes the node, for example "has a full disk".
 	Reason string
 	// LacksResources is true if the end of another task could change that.
@@ -84,12 +87,26 @@ func (d *servicePlanner) refusals(number, slot uint64) refusalList {
 	}
 	list := refusalList{}
 	for _, node := range candidates {
-		if reason, lacksResources := d.scheduler().Refusal(&g, node); reason != "" {
-			list.nodes = append(list.nodes, Refusal{Node: node, Name: d.nodes[node].plan.Name, Cause: d.scheduler().Cause(&g, node), Reason: reason, LacksResources: lacksResources})
+		if r := d.refusalOf(&g, node); r.Reason != "" {
+			list.nodes = append(list.nodes, r)
 		}
 	}
 	list.all = len(list.nodes) == len(candidates)
 	return list
+}
+
+// refusalOf returns why node gets no task of the group. Its reason is empty if the node may get one.
+func (d *servicePlanner) refusalOf(g *schedule.Group, node id.ID) Refusal {
+	board, r := d.scheduler(), Refusal{Node: node, Name: d.nodes[node].plan.Name}
+	r.Reason, r.LacksResources = board.Refusal(g, node)
+	cause, text := board.Cause(g, node)
+	if r.Cause = cause; text != "" && text != r.Reason {
+		r.Reason += ", and " + text
+	}
+	if cause == schedule.ViolatedConstraint {
+		r.MissingLabels = board.MissingLabels(g, node)
+	}
+	return r
 }
 
 // NextStep returns when the plan of a service changes without an event, for example because the delay of

@@ -1,9 +1,14 @@
 package schedule
 
-import "github.com/skep-project/skep/internal/id"
+import (
+	"maps"
+	"slices"
+
+	"github.com/skep-project/skep/internal/id"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
 
 // A Cause is the kind of a reason why a node gets no task, for code that suggests what to do about it.
-// Refusal returns the reason as text.
 type Cause uint8
 
 // The causes. None means that the node may get a task.
@@ -31,11 +36,42 @@ const (
 	ReplicaLimit
 )
 
-// Cause returns the kind of the reason that Refusal returns for the same arguments.
-func (b *Board) Cause(g *Group, node id.ID) Cause {
+// Cause returns the reason that an operator must correct first for node to get a task of the group, and its text. If there
+// are several, it can differ from that of Refusal: a constraint or a device comes first, because the task is not meant for
+// such a node, and the availability last, because it helps only if nothing else is wrong.
+func (b *Board) Cause(g *Group, node id.ID) (cause Cause, reason string) {
 	s := b.byID[node]
-	if s == nil || s.accepts(g, filters) {
-		return None
+	if s == nil {
+		return None, ""
 	}
-	return s.refusal.cause
+	if reason, _ = s.reason(g, filtersByCause); reason == "" {
+		return None, ""
+	}
+	return s.refusal.cause, reason
+}
+
+// filtersByCause contains all filters in the order of Cause.
+var filtersByCause = slices.SortedStableFunc(slices.Values(filters), func(a, b *filter) int {
+	order := map[Cause]int{ViolatedConstraint: -1, NoDevice: -1, Paused: 1, Drained: 1}
+	return order[a.cause] - order[b.cause]
+})
+
+// MissingLabels returns the labels, as "KEY=VALUE", with which node would get a task of the group if it is active. It
+// returns none if labels are not enough, or if a label of the node must change, because other tasks may depend on it.
+func (b *Board) MissingLabels(g *Group, node id.ID) (missing []string) {
+	if b.byID[node] == nil {
+		return nil
+	}
+	s := *b.byID[node]
+	s.Availability, s.Labels = modelv1.Availability_AVAILABILITY_ACTIVE, make(map[string]string)
+	maps.Copy(s.Labels, b.byID[node].Labels)
+	for _, c := range g.Constraints {
+		if _, has := s.Labels[c.label]; c.attribute == attributeLabel && !c.negated && !has {
+			s.Labels[c.label], missing = c.value, append(missing, c.label+"="+c.value)
+		}
+	}
+	if !s.accepts(g, filters) {
+		return nil
+	}
+	return missing
 }

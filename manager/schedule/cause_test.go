@@ -12,10 +12,10 @@ func TestEachFilterHasItsOwnCause(t *testing.T) {
 		seen[f.cause] = true
 	}
 	b := NewBoard([]Node{ready(1, nil), ready(2, disk)})
-	if got := b.Cause(&Group{}, nodeN(1)); got != None {
+	if got, _ := b.Cause(&Group{}, nodeN(1)); got != None {
 		t.Errorf("a usable node has the cause %d", got)
 	}
-	if got := b.Cause(&Group{}, nodeN(2)); got != Faulty {
+	if got, _ := b.Cause(&Group{}, nodeN(2)); got != Faulty {
 		t.Errorf("a node with a full disk has the cause %d, want Faulty", got)
 	}
 }

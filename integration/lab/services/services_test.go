@@ -104,7 +104,7 @@ func waitEnds(s *swarm) {
 func pendingTask(s *swarm) {
 	s.MustExit("m1", `ctl service create --name pend --timeout 1s --stop-grace-period 1s --constraint node.labels.zone==a alpine sleep 1d`, 1,
 		"gave up after 1s waiting for service pend to converge", "3 do not satisfy node.labels.zone==a")
-	s.Must("m1", `ctl explain pend`, "pend.1: no suitable node among 3 (3 do not satisfy node.labels.zone==a)\n", "next: ctl node inspect --pretty ")
+	s.Must("m1", `ctl explain pend`, "pend.1: no suitable node among 3 (3 do not satisfy node.labels.zone==a)\n", "next: ctl node update --label-add zone=a NODE\n")
 	s.Must("m1", `ctl node update --label-add zone=a w1`)
 	s.Until("m1", `ctl service ps pend --format '{{.Node}} {{.CurrentState}}'`, "w1 Running")
 	s.Must("m1", `ctl node update --label-rm zone w1`)

@@ -1,0 +1,113 @@
+package control
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/protobuf/proto"
+
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// wantCommand checks that a finding about web has the command and, if it is not empty, the line of evidence.
+func (w *world) wantCommand(command, evidence string) {
+	w.Helper()
+	resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "web"})
+	if err != nil {
+		w.Fatal(err)
+	}
+	checkCommands(w.T, resp)
+	if !slices.ContainsFunc(resp.GetFindings(), func(f *controlv1.Finding) bool {
+		return f.GetCommand() == command && (evidence == "" || slices.Contains(f.GetEvidence(), evidence))
+	}) {
+		w.Errorf("findings %v, want the command %q and the evidence %q", resp.GetFindings(), command, evidence)
+	}
+}
+
+// arrange gives node n what the words say: "paused", "drained", "down" and labels.
+func (w *world) arrange(n byte, words string) {
+	w.Helper()
+	node := proto.CloneOf(w.snapshot().Node(num(n)))
+	node.Spec.Labels = make(map[string]string)
+	for word := range strings.FieldsSeq(words) {
+		switch key, value, _ := strings.Cut(word, "="); word {
+		case "paused":
+			node.Spec.Availability = modelv1.Availability_AVAILABILITY_PAUSE
+		case "drained":
+			node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
+		case "down":
+			defer w.markDown(n, 1)
+		default:
+			node.Spec.Labels[key] = value
+		}
+	}
+	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
+}
+
+func TestExplainSuggestsOnlyWhatLetsANodeTakeTheTask(t *testing.T) {
+	t.Parallel()
+	const ssd, inspect = "node.labels.disk==ssd", "ctl node inspect --pretty dev01"
+	for _, tt := range []struct {
+		name              string
+		constraints       []string
+		memory            int64
+		nodes             [3]string
+		command, evidence string
+	}{
+		{name: "a missing label", constraints: []string{ssd}, command: "ctl node update --label-add disk=ssd NODE"},
+		{name: "two missing labels", constraints: []string{ssd, "node.labels.zone==a"}, command: "ctl node update --label-add disk=ssd --label-add zone=a NODE"},
+		{name: "a node has one of two labels", constraints: []string{ssd, "node.labels.zone==a"}, nodes: [3]string{1: "zone=a"}, command: "ctl node update --label-add disk=ssd dev02"},
+		{name: "a label helps on one node", constraints: []string{ssd, "node.hostname==dev03"}, command: "ctl node update --label-add disk=ssd dev03"},
+		{name: "a label is not enough", constraints: []string{ssd, "node.hostname==dev09"}, command: inspect},
+		{name: "the labels contradict each other", constraints: []string{ssd, "node.labels.disk==hdd"}, command: inspect},
+		{name: "the label has other values", constraints: []string{ssd}, nodes: [3]string{"disk=hdd", "disk=hdd", "disk=hdd"}, command: inspect},
+		{name: "a shell would change the label", constraints: []string{"node.labels.disk==$(id)"}, command: inspect},
+		{name: "a paused node has the label", constraints: []string{ssd}, nodes: [3]string{2: "paused disk=ssd"}, command: "ctl node update --availability active dev03", evidence: "dev03 is paused"},
+		{name: "a paused node lacks the label", constraints: []string{ssd}, nodes: [3]string{2: "paused disk=hdd"},
+			command: "ctl node update --label-add disk=ssd NODE", evidence: "dev03 is paused, and does not satisfy " + ssd},
+		{name: "the second drained node has the label", constraints: []string{ssd}, nodes: [3]string{"drained", "drained disk=ssd"}, command: "ctl node update --availability active dev02"},
+		{name: "a drained node is too small", memory: 1 << 40, nodes: [3]string{"drained"}, command: "ctl service update --reserve-memory SIZE web"},
+		{name: "the node with the label is too small", constraints: []string{ssd}, memory: 1 << 40, nodes: [3]string{2: "disk=ssd"}, command: "ctl service update --reserve-memory SIZE web"},
+		{name: "the node with the label is down", constraints: []string{ssd}, nodes: [3]string{2: "down disk=ssd"}, command: "ctl explain dev03"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 3)
+				for i, words := range tt.nodes {
+					w.arrange(byte(i+1), words)
+				}
+				w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+					req.Template.Placement = &modelv1.Placement{Constraints: tt.constraints}
+					req.Template.Reservations = &modelv1.Resources{MemoryBytes: tt.memory}
+				})
+				w.settle(nil)
+				w.wantCommand(tt.command, tt.evidence)
+			})
+		})
+	}
+}
+
+func TestExplainSuggestsStopFirstIfTheOldTaskHasTheHostPort(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetworkWorld(t)
+		w.observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		req := serviceIn("web", "isolated")
+		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}
+		req.Spec.Update = &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
+		req.Template.HostPorts = ports("8080:80")
+		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev01"}}
+		w.create(req)
+		w.settle(nil)
+		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+			t.Fatal(err)
+		}
+		w.settle(nil)
+		w.wantCommand("ctl service update --update-order stop-first web", "dev01 already uses port 8080")
+	})
+}
