@@ -38,8 +38,12 @@ func find[T any](kind string, all []T, ref string, name func(T) []string) (none 
 			return list[0], nil
 		}
 		if len(list) > 1 {
+			var ids []string
+			for _, o := range list {
+				ids = append(ids, name(o)[0])
+			}
 			return none, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s %s is ambiguous (%d matches found)", kind, ref, len(list)),
-				"use the complete id, or a longer prefix")
+				"use the id of one of them: "+strings.Join(ids, ", "))
 		}
 	}
 	return none, rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", kind, ref)

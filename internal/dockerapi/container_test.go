@@ -22,6 +22,14 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
+func TestAnAmbiguousTaskIsAnsweredWithItsMatches(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddPing()
+	s.Tasks[0].Task.Id, s.Tasks[1].Task.Id = append(make([]byte, 15), 1), append(make([]byte, 15), 2)
+	c := newClient(t, s)
+	c.refused(c.send("GET", "/tasks/00000", "", nil), 400, "use the id of one of them: "+strings.Repeat("0", 24)+"1 (ping.")
+}
+
 func TestContainersAreListedWithFilters(t *testing.T) {
 	t.Parallel()
 	c := newClient(t, clitest.ThreeManagers().AddPing())

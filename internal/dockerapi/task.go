@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -117,10 +118,23 @@ func (s *Server) task(ctx context.Context, ref string) (*controlv1.TaskView, *co
 	case len(found) == 0:
 		return nil, nil, rpc.Errorf(errdefs.ErrNotFound, "task %s not found", rpc.OneLine(ref, 60))
 	case len(found) > 1:
-		return nil, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "task %s is ambiguous (%d matches found)", rpc.OneLine(ref, 60), len(found))
+		return nil, nil, ambiguousTask(ref, found)
 	}
 	svc, err := s.api.GetService(ctx, &controlv1.GetServiceRequest{Ref: idText(found[0].GetTask().GetService())})
 	return found[0], svc.GetService(), err
+}
+
+// maxListedTasks limits the tasks that an error names. The error has the number of all.
+const maxListedTasks = 8
+
+// ambiguousTask returns the error for a prefix of the ids of several tasks.
+func ambiguousTask(ref string, found []*controlv1.TaskView) error {
+	var listed []string
+	for _, v := range found[:min(len(found), maxListedTasks)] {
+		listed = append(listed, fmt.Sprintf("%s (%s, %s)", idText(v.GetTask().GetId()), taskName(v), taskstate.Name(v.GetTask().GetStatus().GetState())))
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "task %s is ambiguous (%d matches found)", rpc.OneLine(ref, 60), len(found)),
+		"use the id of one of them: "+strings.Join(listed, ", "))
 }
 
 // templateOf returns the template of a task, or nil if it is older than the previous one.

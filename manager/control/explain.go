@@ -84,7 +84,7 @@ func (s *Server) explained(ctx context.Context, snap *store.Snapshot, ref string
 		return nil, nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "no service, task or node %.100q found", ref),
 			`"ctl service ls" and "ctl node ls" list them, and "ctl service ps SERVICE" the tasks`)
 	case isID && len(found) > 1:
-		return nil, nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "task %.100q is ambiguous: %d tasks match", ref, len(found)), "use a longer prefix of the id")
+		return nil, nil, nil, ambiguous("task", ref, found, describeTask(snap))
 	}
 	return nil, slices.MaxFunc(found, func(a, b *store.Task) int { return cmp.Compare(a.CreatedIndex, b.CreatedIndex) }), nil, nil
 }

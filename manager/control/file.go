@@ -92,7 +92,7 @@ func (k fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) 
 			similar = name
 		}
 	}
-	f, err := matches.single(k.name, ref)
+	f, err := matches.single(k.name, ref, describeFile)
 	if errdefs.IsNotFound(err) && similar != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", k.name, ref), fmt.Sprintf("there is a %s %s", k.name, similar))
 	}

@@ -67,7 +67,7 @@ func (s *taskSelection) add(snap *store.Snapshot, ref string) error {
 			f.addIfMatch(t, t.ID, digits)
 		}
 	}
-	t, err := f.single("task", ref)
+	t, err := f.single("task", ref, describeTask(snap))
 	switch {
 	case errdefs.IsNotFound(err) && !errdefs.IsNotFound(notFound):
 		return notFound // the service is ambiguous

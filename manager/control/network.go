@@ -67,7 +67,7 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 			similar = name
 		}
 	}
-	n, err := f.single("network", ref)
+	n, err := f.single("network", ref, describeNetwork)
 	if !errdefs.IsNotFound(err) {
 		return n, err
 	}

@@ -33,7 +33,7 @@ func TestANodeIsFoundByIDNameAndPrefix(t *testing.T) {
 		}
 	}
 	_, err := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: whole[:24]})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous (3 matches found)", "complete id")
+	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous (3 matches found)", "use the id of one of them")
 	_, err = w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: "dev09"})
 	w.wantRefusal(err, errdefs.IsNotFound, "node dev09 not found", "")
 	_, err = w.GetNode(w.ctx(), &controlv1.GetNodeRequest{})

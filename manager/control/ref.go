@@ -40,8 +40,8 @@ func (f *refMatches[T]) addIfMatch(obj T, x id.ID, ref string, names ...string) 
 }
 
 // single returns the object to which ref refers, or an error if there is none or ref is
-// ambiguous.
-func (f *refMatches[T]) single(kind, ref string) (T, error) {
+// ambiguous. It never chooses among several matches, because the caller may delete the object.
+func (f *refMatches[T]) single(kind, ref string, describe func(T) string) (T, error) {
 	for _, all := range [][]T{f.byID, f.byName, f.byPrefix} {
 		switch len(all) {
 		case 0:
@@ -50,8 +50,7 @@ func (f *refMatches[T]) single(kind, ref string) (T, error) {
 			return all[0], nil
 		}
 		var none T
-		return none, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s %s is ambiguous (%d matches found)", kind, ref, len(all)),
-			"use the complete id, or a longer prefix")
+		return none, ambiguous(kind, ref, all, describe)
 	}
 	var none T
 	return none, notFound(kind, ref)
@@ -84,7 +83,7 @@ func (s *Server) node(ctx context.Context, snap *store.Snapshot, ref string) (*m
 	for n := range snap.Nodes() {
 		f.addIfMatch(n, idOf(n.GetId()), ref, n.GetSpec().GetName(), n.GetDescription().GetHostname())
 	}
-	return f.single("node", ref)
+	return f.single("node", ref, describeNode)
 }
 
 // service returns the service to which ref refers.
@@ -107,7 +106,7 @@ func service(snap *store.Snapshot, ref string) (*modelv1.Service, error) {
 	for v := range snap.Services() {
 		f.addIfMatch(v, idOf(v.GetId()), ref)
 	}
-	return f.single("service", ref)
+	return f.single("service", ref, describeService)
 }
 
 // nodeName returns the name, the host name or the id of a node.

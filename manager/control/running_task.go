@@ -33,13 +33,21 @@ func runningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 		return running[0], nil
 	case len(running) > 1:
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%.100q is ambiguous: %d tasks are running", ref, len(running)),
-			"name one of them: "+listNames(snap, running))
+			chooseTask(snap, running))
 	case len(found) > 0:
 		last := slices.MaxFunc(found, func(a, b *store.Task) int { return cmp.Compare(a.CreatedIndex, b.CreatedIndex) })
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s is not running: its state is %s", shortTaskName(snap, last), taskstate.Name(last.Observed)),
 			`"ctl service ps `+snap.Service(last.Service).GetSpec().GetName()+`" shows the reason`)
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "task %.100q not found", ref), `"ctl service ps SERVICE" lists the tasks of a service`)
+}
+
+// chooseTask returns the hint for several tasks. It has their ids if two of them have the same name.
+func chooseTask(snap *store.Snapshot, tasks []*store.Task) string {
+	if hasDuplicates(tasks, func(t *store.Task) string { return shortTaskName(snap, t) }) {
+		return chooseID(tasks, describeTask(snap))
+	}
+	return "name one of them: " + listNames(snap, tasks)
 }
 
 // hasContainer reports whether a container of t can be running.

@@ -40,7 +40,7 @@ func token(snap *store.Snapshot, ref string) (*modelv1.JoinToken, error) {
 	for t := range snap.Tokens() {
 		f.addIfMatch(t, idOf(t.GetId()), ref)
 	}
-	return f.single("token", ref)
+	return f.single("token", ref, describeToken)
 }
 
 // withoutSecretHash returns a copy of t without the hash of its secret.

@@ -40,7 +40,7 @@ func user(snap *store.Snapshot, ref string) (*modelv1.User, error) {
 	for u := range snap.Users() {
 		f.addIfMatch(u, idOf(u.GetId()), ref, u.GetName())
 	}
-	return f.single("user", ref)
+	return f.single("user", ref, describeUser)
 }
 
 // ListUsers returns all users, by id.

@@ -162,8 +162,13 @@ func singleVolume(ref string, found []*controlv1.VolumeView, warnings []string) 
 		return found[0], nil
 	case len(found) > 1:
 		var refs []string
+		byID := hasDuplicates(found, (*controlv1.VolumeView).GetNodeName)
 		for _, v := range found {
-			refs = append(refs, v.GetNodeName()+"/"+v.GetVolume().GetName())
+			node := v.GetNodeName()
+			if byID {
+				node = idOf(v.GetNode()).String()
+			}
+			refs = append(refs, node+"/"+v.GetVolume().GetName())
 		}
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "volume %s is ambiguous: %d nodes have one", ref, len(found)),
 			"name one of "+strings.Join(refs[:min(len(refs), maxNamedUsers)], ", "))
