@@ -46,7 +46,22 @@ func connectToDatabase(ctx context.Context, s *Stage) error {
 	if visits < 2 || !regexp.MustCompile(`(?m)^ db: +10\.`).MatchString(shown) {
 		return errors.New("the page does not show two visits, and then the network with the address of the database")
 	}
-	return nil
+	return cleanUp(ctx, s)
+}
+
+// cleanUp removes the objects of this part as the page does. Then other guides can use their names.
+func cleanUp(ctx context.Context, s *Stage) error {
+	transcript, err := guide.Code("../../../docs/tutorial.md", "## Clean up", " web bad nowhere=")
+	if err != nil {
+		return err
+	}
+	for _, c := range guide.Commands(transcript) {
+		if _, err := s.must(ctx, c.Host, c.Line); err != nil {
+			return err
+		}
+	}
+	_, err = s.must(ctx, "dev02", "ctl network create shop && ctl service create --detach --name db --network shop --replicas 0 redis")
+	return err
 }
 
 // prepareTutorial brings the hosts into the state that they have on the page: all are on, and no service publishes a port.
