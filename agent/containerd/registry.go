@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -48,6 +49,8 @@ const resolveTimeout = firstByteTimeout + 10*time.Second
 type timeoutResolver struct {
 	remotes.Resolver
 	last *lastHost
+	// alone asks only the last host.
+	alone remotes.Resolver
 }
 
 func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, imagespec.Descriptor, error) {
@@ -55,8 +58,12 @@ func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 	ctx, stop := context.WithTimeoutCause(ctx, resolveTimeout, late)
 	defer stop()
 	name, desc, err := b.Resolver.Resolve(ctx, ref)
-	if failure := b.last.failure.Load(); failure != nil && errdefs.IsNotFound(err) {
-		err = failure // only a mirror lacks the image
+	if errdefs.IsNotFound(err) { // that can be the answer of a mirror alone
+		if failure := b.last.failure.Load(); failure != nil {
+			err = failure
+		} else if b.last.unauthorized.Load() { // containerd has dropped the reason
+			name, desc, err = b.alone.Resolve(ctx, ref)
+		}
 	}
 	if err != nil && errors.Is(context.Cause(ctx), late) {
 		err = errors.Join(late, err)
@@ -67,13 +74,15 @@ func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 // resolver returns a resolver that uses containerd's hosts.toml files.
 func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resolver {
 	last := &lastHost{}
-	return timeoutResolver{docker.NewResolver(docker.ResolverOptions{
-		Hosts: creds.withBearer(last.among(registryHosts(ctx, config.HostOptions{
-			HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
-			Credentials:  creds.forHost,
-			UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },
-		}))),
-	}), last}
+	hosts := creds.withBearer(last.among(registryHosts(ctx, config.HostOptions{
+		HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
+		Credentials:  creds.forHost,
+		UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },
+	})))
+	return timeoutResolver{
+		Resolver: docker.NewResolver(docker.ResolverOptions{Hosts: hosts}), last: last,
+		alone: docker.NewResolver(docker.ResolverOptions{Hosts: onlyLast(hosts)}),
+	}
 }
 
 // A lastHost is the last host that knows the images of a registry. It has more time to answer
@@ -81,6 +90,8 @@ func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resol
 type lastHost struct {
 	// failure is why the latest request got no answer; nil if it got one.
 	failure atomic.Pointer[url.Error]
+	// unauthorized is true if the latest answer asked for a login: that was refused, or its service did not answer.
+	unauthorized atomic.Bool
 }
 
 // toLastHost is the context key of the requests of a lastHost.
@@ -101,6 +112,17 @@ func (l *lastHost) among(hosts docker.RegistryHosts) docker.RegistryHosts {
 	}
 }
 
+// onlyLast returns the host that among has chosen, without the others.
+func onlyLast(hosts docker.RegistryHosts) docker.RegistryHosts {
+	return func(registry string) ([]docker.RegistryHost, error) {
+		found, err := hosts(registry)
+		return slices.DeleteFunc(found, func(h docker.RegistryHost) bool {
+			_, last := h.Client.Transport.(lastTransport)
+			return !last
+		}), err
+	}
+}
+
 type lastTransport struct {
 	http.RoundTripper
 	host *lastHost
@@ -113,6 +135,7 @@ func (t lastTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		failure = &url.Error{Op: req.Method, URL: req.URL.Host, Err: err}
 	}
 	t.host.failure.Store(failure)
+	t.host.unauthorized.Store(err == nil && resp.StatusCode == http.StatusUnauthorized)
 	return resp, err
 }
 

@@ -76,15 +76,37 @@ func TestTheLastHostIsReachedOverASlowPath(t *testing.T) {
 	}
 }
 
-// TestAnImageIsMissingOnlyIfTheLastHostSaysSo: commands stop waiting for a service whose image does not exist.
+// answering returns the URL of a host that gives every request a status. With a realm, it names that service for tokens.
+func answering(t *testing.T, status int, realm string) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if realm != "" {
+			w.Header().Set("WWW-Authenticate", fmt.Sprintf("Bearer realm=%q", realm))
+		}
+		w.WriteHeader(status)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+// TestAnImageIsMissingOnlyIfTheLastHostSaysSo: commands stop waiting for a service whose image does not exist, and an image of the
+// host runs only while the registry is away.
 func TestAnImageIsMissingOnlyIfTheLastHostSaysSo(t *testing.T) {
 	t.Parallel()
-	empty, away := httptest.NewServer(http.NotFoundHandler()), httptest.NewServer(nil)
-	defer empty.Close()
-	away.Close()
-	for _, tt := range []struct{ mirror, last, want string }{
-		{empty.URL, away.URL, "image registry.test/app:1: registry registry.test cannot be reached"},
-		{away.URL, empty.URL, "no such image registry.test/app:1"},
+	const (
+		away        = "http://127.0.0.1:0" // no server can have this port
+		unreachable = "image registry.test/app:1: registry registry.test cannot be reached"
+		missing     = "no such image registry.test/app:1"
+		refuses     = "image registry.test/app:1: registry registry.test refuses"
+	)
+	empty, closed := answering(t, http.StatusNotFound, ""), answering(t, http.StatusForbidden, "")
+	private, withoutTokens := answering(t, http.StatusUnauthorized, closed), answering(t, http.StatusUnauthorized, away)
+	for _, tt := range []struct{ name, mirror, last, want string }{
+		{"empty mirror, registry away", empty, away, unreachable},
+		{"empty mirror, token service away", empty, withoutTokens, unreachable},
+		{"empty mirror, private image", empty, private, refuses},
+		{"empty mirror, no image", empty, empty, missing},
+		{"mirror away, no image", away, empty, missing},
 	} {
 		r := &Runtime{cfg: Config{HostsDir: t.TempDir()}}
 		dir, text := filepath.Join(r.cfg.HostsDir, "registry.test"), fmt.Sprintf("server = %q\n[host.%q]\n", tt.last, tt.mirror)
@@ -94,7 +116,7 @@ func TestAnImageIsMissingOnlyIfTheLastHostSaysSo(t *testing.T) {
 		const ref = "registry.test/app:1"
 		_, _, err := r.resolver(t.Context(), credentials{}).Resolve(t.Context(), ref)
 		if err = pullError(ref, credentials{}, err); !errors.Is(err, exec.ErrRejected) || !strings.HasPrefix(err.Error(), tt.want) {
-			t.Errorf("got %v, want a rejection with %q", err, tt.want)
+			t.Errorf("%s: got %v, want a rejection with %q", tt.name, err, tt.want)
 		}
 	}
 }
