@@ -20,8 +20,12 @@ import (
 func (c *controller) Shutdown(ctx context.Context) error {
 	ctx = c.withNamespace(ctx)
 	found, labels, err := c.preventStart(ctx)
-	if err != nil || found == nil {
+	if err != nil {
 		return err
+	}
+	if found == nil {
+		c.unmountVolumes(ctx, c.ContainerID()) // a container that never ran has no exit that does it
+		return nil
 	}
 	c.drain(ctx)
 	stop, grace := c.stopSettings(labels)

@@ -103,3 +103,28 @@ func TestAPartOfAVolumeIsMounted(t *testing.T) {
 		t.Errorf("after the tasks were removed, the volume has %q, %v", text, err)
 	}
 }
+
+// TestAContainerThatNeverRanLeavesNoFileSystemMounted: the container stays for the history of its task, while the next task can
+// mount the same disk on another host.
+func TestAContainerThatNeverRanLeavesNoFileSystemMounted(t *testing.T) {
+	s := newTestHost(t)
+	for _, name := range []string{"prepared", "refused"} {
+		tmpl := shell("true")
+		tmpl.Container.Command = []string{"no-such-program"}
+		tmpl.Container.Mounts = []*modelv1.Mount{volumeMount(name, "/data")}
+		tmpl.Container.Mounts[0].VolumeOptions = map[string]string{"type": "tmpfs", "device": "tmpfs"}
+		c, dir := s.runtime.Task(s.spec(tmpl)), filepath.Join(s.Dir, "volumes", name)
+		s.must(c.Prepare(s.ctx))
+		if name == "refused" {
+			if err := c.Start(s.ctx); !errors.Is(err, exec.ErrRejected) {
+				t.Errorf("the start of a missing program: %v, want a rejection", err)
+			}
+		}
+		before := mounted(t, dir)
+		s.must(c.Shutdown(s.ctx))
+		if after := mounted(t, dir); !before || after {
+			t.Errorf("%s: mounted before the shutdown: %v, after it: %v; want only before", name, before, after)
+		}
+		s.must(c.Remove(s.ctx))
+	}
+}

@@ -75,7 +75,8 @@ type Controller interface {
 	// Shutdown drains the container's connections (see [Network]), sends the stop signal, kills
 	// the container after the grace period, and returns when it has ended. It returns nil at
 	// once if no container runs. If ctx ends
-	// first, the container may still run, and the caller may call Shutdown again.
+	// first, the container may still run, and the caller may call Shutdown again. It also
+	// unmounts the volumes of a container that never ran, see [Volumes].
 	Shutdown(ctx context.Context) error
 	// Remove deletes the container and all its resources, and kills it if it runs. It
 	// returns nil if there is no container.

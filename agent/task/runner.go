@@ -19,6 +19,9 @@ import (
 // exitTimeout limits the wait for the exit code of a container after its shutdown.
 const exitTimeout = 2 * time.Second
 
+// giveUpTimeout limits the shutdown of a container that did not start. After it the task ends anyway.
+const giveUpTimeout = 30 * time.Second
+
 // Config configures a Runner.
 type Config struct {
 	// Name is the task's name in the log. Required.
@@ -254,6 +257,9 @@ func (r *Runner) step(ctx, step context.Context, t *attempts) {
 	}
 	if v.State != 0 {
 		r.setRetry(t.action, nil)
+		if o.Err != nil && (t.action == Prepare || t.action == Start) {
+			r.giveUp(ctx)
+		}
 		r.transition(ctx, v)
 		return
 	}
@@ -263,6 +269,17 @@ func (r *Runner) step(ctx, step context.Context, t *attempts) {
 		slog.String("task", r.name), slog.String("step", t.action.String()),
 		slog.Int("tries", t.failures+t.unanswered), slog.Duration("wait", wait), slog.Any("err", o.Err))
 	sleep(step, wait/2+rand.N(wait/2+1))
+}
+
+// giveUp shuts down a container that could not be prepared or started. That unmounts its volumes before the managers start the
+// next task.
+func (r *Runner) giveUp(ctx context.Context) {
+	ctx, stop := context.WithTimeout(ctx, giveUpTimeout)
+	defer stop()
+	if err := r.ctrl.Shutdown(ctx); err != nil && !errors.Is(err, exec.ErrGone) {
+		r.log.LogAttrs(ctx, exec.LogLevel(err), "shutting down a container that did not start failed, will retry when it is removed",
+			slog.String("task", r.name), slog.Any("err", err))
+	}
 }
 
 // execute executes the action.
