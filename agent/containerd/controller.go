@@ -14,6 +14,7 @@ import (
 
 	"github.com/containerd/containerd/api/types/runc/options"
 	"github.com/containerd/containerd/v2/client"
+	containerdlabels "github.com/containerd/containerd/v2/pkg/labels"
 	"github.com/containerd/containerd/v2/pkg/oci"
 	"github.com/containerd/errdefs"
 	"github.com/moby/sys/signal"
@@ -222,11 +223,12 @@ func (c *controller) createError(err error) error {
 
 // labels returns the container's labels: those of the service, and the agent's own. It
 // drops service labels with a prefix of this program or of containerd, which could make
-// containerd restart the container or keep it.
+// containerd restart the container or keep it. It also drops those that are too long for
+// containerd: users and log drivers get the labels from the template.
 func (c *controller) labels(t *modelv1.ContainerSpec, img imagespec.ImageConfig) map[string]string {
 	labels := map[string]string{}
 	for k, v := range t.GetLabels() {
-		if !strings.HasPrefix(k, "skep.") && !strings.HasPrefix(k, "containerd.io/") {
+		if !strings.HasPrefix(k, "skep.") && !strings.HasPrefix(k, "containerd.io/") && containerdlabels.Validate(k, v) == nil {
 			labels[k] = v
 		}
 	}
