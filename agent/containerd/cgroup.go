@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 )
@@ -17,6 +18,15 @@ var cgroupMount = specs.Mount{Type: "cgroup", Source: "cgroup", Destination: cgr
 
 // cgroupRoot is the mount point of the kernel's cgroups.
 const cgroupRoot = "/sys/fs/cgroup"
+
+// exitKilled is the exit code of a process that SIGKILL has ended. Shells and init processes pass it on.
+const exitKilled = 128 + int32(syscall.SIGKILL)
+
+// endedByOOM reports whether a lack of memory has ended the container of a cgroup. The kernel counts the
+// kills of all its processes, and a container can outlive them, so the exit must be that of a kill.
+func endedByOOM(code int32, group string) bool {
+	return code == exitKilled && oomKills(cgroupRoot, group) > 0
+}
 
 // oomKills returns how many processes of a cgroup the kernel has killed because memory
 // ran out; 0 if that is unknown. group is the path below the root of the hierarchy: that

@@ -34,7 +34,7 @@ func (r *Runtime) recordExitLocked(ctx context.Context, c client.Container, end 
 		end = *known
 	} else {
 		end.Unhealthy, end.Hint = labels[labelUnhealthy], exitHint(labels, end.Code)
-		end.OOM = end.Code != 0 && (end.OOM || r.oomKilled(ctx, c))
+		end.OOM = end.OOM || r.oomKilled(ctx, c, end.Code)
 		if _, err := c.SetLabels(ctx, exitLabels(end)); err != nil {
 			if !unwritable(ctx, err) {
 				return exec.Exit{}, r.wrapError("store the exit of container "+c.ID(), err)
@@ -81,14 +81,16 @@ func (r *Runtime) deleteProcess(ctx context.Context, c client.Container, opts ..
 	return ignoreNotFound(err)
 }
 
-// oomKilled reports whether the kernel killed a process in the container's cgroup because
-// memory ran out.
-func (r *Runtime) oomKilled(ctx context.Context, c client.Container) bool {
+// oomKilled reports whether a lack of memory has ended the container with this code.
+func (r *Runtime) oomKilled(ctx context.Context, c client.Container, code int32) bool {
+	if code != exitKilled { // saves a call to containerd
+		return false
+	}
 	spec, err := c.Spec(ctx)
 	if err != nil || spec.Linux == nil {
 		return false
 	}
-	return oomKills(cgroupRoot, spec.Linux.CgroupsPath) > 0
+	return endedByOOM(code, spec.Linux.CgroupsPath)
 }
 
 // exitAt returns the exit of a stopped process.

@@ -116,6 +116,15 @@ func TestSwapLimitIsSetInCgroup(t *testing.T) {
 	}
 }
 
+func TestAnOOMKillOfAChildIsNotTheReasonOfAnotherExit(t *testing.T) {
+	s := newTestHost(t)
+	tmpl := shell("(x=0123456789abcdef; while :; do x=$x$x; done); echo child $?; exit 3")
+	tmpl.Limits = &modelv1.Limits{MemoryBytes: 16 << 20}
+	if end, printed := s.run(tmpl); end.Code != 3 || end.OOM || !strings.Contains(printed, "child 137") {
+		t.Errorf("ended %+v and printed %q; want a killed child, and code 3 without a lack of memory", end, printed)
+	}
+}
+
 func TestOOMKillIsReported(t *testing.T) {
 	s := newTestHost(t)
 	// The shell keeps its input in a variable and doubles it.
