@@ -183,6 +183,8 @@ type clusterInfo struct {
 	ExternalCAs []externalCA `json:",omitempty"`
 	// AutoBalance reports whether the leader moves tasks to nodes where they have a better place.
 	AutoBalance bool `json:",omitempty"`
+	// ContainerDefaults is the version of the defaults of new services. It is 0 below feature level 3.
+	ContainerDefaults uint32 `json:",omitempty"`
 	// The network settings are empty below feature level 2. DataPathEncryption is on or off,
 	// DefaultNetwork is isolated or host. DataPathMTU is 0 if the MTU of the hosts applies.
 	DefaultAddrPool    []string `json:",omitempty"`
@@ -259,6 +261,9 @@ func (w *swarmInfo) setCluster(g *controlv1.GetClusterResponse) {
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Second {
 		w.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())
 		w.Cluster.DefaultNetwork = clusterspec.DefaultNetwork(g.GetCluster().GetSpec())
+	}
+	if g.GetFeatureLevel().GetLevel() >= featurelevel.Third {
+		w.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
 	}
 	if len(g.GetManagerAddresses()) > 0 {
 		w.RemoteManagers = g.GetManagerAddresses()

@@ -114,6 +114,9 @@ func (w swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	if c.FeatureLevel != nil {
 		field(1, "Feature Level", c.FeatureLevel.text())
 	}
+	if c.ContainerDefaults > 0 {
+		field(1, "Container Defaults", c.ContainerDefaults)
+	}
 	if c.SubnetSize > 0 {
 		field(1, "Default Network", c.DefaultNetwork)
 		field(1, "Default Address Pool", strings.Join(c.DefaultAddrPool, " "))

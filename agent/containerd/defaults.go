@@ -9,7 +9,10 @@ import (
 	"github.com/containerd/containerd/v2/contrib/apparmor"
 	hostapparmor "github.com/containerd/containerd/v2/pkg/apparmor"
 	"github.com/containerd/containerd/v2/pkg/oci"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A defaultSet holds the settings of a container that its service does not set.
@@ -26,6 +29,11 @@ type defaultSet struct {
 	imageHealth bool
 	// imageVolumes gives the container a volume at each path that the image declares as one.
 	imageVolumes bool
+	// newPrivileges lets programs gain privileges from setuid, setgid and file capabilities, unless the
+	// service forbids it.
+	newPrivileges bool
+	// ownGroups gives "USER:" the groups of the user. Without it, the group is 0.
+	ownGroups bool
 	// capabilities are the capabilities of a container without cap_add and cap_drop on the
 	// host's network.
 	capabilities []string
@@ -36,8 +44,8 @@ type defaultSet struct {
 // defaultSets holds the defaults by the number in TaskTemplate.defaults. A set never
 // changes: a service keeps the number that it was created with, and an upgrade of the
 // host must not change its containers. To change a default, append a set here, its
-// description to defaultsChanges in manager/control, and the feature level that it needs
-// to manager/featurelevel.
+// description to defaultsChanges in manager/control, its number to internal/clusterspec, and
+// the feature level that it needs to manager/featurelevel.
 var defaultSets = []defaultSet{
 	// The defaults of commit 5b875d3: Docker's capabilities without MKNOD, which
 	// creates device files, and AUDIT_WRITE, which writes to the host's audit log.
@@ -57,6 +65,20 @@ var defaultSets = []defaultSet{
 		appArmor:        true,
 		imageHealth:     true,
 		imageVolumes:    true,
+		capabilities: []string{
+			"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL",
+			"CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID",
+			"CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
+		},
+	},
+	// Images with sudo, su or a mail server need new privileges. The capabilities still limit them.
+	2: {
+		cgroupNamespace: true,
+		appArmor:        true,
+		imageHealth:     true,
+		imageVolumes:    true,
+		newPrivileges:   true,
+		ownGroups:       true,
 		capabilities: []string{
 			"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL",
 			"CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID",
@@ -95,8 +117,26 @@ func (d defaultSet) inOwnNetwork(host hostSupport) defaultSet {
 	return d
 }
 
-// specOpts applies the defaults except capabilities and sysctls, as far as the host supports
-// them.
+// privileges returns the option that allows or forbids new privileges. Health checks and other additional
+// processes get the same setting.
+func (d defaultSet) privileges(c *modelv1.ContainerSpec) oci.SpecOpts {
+	if d.newPrivileges && !c.GetNoNewPrivileges() {
+		return oci.WithNewPrivileges
+	}
+	return oci.WithNoNewPrivileges
+}
+
+// user returns the user of a container's process, with its group if the service or the image names one.
+func (d defaultSet) user(img imagespec.ImageConfig, c *modelv1.ContainerSpec) string {
+	user := orDefault(c.GetUser(), img.User)
+	if d.ownGroups {
+		return withoutEmptyGroup(user)
+	}
+	return user
+}
+
+// specOpts applies the defaults except privileges, user, capabilities and sysctls, as far as the host
+// supports them.
 func (d defaultSet) specOpts(host hostSupport) []oci.SpecOpts {
 	var opts []oci.SpecOpts
 	if !d.emptyRun {

@@ -17,6 +17,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -100,6 +101,29 @@ func TestDefaults1DifferFromDefaults0(t *testing.T) {
 				t.Errorf("want(-) got(+):\n%s", d)
 			}
 		})
+	}
+}
+
+func TestDefaults2DifferFromDefaults1(t *testing.T) {
+	t.Parallel()
+	for name, host := range hosts {
+		want := generate(t, 1, host, "/skep")
+		want.Process.NoNewPrivileges = false
+		if d := cmp.Diff(want, generate(t, 2, host, "/skep")); d != "" {
+			t.Errorf("%s: want(-) got(+):\n%s", name, d)
+		}
+	}
+}
+
+func TestManagersAndClientsKnowWhatTheDefaultsDo(t *testing.T) {
+	t.Parallel()
+	if got := len(defaultSets) - 1; got != int(clusterspec.LatestDefaults) {
+		t.Errorf("the last set is %d, and clusterspec.LatestDefaults is %d", got, clusterspec.LatestDefaults)
+	}
+	for n, set := range defaultSets {
+		if got := clusterspec.AllowsNewPrivileges(uint32(n)); got != set.newPrivileges {
+			t.Errorf("AllowsNewPrivileges(%d) = %t, want %t", n, got, set.newPrivileges)
+		}
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *controller) processSettings(ctx context.Context, found client.Container
 		if err != nil {
 			return nil, err
 		}
-		if err := errors.Join(c.setUser(ctx, root, spec, s.User, nil), root.Close()); err != nil {
+		if err := errors.Join(c.setUser(ctx, root, spec, withoutEmptyGroup(s.User), nil), root.Close()); err != nil {
 			return nil, err
 		}
 	}

@@ -29,6 +29,11 @@ var onlyIDs = regexp.MustCompile(`^[0-9]+:[0-9]+$`)
 // maxUserFile limits the copy of such a file. containerd refuses a larger one.
 const maxUserFile = 10<<20 + 1
 
+// withoutEmptyGroup turns "USER:" into "USER", and ":" into root. Stack files have them if a variable is not set.
+func withoutEmptyGroup(user string) string {
+	return orDefault(strings.TrimSuffix(user, ":"), "0")
+}
+
 // withUser sets the user and groups of a new container's process. Their names are those of the image.
 func (r *Runtime) withUser(user string, groups []string) oci.SpecOpts {
 	if onlyIDs.MatchString(user) && len(groups) == 0 {

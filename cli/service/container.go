@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,6 +21,7 @@ type containerSpec struct {
 	Dir             string            `json:",omitempty"`
 	User            string            `json:",omitempty"`
 	Groups          []string          `json:",omitempty"`
+	Privileges      privileges        `json:",omitzero"`
 	StopSignal      string            `json:",omitempty"`
 	StopGracePeriod time.Duration
 	TTY             bool              `json:",omitempty"`
@@ -37,6 +39,15 @@ type containerSpec struct {
 	Devices         []device          `json:",omitempty"`
 	Secrets         []secretReference `json:",omitempty"`
 	Configs         []configReference `json:",omitempty"`
+}
+
+type privileges struct {
+	NoNewPrivileges bool
+}
+
+// noNewPrivileges reports whether a service or its defaults forbid new privileges.
+func noNewPrivileges(t *modelv1.TaskTemplate) bool {
+	return t.GetContainer().GetNoNewPrivileges() || !clusterspec.AllowsNewPrivileges(t.GetDefaults())
 }
 
 type dnsConfig struct {
@@ -118,6 +129,7 @@ func newContainer(t *modelv1.TaskTemplate) containerSpec {
 		StopSignal: c.GetStopSignal(), StopGracePeriod: time.Duration(c.GetStopGracePeriod()).Truncate(time.Microsecond), // 1 ns: none
 		TTY: c.GetTty(), Init: c.GetInit(), ReadOnly: c.GetReadOnly(), Hosts: c.GetHosts(), Sysctls: c.GetSysctls(),
 		CapabilityAdd: c.GetCapAdd(), CapabilityDrop: c.GetCapDrop(), OomScoreAdj: c.GetOomScoreAdj(),
+		Privileges:  privileges{noNewPrivileges(t)},
 		Healthcheck: newHealthcheck(c.GetHealth()),
 		DNSConfig:   dnsConfig{c.GetDns().GetNameservers(), c.GetDns().GetSearch(), c.GetDns().GetOptions()},
 	}

@@ -50,7 +50,7 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 	s.Block("UpdateConfig", func(s *formatter.Details) { prettyUpdate(s, "Update", svc.GetSpec().GetUpdate()) })
 	s.Block("RollbackConfig", func(s *formatter.Details) { prettyUpdate(s, "Rollback", svc.GetSpec().GetRollback()) })
 	s.Block("RestartPolicy", func(s *formatter.Details) { prettyRestart(s, svc.GetSpec().GetRestart()) })
-	prettyContainer(s, tpl.GetContainer())
+	prettyContainer(s, tpl)
 	s.Block("Configs", func(s *formatter.Details) { prettyFiles(s, tpl.GetConfigs()) })
 	s.Block("Secrets", func(s *formatter.Details) { prettyFiles(s, tpl.GetSecrets()) })
 	s.Block("Log Driver", func(s *formatter.Details) { prettyLogDriver(s, tpl.GetLogDriver()) })
@@ -100,7 +100,8 @@ func prettyRestart(s *formatter.Details, r *modelv1.RestartPolicy) {
 	s.Field("Window", duration(r.GetWindow()))
 }
 
-func prettyContainer(s *formatter.Details, c *modelv1.ContainerSpec) {
+func prettyContainer(s *formatter.Details, t *modelv1.TaskTemplate) {
+	c := t.GetContainer()
 	s.Block("ContainerSpec", func(s *formatter.Details) {
 		s.Field("Image", formatter.Image(c.GetImage(), true))
 		s.Field("Command", strings.Join(c.GetCommand(), " "))
@@ -111,6 +112,9 @@ func prettyContainer(s *formatter.Details, c *modelv1.ContainerSpec) {
 			s.Field("Init", "true")
 		}
 		s.Field("User", c.GetUser())
+		if noNewPrivileges(t) {
+			s.Field("No New Privileges", "true")
+		}
 		s.Block("Capabilities", func(s *formatter.Details) {
 			s.Field("Add", strings.Join(c.GetCapAdd(), ", "))
 			s.Field("Drop", strings.Join(c.GetCapDrop(), ", "))

@@ -3,6 +3,7 @@ package service
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -15,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -52,6 +54,9 @@ func update(s *iostreams.Streams) *cli.Command {
 				if req.LatestDefaults, err = latestDefaults(c); err != nil {
 					return err
 				}
+				if err := checkNewPrivileges(c, v); err != nil {
+					return err
+				}
 				image := cmp.Or(req.GetTemplate().GetContainer().GetImage(), v.GetTemplate().GetContainer().GetImage())
 				if req.RegistryAuth, err = images.credentials(ctx, image, keepsCredentials); err != nil {
 					return err
@@ -64,6 +69,9 @@ func update(s *iostreams.Streams) *cli.Command {
 
 // checkFeatureLevel refuses flags that need a higher feature level than the swarm has.
 func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	if c.IsSet("no-new-privileges") {
+		return conn.NeedFeatureLevel(ctx, api, "--no-new-privileges", featurelevel.Third)
+	}
 	for _, name := range []string{"exclusive", "defaults", "update-wait", "rollback-wait", "endpoint-mode", "network", "network-add", "network-rm", "publish", "publish-add", "publish-rm",
 		"health-cmd", "health-interval", "health-timeout", "health-retries", "health-start-period", "health-start-interval", "no-healthcheck",
 		"log-driver", "log-opt", "mode", "max-concurrent", "schedule", "schedule-timezone", "schedule-overlap", "schedule-deadline", "schedule-keep", "dns", "dns-search", "dns-option", "dns-add", "dns-search-add", "dns-option-add", "secret", "secret-add", "config", "config-add",
@@ -78,6 +86,15 @@ func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) erro
 		}
 	}
 	return nil
+}
+
+// checkNewPrivileges refuses --no-new-privileges=false if the defaults of the service would forbid them anyway.
+func checkNewPrivileges(c *cli.Context, v *controlv1.ServiceView) error {
+	has := v.GetTemplate().GetDefaults()
+	if !c.IsSet("no-new-privileges") || c.Bool("no-new-privileges") || c.IsSet("defaults") || clusterspec.AllowsNewPrivileges(has) {
+		return nil
+	}
+	return iostreams.WithHint(fmt.Errorf("service %s has container defaults %d, which allow no new privileges", shortName(v), has), `add "--defaults latest"`)
 }
 
 // latestDefaults parses --defaults.

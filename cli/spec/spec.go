@@ -265,6 +265,7 @@ func (p *parser) container(c *modelv1.ContainerSpec) {
 	text(&c.Hostname, "hostname")
 	text(&c.StopSignal, "stop-signal")
 	toggle(&c.ReadOnly, "read-only")
+	toggle(&c.NoNewPrivileges, "no-new-privileges")
 	toggle(&c.Tty, "tty")
 	toggle(&c.Init, "init")
 	c.Health = p.health(c.Health)

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -166,6 +167,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, v stackspec.Service) 
 		completeSpec, completeTemplate = a, b
 	}
 	before, after := networks.with(settingsOf(completeTemplate)), wantedNetworks.with(settingsOf(template))
+	ignoreNoNewPrivileges(before, after, wasTemplate.GetDefaults())
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
 		request.Spec = was
@@ -193,6 +195,14 @@ func keepReplicas(spec, was *modelv1.ServiceSpec) {
 	}
 	if job, old := spec.GetReplicatedJob(), was.GetReplicatedJob(); job != nil && old != nil {
 		job.Completions, job.MaxConcurrent = old.GetCompletions(), old.GetMaxConcurrent()
+	}
+}
+
+// ignoreNoNewPrivileges removes that setting from after if it is the only change, and the defaults of the service forbid
+// new privileges anyway. Earlier versions did not store it, so it would replace the tasks of an unchanged file.
+func ignoreNoNewPrivileges(before, after settings, defaults uint32) {
+	if d := compare(before, after); len(d) == 1 && d[0].name == noNewPrivileges && !clusterspec.AllowsNewPrivileges(defaults) {
+		delete(after, noNewPrivileges)
 	}
 }
 

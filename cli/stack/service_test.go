@@ -47,6 +47,8 @@ func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 		v.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data",
 			VolumeOptions: map[string]string{"type": "cifs", "device": "//files/data", "o": "username=a,password=hunter2"}}}
 	}
+	forbid := func(v stackspec.Service) { v.Template.Container.NoNewPrivileges = true }
+	defaults := func(n uint32) func(stackspec.Service) { return func(v stackspec.Service) { v.Template.Defaults = n } }
 	for name, tt := range map[string]struct {
 		old, new func(stackspec.Service)
 		paused   bool
@@ -76,8 +78,13 @@ func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 		"mode of a secret": {new: func(v stackspec.Service) {
 			v.Template.Secrets = []*modelv1.FileReference{{Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o440))}}
 		}, want: "+ secrets.key:/run/secrets/key: mode=0440, name=key, target=/run/secrets/key", template: true, waits: true},
-		"paused update": {paused: true, want: "~ update: paused -> continued", waits: true},
-		"password":      {old: password, new: password, template: true, waits: true},
+		"no new privileges, which the defaults forbid": {old: defaults(1), new: forbid},
+		"no new privileges with another change": {old: defaults(1), new: func(v stackspec.Service) { forbid(v); v.Template.Container.Tty = true },
+			want: "+ security_opt.no-new-privileges: true\n+ tty: true", template: true, waits: true},
+		"no new privileges":    {old: defaults(2), new: forbid, want: "+ security_opt.no-new-privileges: true", template: true, waits: true},
+		"new privileges again": {old: forbid, want: "- security_opt.no-new-privileges: true", template: true, waits: true},
+		"paused update":        {paused: true, want: "~ update: paused -> continued", waits: true},
+		"password":             {old: password, new: password, template: true, waits: true},
 	} {
 		before, after := wanted(), wanted()
 		if tt.old != nil {

@@ -23,6 +23,9 @@ type settings map[string]string
 // hidden is the name of fields that are no settings of a stack file.
 const hidden = "-"
 
+// noNewPrivileges is the name of the security option.
+const noNewPrivileges = "security_opt.no-new-privileges"
+
 // names maps fields to their names in a stack file, where these differ. An empty name adds no level.
 var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ServiceSpec.name":           hidden,
@@ -63,6 +66,8 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.LogDriver.labels":           "options.labels",
 	"skep.model.v1.FileReference.file":         hidden,
 	"skep.model.v1.FileReference.template":     hidden,
+
+	"skep.model.v1.ContainerSpec.no_new_privileges": noNewPrivileges,
 }
 
 // settingsOf returns the settings of a spec or a template.

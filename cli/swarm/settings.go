@@ -100,6 +100,7 @@ var settings = []setting{
 	{"data-path-port", "send the packets of networks between hosts to the UDP port `NUMBER`, from 1024 to 49151 (0: the default)", "51820, or 4789 without encryption", setDataPathPort},
 	{"data-path-mtu", "limit the packets of networks between hosts to `BYTES`, at least 1280, if the path between them loses larger ones (0: the MTU of the hosts)", "0", setDataPathMTU},
 	{"default-network", "isolated or host: the network of new services without --network; isolated reaches the outside, but no other container", "isolated", setDefaultNetwork},
+	{"container-defaults", "give new services this `VERSION` of the defaults of containers: with 2, the latest, programs such as sudo gain privileges, as in Docker; with 1 they do not", "latest", setContainerDefaults},
 	{"task-history-limit", "keep `NUMBER` tasks for each slot (negative: all)", "5", func(s *modelv1.ClusterSpec, text string) (err error) {
 		s.TaskHistory, err = strconv.ParseInt(text, 10, 32)
 		return want(err == nil && s.GetTaskHistory() != 0, "a whole number from 1 up, or a negative one for all")
@@ -112,6 +113,17 @@ var settings = []setting{
 		s.OldSnapshots, err = strconv.ParseUint(text, 10, 16)
 		return want(err == nil, "a whole number from 0 up")
 	}},
+}
+
+// setContainerDefaults parses --container-defaults.
+func setContainerDefaults(s *modelv1.ClusterSpec, text string) error {
+	if text == "latest" {
+		s.ContainerDefaults = clusterspec.LatestDefaults
+		return nil
+	}
+	n, err := strconv.ParseUint(text, 10, 32)
+	s.ContainerDefaults = uint32(n)
+	return want(err == nil && n >= 1 && s.GetContainerDefaults() <= clusterspec.LatestDefaults, fmt.Sprintf("1 to %d, or latest", clusterspec.LatestDefaults))
 }
 
 // duration parses a duration of at least low. high is the maximum, or 0 for none.

@@ -111,6 +111,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // checkSettingsLevel returns an error if the flags change settings that some managers may not know.
 func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) error {
+	if old.GetContainerDefaults() != spec.GetContainerDefaults() {
+		return conn.NeedFeatureLevel(ctx, api, "--container-defaults", featurelevel.Third)
+	}
 	for _, name := range []string{"data-path-encryption", "data-path-port", "data-path-mtu", "default-network", "default-addr-pool", "default-addr-pool-mask-length"} {
 		if c.IsSet(name) && !proto.Equal(old.GetNetworks(), spec.GetNetworks()) {
 			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Second)

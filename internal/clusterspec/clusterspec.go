@@ -84,6 +84,17 @@ func DefaultNetwork(s *modelv1.ClusterSpec) string {
 	return HostNetwork
 }
 
+// LatestDefaults is the newest version of the defaults of containers (see defaultSets in agent/containerd). A new swarm
+// begins with it.
+const LatestDefaults uint32 = 2
+
+// ContainerDefaults returns the version of the defaults that new services get from feature level 2.
+func ContainerDefaults(s *modelv1.ClusterSpec) uint32 { return max(1, s.GetContainerDefaults()) }
+
+// AllowsNewPrivileges reports whether a version of the defaults lets programs gain privileges from setuid, setgid and file
+// capabilities. With the other versions, ContainerSpec.no_new_privileges has no effect on containers.
+func AllowsNewPrivileges(defaults uint32) bool { return defaults >= 2 }
+
 // AddressPools returns the ranges from which networks get their subnets.
 func AddressPools(s *modelv1.NetworkSettings) []string {
 	if len(s.GetAddressPools()) > 0 {

@@ -27,7 +27,7 @@ func containerFromDocker(c *swarm.ContainerSpec) (*modelv1.ContainerSpec, error)
 		Image: c.Image, Command: c.Command, Args: c.Args, Env: c.Env, Dir: c.Dir, User: c.User, Groups: c.Groups, Hostname: c.Hostname,
 		Labels: c.Labels, StopSignal: c.StopSignal, StopGracePeriod: int64(valueOr(c.StopGracePeriod, 0)), ReadOnly: c.ReadOnly,
 		CapAdd: c.CapabilityAdd, CapDrop: c.CapabilityDrop, Tty: c.TTY, Init: valueOr(c.Init, false), Sysctls: c.Sysctls,
-		OomScoreAdj: c.OomScoreAdj, Hosts: c.Hosts, Dns: dnsFromDocker(c.DNSConfig),
+		OomScoreAdj: c.OomScoreAdj, Hosts: c.Hosts, Dns: dnsFromDocker(c.DNSConfig), NoNewPrivileges: c.Privileges != nil && c.Privileges.NoNewPrivileges,
 	}
 	if c.StopGracePeriod != nil && *c.StopGracePeriod == 0 {
 		out.StopGracePeriod = 1 // the managers replace 0 by the default
@@ -49,6 +49,9 @@ func containerToDocker(c *modelv1.ContainerSpec) *swarm.ContainerSpec {
 		Hostname: c.GetHostname(), Labels: c.GetLabels(), StopSignal: c.GetStopSignal(), ReadOnly: c.GetReadOnly(), CapabilityAdd: c.GetCapAdd(),
 		CapabilityDrop: c.GetCapDrop(), TTY: c.GetTty(), Sysctls: c.GetSysctls(), OomScoreAdj: c.GetOomScoreAdj(), Hosts: c.GetHosts(),
 		DNSConfig: dnsToDocker(c.GetDns()), Healthcheck: healthToDocker(c.GetHealth()),
+	}
+	if c.GetNoNewPrivileges() {
+		out.Privileges = &swarm.Privileges{NoNewPrivileges: true}
 	}
 	if c.GetInit() {
 		out.Init = new(true)

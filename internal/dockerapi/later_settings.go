@@ -54,6 +54,7 @@ var laterServiceSettings = []laterSetting{
 	{44, "TaskTemplate.ContainerSpec.Healthcheck.StartInterval", "TaskTemplate.ContainerSpec.Healthcheck"},
 	{44, "TaskTemplate.ContainerSpec.Mounts.BindOptions.ReadOnlyForceRecursive", ""},
 	{44, "TaskTemplate.ContainerSpec.Mounts.BindOptions.ReadOnlyNonRecursive", ""},
+	{44, "TaskTemplate.ContainerSpec.Privileges.NoNewPrivileges", ""},
 	{45, "TaskTemplate.ContainerSpec.Mounts.VolumeOptions.Subpath", ""},
 	{46, "TaskTemplate.ContainerSpec.OomScoreAdj", ""},
 	{52, "TaskTemplate.Resources.MemorySwappiness", ""},

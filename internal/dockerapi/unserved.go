@@ -154,15 +154,14 @@ const maxSettings = 64
 // accepted lists the values that are accepted although they are not there again: they mean what the
 // swarm does anyway, or the same in other words.
 var accepted = map[string]func(asked, have any) bool{
-	"EndpointSpec.Ports.Name":                               always, // has no effect in Docker either, see spelling
-	"RollbackConfig.FailureAction":                          func(asked, have any) bool { return asked == "rollback" && have == "pause" },
-	"TaskTemplate.ContainerSpec.Image":                      sameFamiliarImage,
-	"TaskTemplate.ContainerSpec.Isolation":                  func(asked, _ any) bool { return asked == "default" },
-	"TaskTemplate.ContainerSpec.Mounts.Consistency":         always, // has no effect on Linux
-	"TaskTemplate.ContainerSpec.Privileges.NoNewPrivileges": always, // holds for every container
-	"TaskTemplate.LogDriver.Options.max-size":               sameSize,
-	"TaskTemplate.Networks.Target":                          func(asked, have any) bool { return asked == bridgeNetwork && have == clusterspec.IsolatedNetwork },
-	"TaskTemplate.Placement.Platforms":                      always, // see platformWarnings
+	"EndpointSpec.Ports.Name":                       always, // has no effect in Docker either, see spelling
+	"RollbackConfig.FailureAction":                  func(asked, have any) bool { return asked == "rollback" && have == "pause" },
+	"TaskTemplate.ContainerSpec.Image":              sameFamiliarImage,
+	"TaskTemplate.ContainerSpec.Isolation":          func(asked, _ any) bool { return asked == "default" },
+	"TaskTemplate.ContainerSpec.Mounts.Consistency": always, // has no effect on Linux
+	"TaskTemplate.LogDriver.Options.max-size":       sameSize,
+	"TaskTemplate.Networks.Target":                  func(asked, have any) bool { return asked == bridgeNetwork && have == clusterspec.IsolatedNetwork },
+	"TaskTemplate.Placement.Platforms":              always, // see platformWarnings
 }
 
 func always(any, any) bool { return true }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"errors"
@@ -14,11 +15,14 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/version"
@@ -80,7 +84,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 	}
 	first := &logv1.Transaction{Deed: by, Units: []*logv1.Unit{{Operations: []*logv1.Operation{
 		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-			Id: cluster.Bytes(), History: history.Bytes(), Spec: orEmpty(req.GetSpec()),
+			Id: cluster.Bytes(), History: history.Bytes(), Spec: firstSettings(req.GetSpec()),
 			Root:        root,
 			WorkerToken: newDefaultToken(req.GetSpec()), ManagerToken: newDefaultToken(req.GetSpec()),
 			FeatureLevel: featurelevel.First, UnlockKey: unlock.Reveal(), UnlockNumber: number, Fips: req.GetFips(),
@@ -137,6 +141,13 @@ func orEmpty(s *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 	if s == nil {
 		return &modelv1.ClusterSpec{}
 	}
+	return s
+}
+
+// firstSettings returns the settings of a new swarm. Its services get the latest defaults, unless the request names others.
+func firstSettings(requested *modelv1.ClusterSpec) *modelv1.ClusterSpec {
+	s := proto.CloneOf(orEmpty(requested))
+	s.ContainerDefaults = cmp.Or(s.GetContainerDefaults(), clusterspec.LatestDefaults)
 	return s
 }
 

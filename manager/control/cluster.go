@@ -93,7 +93,9 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 			return refuseLevel("the exclusive grace period needs", featurelevel.Second, has)
 		}
 		c = proto.CloneOf(c)
-		c.Spec = msg.GetSpec()
+		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
+			return err
+		}
 		ensureDefaultTokens(c, workerToken, managerToken)
 		updateUnlockKey(c, unlock)
 		if len(msg.GetExternal()) > 0 {
@@ -165,6 +167,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	grace := clusterspec.ExclusiveGrace(spec)
 	f.check(grace >= clusterspec.MinExclusiveGrace && grace <= clusterspec.MaxExclusiveGrace,
 		"exclusive grace %v: want %v to %v", grace, clusterspec.MinExclusiveGrace, clusterspec.MaxExclusiveGrace)
+	f.check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
 	f.labels("label", spec.GetLabels())
 	f.networkSettings(spec.GetNetworks())
 	return f.invalidArgument("swarm")

@@ -1,8 +1,15 @@
 package control
 
 import (
+	"cmp"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -19,14 +26,48 @@ var defaultsChanges = [][]string{
 		"each path that the image declares as a volume is one, which ends with its task, unless it is in a mount of the service",
 		"containers on the host's network do not have the capability NET_RAW; --cap-add NET_RAW adds it",
 	},
+	2: {
+		"programs with setuid, setgid or file capabilities, such as sudo, gain their privileges; --no-new-privileges prevents it, " +
+			"and so does the next deployment of a stack file with that security_opt",
+		`a user with an empty group, such as "app:", has its own groups instead of group 0`,
+	},
 }
 
-// defaultsAt returns the latest version of the defaults that a feature level allows.
-func defaultsAt(level uint32) uint32 {
-	if level < featurelevel.Second {
+// swarmDefaults returns the version of the defaults that the swarm gives to new services.
+func swarmDefaults(snap *store.Snapshot) uint32 {
+	if snap.FeatureLevel() < featurelevel.Second {
 		return 0
 	}
-	return uint32(len(defaultsChanges) - 1) //nolint:gosec // the list is short
+	return clusterspec.ContainerDefaults(snap.Cluster().GetSpec())
+}
+
+// defaultsWarnings returns a warning for an update that asks for the latest defaults, if the swarm withholds them.
+func defaultsWarnings(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceRequest) []string {
+	has := defaultsOf(tx, v)
+	if !msg.GetLatestDefaults() || tx.FeatureLevel() < featurelevel.Third || has == clusterspec.LatestDefaults {
+		return nil
+	}
+	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,
+		v.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
+}
+
+// withContainerDefaults returns the settings to store for a request. Clients that do not know the container defaults
+// send none, and the swarm keeps its own.
+func withContainerDefaults(snap *store.Snapshot, spec *modelv1.ClusterSpec) (*modelv1.ClusterSpec, error) {
+	if has := snap.FeatureLevel(); spec.GetContainerDefaults() != 0 && has < featurelevel.Third {
+		return nil, refuseLevel("a choice of container defaults needs", featurelevel.Third, has)
+	}
+	spec = proto.CloneOf(spec)
+	spec.ContainerDefaults = cmp.Or(spec.GetContainerDefaults(), snap.Cluster().GetSpec().GetContainerDefaults())
+	return spec, nil
+}
+
+// omitNoNewPrivileges keeps that setting from being added below the feature level that stores it. There, no container
+// has new privileges. The caller owns next, which may be nil.
+func omitNoNewPrivileges(level uint32, next, running *modelv1.TaskTemplate) {
+	if c := next.GetContainer(); c != nil && level < featurelevel.Third && !running.GetContainer().GetNoNewPrivileges() {
+		c.NoNewPrivileges = false
+	}
 }
 
 // changesSince returns the changes between two versions of the defaults.

@@ -53,6 +53,7 @@ func discoveredTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	return &modelv1.TaskTemplate{
 		Container: &modelv1.ContainerSpec{Image: t.GetContainer().GetImage(), Labels: t.GetContainer().GetLabels()},
 		Networks:  t.GetNetworks(), HostPorts: t.GetHostPorts(),
+		Defaults: t.GetDefaults(), // without it, clients would show the restrictions of version 0
 	}
 }
 

@@ -162,7 +162,8 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	if err := tx.Claim(store.ClaimServiceName, name, x); err != nil {
 		return err
 	}
-	tpl.Defaults = defaultsAt(tx.FeatureLevel())
+	tpl.Defaults = swarmDefaults(tx.Snapshot)
+	omitNoNewPrivileges(tx.FeatureLevel(), tpl, nil)
 	checkChangedOptions(tx.FeatureLevel(), tpl, nil)
 	if err := joinRefusals(followPins(tx.Snapshot, v, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
@@ -213,7 +214,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 			return err
 		}
 		changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
-		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()))
+		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, v, msg))
 		if v.GetTarget() != old.GetTarget() {
 			warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
 		}
@@ -278,6 +279,7 @@ func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceR
 	if err := joinRefusals(followPins(tx.Snapshot, v, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
 		return err
 	}
+	omitNoNewPrivileges(tx.FeatureLevel(), next, running)
 	checkChangedOptions(tx.FeatureLevel(), next, running)
 	same, old := proto.Equal(v.GetSpec(), spec), v.GetSpec()
 	v.Spec = spec
@@ -324,7 +326,7 @@ func nextTemplate(tx *store.Tx, msg *controlv1.UpdateServiceRequest, running *mo
 	}
 	next.Defaults = running.GetDefaults()
 	if msg.GetLatestDefaults() {
-		if next.Defaults = defaultsAt(tx.FeatureLevel()); next.GetDefaults() == 0 {
+		if next.Defaults = max(next.GetDefaults(), swarmDefaults(tx.Snapshot)); next.GetDefaults() == 0 {
 			return nil, refuseLevel("the latest defaults need", featurelevel.Second, tx.FeatureLevel())
 		}
 	}

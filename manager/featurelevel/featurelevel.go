@@ -35,7 +35,7 @@ const (
 	Second uint32 = 2
 	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
 	// volume options, mounts that wait for the node of a pinned volume, the spelling of a service by clients of Docker's API,
-	// and the option encrypted of networks.
+	// the option encrypted of networks, and version 2 of the defaults of containers.
 	Third uint32 = 3
 )
 
@@ -47,7 +47,8 @@ const RaiseAfter = 24 * time.Hour
 // OfTemplate returns the lowest level at which an agent can run t. If you add a field
 // that older agents would ignore, add it here too.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
-	if slices.ContainsFunc(t.GetContainer().GetMounts(), (*modelv1.Mount).GetCheckOptions) {
+	// no_new_privileges needs no level: older agents always apply it.
+	if t.GetDefaults() > 1 || slices.ContainsFunc(t.GetContainer().GetMounts(), (*modelv1.Mount).GetCheckOptions) {
 		return Third
 	}
 	if t.GetDefaults() > 0 || len(t.GetNetworks()) > 0 || len(t.GetHostPorts()) > 0 || len(t.GetSecrets()) > 0 || len(t.GetConfigs()) > 0 || t.GetLogDriver() != nil ||

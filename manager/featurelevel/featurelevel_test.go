@@ -48,6 +48,8 @@ func TestATemplateNeedsTheLevelOfItsNewestField(t *testing.T) {
 		{nil, First},
 		{&modelv1.TaskTemplate{Force: 3}, First},
 		{&modelv1.TaskTemplate{Defaults: 1}, Second},
+		{&modelv1.TaskTemplate{Defaults: 1, Container: &modelv1.ContainerSpec{NoNewPrivileges: true}}, Second},
+		{&modelv1.TaskTemplate{Defaults: 2}, Third},
 		{&modelv1.TaskTemplate{Networks: []*modelv1.NetworkMembership{{}}}, Second},
 		{&modelv1.TaskTemplate{HostPorts: []*modelv1.PublishedPort{{}}}, Second},
 		{&modelv1.TaskTemplate{Secrets: []*modelv1.FileReference{{}}}, Second},

@@ -47,6 +47,8 @@ func (w *changeText) cluster(a, b *modelv1.Cluster) {
 	if a == nil {
 		return
 	}
+	defaults := clusterspec.ContainerDefaults(spec)
+	w.addIf(clusterspec.ContainerDefaults(old) != defaults && featurelevel.OfCluster(b) >= featurelevel.Third, "container defaults %d", defaults)
 	w.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
 	w.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
 	w.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())

@@ -92,9 +92,17 @@ func forward(signals <-chan os.Signal, pid int) {
 		// The Go runtime sends itself SIGURG.
 		n, ok := s.(syscall.Signal)
 		if ok && n != syscall.SIGCHLD && n != syscall.SIGURG && errors.Is(syscall.Kill(pid, n), syscall.EPERM) {
-			_, _ = os.Stderr.WriteString("docker-init: cannot send a signal to the command, which has changed its user: add the capability KILL\n")
+			_, _ = os.Stderr.WriteString("docker-init: cannot send a signal to the command, which has changed its user: " + signalHint() + "\n")
 		}
 	}
+}
+
+// signalHint returns how this process gets the permission to send signals. Only root has capabilities.
+func signalHint() string {
+	if os.Geteuid() != 0 {
+		return "run the container as root, or without --init"
+	}
+	return "add the capability KILL"
 }
 
 // wait waits for every child until the command has ended, and returns its exit code.

@@ -20,22 +20,35 @@ func (t *translator) container(at Path, s types.ServiceConfig) *modelv1.Containe
 	if s.Isolation != "" && s.Isolation != "default" {
 		t.unsupported(at.With("isolation"), "%q: it applies only to containers of Windows", s.Isolation)
 	}
-	for _, option := range s.SecurityOpt {
-		if !strings.HasPrefix(option, "no-new-privileges") { // holds for every container
-			t.warn(at.With("security_opt"), "no effect: %s", option)
-		}
-	}
+	noNewPrivileges := t.noNewPrivileges(at.With("security_opt"), s.SecurityOpt)
 	out := &modelv1.ContainerSpec{
 		Image: s.Image, Command: s.Entrypoint, Args: s.Command, Env: t.environment(at, s), Dir: s.WorkingDir, User: s.User, Groups: s.GroupAdd,
 		Hostname: s.Hostname, Labels: t.labels(s.Labels), Mounts: t.mounts(at, s), StopSignal: s.StopSignal, ReadOnly: s.ReadOnly,
 		CapAdd: s.CapAdd, CapDrop: s.CapDrop, Tty: s.Tty, Init: valueOr(s.Init, false), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
 		OomScoreAdj: s.OomScoreAdj, Hosts: t.hosts(at, s.ExtraHosts), Dns: t.dns(at, s), Health: t.health(at.With("healthcheck"), s.HealthCheck),
-		Devices: t.devices(at.With("devices"), s.Devices),
+		Devices: t.devices(at.With("devices"), s.Devices), NoNewPrivileges: noNewPrivileges,
 	}
 	if s.StopGracePeriod != nil {
 		out.StopGracePeriod = max(int64(*s.StopGracePeriod), 1) // managers replace 0 by the default
 	}
 	return out
+}
+
+// noNewPrivileges returns the only security option that has an effect. Its value follows ":" or "=". A value that is
+// not understood forbids new privileges, which is the safe choice.
+func (t *translator) noNewPrivileges(at Path, options []string) (forbidden bool) {
+	for _, option := range options {
+		rest, found := strings.CutPrefix(option, "no-new-privileges")
+		if !found {
+			t.warn(at, "no effect: %s", option)
+			continue
+		}
+		value, err := strconv.ParseBool(cmp.Or(strings.TrimLeft(rest, ":= "), "true"))
+		if forbidden = value || err != nil; err != nil {
+			t.warn(at, "%q counts as no-new-privileges:true; want true or false", option)
+		}
+	}
+	return forbidden
 }
 
 // environment returns the variables as KEY=VALUE, sorted by name. Those in the stack file win over those in its

@@ -139,6 +139,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "addresspools", strings.Join(old.GetNetworks().GetAddressPools(), " "), strings.Join(now.GetNetworks().GetAddressPools(), " "))
 	addChange(out, "subnetlength", decimal(uint64(old.GetNetworks().GetSubnetLength())), decimal(uint64(now.GetNetworks().GetSubnetLength())))
 	addChange(out, "defaultnetwork", clusterspec.DefaultNetwork(old), clusterspec.DefaultNetwork(now))
+	addChange(out, "containerdefaults", decimal(uint64(clusterspec.ContainerDefaults(old))), decimal(uint64(clusterspec.ContainerDefaults(now))))
 	addLabelChanges(out, old.GetLabels(), now.GetLabels())
 	return out
 }

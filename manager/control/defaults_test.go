@@ -1,0 +1,121 @@
+package control
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/featurelevel"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func (w *world) raiseTo(level uint32) {
+	w.Helper()
+	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+}
+
+func (w *world) setContainerDefaults(n uint32) error {
+	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ContainerDefaults: n}})
+	return err
+}
+
+// askForLatestDefaults updates a service as --defaults latest does.
+func (w *world) askForLatestDefaults(ref string) *controlv1.UpdateServiceResponse {
+	w.Helper()
+	v := w.view(ref).GetService()
+	resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+		RequestId: newRequestID(), Ref: ref, Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), LatestDefaults: true,
+	})
+	if err != nil {
+		w.Fatal(err)
+	}
+	return resp
+}
+
+func TestTheLatestDefaultsHaveADescription(t *testing.T) {
+	t.Parallel()
+	if got := len(defaultsChanges) - 1; got != int(clusterspec.LatestDefaults) {
+		t.Errorf("the last description is that of version %d, want %d", got, clusterspec.LatestDefaults)
+	}
+}
+
+func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	set := func(n uint32) {
+		t.Helper()
+		if err := w.setContainerDefaults(n); err != nil {
+			t.Fatal(err)
+		}
+	}
+	create := func(name string) {
+		req := web()
+		req.Spec.Name = name
+		w.create(req)
+	}
+	want := func(name string, defaults, level uint32) {
+		t.Helper()
+		v := w.snapshot().ServiceByName(name)
+		if r := w.snapshot().Revision(idOf(v.GetId()), v.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
+			t.Errorf("%s has defaults %d for agents of level %d, want %d and %d", name, r.GetTemplate().GetDefaults(), r.GetFeatureLevel(), defaults, level)
+		}
+	}
+	w.raiseTo(featurelevel.Second)
+	w.wantRefusal(w.setContainerDefaults(2), errdefs.IsFailedPrecondition, "container defaults needs feature level 3", rpc.FeatureLevelHint)
+	w.raiseTo(featurelevel.Third)
+	w.wantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 3: at most 2", "")
+
+	create("before")
+	if got := w.askForLatestDefaults("before").GetWarnings(); len(got) != 1 || !strings.Contains(got[0], "ctl swarm update --container-defaults latest") {
+		t.Errorf("warnings %q, want the command that changes the defaults of the swarm", got)
+	}
+	set(2)
+	set(0) // from a client that does not know the setting
+	create("after")
+	want("before", 1, featurelevel.Second)
+	want("after", 2, featurelevel.Third)
+
+	if resp := w.askForLatestDefaults("before"); len(resp.GetWarnings()) > 0 || !strings.Contains(strings.Join(resp.GetDefaultsChanged(), "\n"), "setuid") {
+		t.Errorf("the answer is %v, want the changes of version 2 and no warning", resp)
+	}
+	want("before", 2, featurelevel.Third)
+
+	set(1)
+	create("strict")
+	w.askForLatestDefaults("after")
+	want("strict", 1, featurelevel.Second)
+	want("after", 2, featurelevel.Third)
+}
+
+func TestNoNewPrivilegesIsStoredFromLevelThree(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.raiseTo(featurelevel.Second)
+	req := web()
+	req.Template.Container.NoNewPrivileges = true
+	w.create(req)
+	forbid := func(revision uint64, stored bool) {
+		t.Helper()
+		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.NoNewPrivileges = true }); err != nil {
+			t.Fatal(err)
+		}
+		if v := w.view("web"); v.GetService().GetTarget() != revision || v.GetTemplate().GetContainer().GetNoNewPrivileges() != stored {
+			t.Errorf("revision %d is %v, want revision %d with no_new_privileges %t", v.GetService().GetTarget(), v.GetTemplate(), revision, stored)
+		}
+	}
+	forbid(1, false)
+	w.raiseTo(featurelevel.Third)
+	forbid(2, true)
+	if err := w.setContainerDefaults(2); err != nil {
+		t.Fatal(err)
+	}
+	w.askForLatestDefaults("web")
+	if got := w.view("web").GetTemplate(); got.GetDefaults() != 2 || !got.GetContainer().GetNoNewPrivileges() {
+		t.Errorf("the template is %v, want defaults 2 and still no new privileges", got)
+	}
+}
