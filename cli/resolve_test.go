@@ -88,3 +88,39 @@ func TestDeniedResolveImageStopsCreate(t *testing.T) {
 		t.Errorf("calls %v, want no creation", s.Calls)
 	}
 }
+
+func TestAnUpdatePinsAPrivateImageWithTheCredentialsOfTheService(t *testing.T) {
+	t.Parallel()
+	digest := "sha256:" + strings.Repeat("2", 64)
+	s := clitest.ThreeManagers()
+	s.Digests, s.Private = map[string]string{"app:2": digest}, map[string]string{"app:2": "web"}
+	check(t, clitest.Run(t, s, "service", "create", "-d", "--name", "web", "app:1"), 0, "\n")
+	check(t, clitest.Run(t, s, "service", "update", "-d", "--image", "app:2", "web"), 0, "web\n")
+	if got := s.Services[0].GetTemplate().GetContainer().GetImage(); got != "app:2@"+digest {
+		t.Errorf("the image is %q, want it with its digest", got)
+	}
+}
+
+func TestADeploymentPinsAPrivateImageWithTheCredentialsOfEachService(t *testing.T) {
+	t.Parallel()
+	digest := "sha256:" + strings.Repeat("2", 64)
+	x := newStackTest(t)
+	x.swarm.Digests = map[string]string{"app:1": digest, "app:2": digest}
+	x.swarm.Private = map[string]string{"app:1": "shop_b", "app:2": "shop_b"}
+	deploy := func(image string, pinned ...bool) {
+		t.Helper()
+		x.write("shop.yml", strings.ReplaceAll(`services: {a: {image: "X"}, b: {image: "X"}, c: {image: "X"}}`, "X", image))
+		r := x.run("deploy", "shop", "-d")
+		check(t, r, 0, "")
+		var got []bool
+		for _, v := range x.swarm.Services {
+			got = append(got, strings.HasSuffix(v.GetTemplate().GetContainer().GetImage(), digest))
+		}
+		if !slices.Equal(got, pinned) || strings.Count(r.Err, "is not known") != 1 {
+			t.Errorf("%s: pinned %v, want %v and one warning; stderr:\n%s", image, got, pinned, r.Err)
+		}
+	}
+	deploy("app:1", false, false, false)
+	deploy("app:1", false, false, false) // an unchanged file replaces no task
+	deploy("app:2", false, true, true)
+}

@@ -114,6 +114,8 @@ type Swarm struct {
 	Auth *modelv1.RegistryAuth
 	// ResolveAuth are the credentials of the last ResolveImage request.
 	ResolveAuth *modelv1.RegistryAuth
+	// Private maps images to the only service whose credentials the registry accepts.
+	Private map[string]string
 	// NeverResolves makes ResolveImage wait until the caller gives up.
 	NeverResolves bool
 	// EventMessages contains the messages of WatchEvents, and Asked its requests.

@@ -55,6 +55,9 @@ func (s *Swarm) ResolveImage(ctx context.Context, q *controlv1.ResolveImageReque
 		return nil, err
 	}
 	image := q.GetImage()
+	if service, private := s.Private[image]; private && q.GetService() != service {
+		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "the registry refuses access without credentials")
+	}
 	if digest := s.Digests[image]; digest != "" {
 		image += "@" + digest
 	}

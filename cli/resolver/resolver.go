@@ -4,12 +4,14 @@
 // Registries are asked by the managers, not by this package.
 //
 // Invariant: within one command, each image is resolved once and each registry is looked up once,
-// even if a change is retried.
+// even if a change is retried. Only an image that a registry refused is tried again, for another service.
 package resolver
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,16 +29,21 @@ import (
 // answerTimeout bounds the wait for the digest of an image.
 const answerTimeout = 5 * time.Second
 
+// errLate ends that wait.
+var errLate = fmt.Errorf("no answer within %v", answerTimeout)
+
 // A Resolver resolves images for one command.
 type Resolver struct {
 	api     *conn.Conn
 	digests map[string]string
 	auths   map[string]*modelv1.RegistryAuth
+	// refused lists, for each image without a digest, the services for which it was tried.
+	refused map[string][]string
 }
 
 // New returns a resolver that asks the managers through api.
 func New(api *conn.Conn) *Resolver {
-	return &Resolver{api: api, digests: make(map[string]string), auths: make(map[string]*modelv1.RegistryAuth)}
+	return &Resolver{api: api, digests: make(map[string]string), auths: make(map[string]*modelv1.RegistryAuth), refused: make(map[string][]string)}
 }
 
 // Credentials returns the credentials for an image's registry from the user's Docker configuration.
@@ -63,40 +70,54 @@ func (r *Resolver) Credentials(ctx context.Context, image, instead string) (*mod
 
 // Pin returns the image with the digest that its tag has now, so that all nodes run the same image.
 // It warns if the digest is not known, and then returns the image as typed. An error means that the
-// managers would refuse a change too.
-func (r *Resolver) Pin(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
+// managers would refuse a change too. Without auth, the managers use the credentials of service, which
+// is a ref or empty.
+func (r *Resolver) Pin(ctx context.Context, image, service string, auth *modelv1.RegistryAuth) (string, error) {
 	if strings.Contains(image, "@") || registry.Of(image) == "" { // the swarm refuses an image that is not valid
 		return image, nil
 	}
 	if answer := r.digests[image]; answer != "" {
 		return answer, nil
 	}
-	answer, err := r.resolve(ctx, image, auth)
+	tried := r.refused[image]
+	if len(tried) > 0 && (service == "" || auth != nil || slices.Contains(tried, service)) {
+		return image, nil
+	}
+	answer, err := r.resolve(ctx, &controlv1.ResolveImageRequest{Image: image, Service: service, RegistryAuth: auth})
 	if ctx.Err() != nil {
 		return "", context.Cause(ctx)
 	}
 	if isGeneralRefusal(err) {
 		return "", err
 	}
-	if err != nil {
-		text := err.Error()
-		if !formatter.IsMissingImage(text) { // the rest does not matter then
-			text = fmt.Sprintf("the digest of image %s is not known, so nodes may run different images of this tag: %s", image, text)
-		}
-		r.api.Streams().Warn(text)
-		answer = image
+	if err == nil {
+		r.digests[image] = answer
+		return answer, nil
 	}
-	r.digests[image] = answer
-	return answer, nil
+	if len(tried) == 0 {
+		r.warn(image, err)
+	}
+	if errors.Is(err, errLate) { // other credentials would not help
+		r.digests[image] = image
+	}
+	r.refused[image] = append(tried, service)
+	return image, nil
+}
+
+// warn reports why an image has no digest.
+func (r *Resolver) warn(image string, err error) {
+	text := err.Error()
+	if !formatter.IsMissingImage(text) { // the rest does not matter then
+		text = fmt.Sprintf("the digest of image %s is not known, so nodes may run different images of this tag: %s", image, text)
+	}
+	r.api.Streams().Warn(text)
 }
 
 // resolve asks a manager for the image with its digest.
-func (r *Resolver) resolve(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
-	late := fmt.Errorf("no answer within %v", answerTimeout)
-	ctx, stop := context.WithTimeoutCause(ctx, answerTimeout, late)
+func (r *Resolver) resolve(ctx context.Context, req *controlv1.ResolveImageRequest) (string, error) {
+	ctx, stop := context.WithTimeoutCause(ctx, answerTimeout, errLate)
 	defer stop()
-	r.api.Waiting("the registry of image %s", image)
-	req := &controlv1.ResolveImageRequest{Image: image, RegistryAuth: auth}
+	r.api.Waiting("the registry of image %s", req.GetImage())
 	resp, err := conn.Read(ctx, r.api, controlv1.ControlClient.ResolveImage, req)
 	for err != nil && !isGeneralRefusal(err) && conn.Retryable(err) && r.api.Pause(ctx) == nil { // an election
 		resp, err = conn.Read(ctx, r.api, controlv1.ControlClient.ResolveImage, req)

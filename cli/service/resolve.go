@@ -44,7 +44,7 @@ func (f imageFlags) pinUpdate(ctx context.Context, own *modelv1.TaskTemplate, re
 	if req.Template == nil {
 		req.Template = proto.CloneOf(own)
 	}
-	if err := f.pin(ctx, req.GetTemplate(), req.GetRegistryAuth()); err != nil {
+	if err := f.pin(ctx, req.GetTemplate(), req.GetRef(), req.GetRegistryAuth()); err != nil {
 		return err
 	}
 	if proto.Equal(req.GetTemplate(), own) {
@@ -53,12 +53,13 @@ func (f imageFlags) pinUpdate(ctx context.Context, own *modelv1.TaskTemplate, re
 	return nil
 }
 
-// pin adds the digest to the image of a template, unless --no-resolve-image is set.
-func (f imageFlags) pin(ctx context.Context, t *modelv1.TaskTemplate, auth *modelv1.RegistryAuth) error {
+// pin adds the digest to the image of a template, unless --no-resolve-image is set. service is empty
+// for a new one.
+func (f imageFlags) pin(ctx context.Context, t *modelv1.TaskTemplate, service string, auth *modelv1.RegistryAuth) error {
 	if f.c.Bool("no-resolve-image") {
 		return nil
 	}
-	image, err := f.resolver.Pin(ctx, t.GetContainer().GetImage(), auth)
+	image, err := f.resolver.Pin(ctx, t.GetContainer().GetImage(), service, auth)
 	if err != nil {
 		return err
 	}

@@ -68,9 +68,12 @@ func (d *deployment) pinImage(ctx context.Context, v stackspec.Service, old *con
 			return nil, err
 		}
 	}
-	image := typed
+	image, service := typed, ""
+	if !same || strings.Contains(stored, "@") { // to add a digest to an unchanged image would replace the tasks
+		service = old.GetService().GetSpec().GetName()
+	}
 	if mode := d.c.String("resolve-image"); mode == resolveAlways || mode == resolveChanged && !same {
-		if image, err = d.images.Pin(ctx, typed, auth); err != nil {
+		if image, err = d.images.Pin(ctx, typed, service, auth); err != nil {
 			return nil, err
 		}
 	}

@@ -154,3 +154,38 @@ func TestARetryWithRegistryCredentialsIsTheSameRequest(t *testing.T) {
 		t.Errorf("the retry created service %s, want %s", again, first)
 	}
 }
+
+func TestAnImageIsResolvedWithTheCredentialsOfItsService(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.private("r.test/app:1", "honey")
+	var sent []string
+	w.cfg.ResolveImage = func(_ context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
+		sent = append(sent, string(auth.GetPassword()))
+		if public := strings.Contains(image, "public"); public != (auth == nil) || strings.Contains(image, "missing") {
+			return "", fmt.Errorf("refused user %q", auth.GetUsername())
+		}
+		return image + "@digest", nil
+	}
+	for _, tt := range []struct {
+		image, service string
+		auth           *modelv1.RegistryAuth
+		sent           []string
+		err            string
+	}{
+		{"r.test/app:2", "web", nil, []string{"honey"}, ""},
+		{"r.test/app:2", "web", registryAuth("r.test", "wax"), []string{"wax"}, ""},
+		{"r.test/public", "web", nil, []string{"honey", ""}, ""},
+		{"r.test/missing", "web", nil, []string{"honey", ""}, `refused user "bee"`},
+		{"r.test/app:2", "", nil, []string{""}, "refused"},
+		{"r.test/app:2", "gone", nil, []string{""}, "refused"},
+		{"r.test:5000/app:2", "web", nil, []string{""}, "refused"},
+		{"other.test/r.test/app:2", "web", nil, []string{""}, "refused"},
+	} {
+		sent = nil
+		resp, err := w.ResolveImage(w.ctx(), &controlv1.ResolveImageRequest{Image: tt.image, Service: tt.service, RegistryAuth: tt.auth})
+		if !slices.Equal(sent, tt.sent) || !strings.Contains(fmt.Sprint(err), tt.err) || tt.err == "" && resp.GetImage() != tt.image+"@digest" {
+			t.Errorf("%s for service %q: %v, %v with the passwords %q; want the error %q and %q", tt.image, tt.service, resp, err, sent, tt.err, tt.sent)
+		}
+	}
+}

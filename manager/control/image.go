@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/containerd/errdefs"
@@ -27,10 +28,10 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 	if _, err := reference.ParseNormalizedNamed(msg.GetImage()); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", truncateQuote(msg.GetImage()), err)
 	}
-	image, err := s.cfg.ResolveImage(ctx, msg.GetImage(), msg.GetRegistryAuth())
+	image, auth, err := s.resolveImage(ctx, msg)
 	switch {
 	case err == nil:
-		return &controlv1.ResolveImageResponse{Image: image, Platforms: s.platforms(ctx, image, msg)}, nil
+		return &controlv1.ResolveImageResponse{Image: image, Platforms: s.platforms(ctx, image, auth, msg)}, nil
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	default:
@@ -40,13 +41,45 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 	}
 }
 
+// resolveImage returns the image with its digest, and the credentials that the registry accepted: those of the request, else
+// those of its service. Stored credentials can have expired, and a public image needs none.
+func (s *Server) resolveImage(ctx context.Context, msg *controlv1.ResolveImageRequest) (string, *modelv1.RegistryAuth, error) {
+	stored := s.storedAuth(msg)
+	auth := cmp.Or(msg.GetRegistryAuth(), stored)
+	image, err := s.cfg.ResolveImage(ctx, msg.GetImage(), auth)
+	if err != nil && stored != nil {
+		if public, again := s.cfg.ResolveImage(ctx, msg.GetImage(), nil); again == nil {
+			return public, nil, nil
+		}
+	}
+	return image, auth, err
+}
+
+// storedAuth returns the credentials that the service of a request has for the registry of the image. It returns nil if
+// there are none, or if the request has its own.
+func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.RegistryAuth {
+	if msg.GetRegistryAuth() != nil || msg.GetService() == "" {
+		return nil
+	}
+	v, err := service(s.snapshot(), msg.GetService())
+	if err != nil { // the update that follows reports it
+		return nil
+	}
+	for _, auth := range v.GetRegistryAuths() {
+		if auth.GetRegistry() == registryOf(msg.GetImage()) {
+			return auth
+		}
+	}
+	return nil
+}
+
 // platforms returns the platforms of a resolved image if the request asks for them. Without them, the digest is
 // still useful, so an error gives none.
-func (s *Server) platforms(ctx context.Context, image string, msg *controlv1.ResolveImageRequest) []string {
+func (s *Server) platforms(ctx context.Context, image string, auth *modelv1.RegistryAuth, msg *controlv1.ResolveImageRequest) []string {
 	if !msg.GetPlatforms() || s.cfg.ImagePlatforms == nil {
 		return nil
 	}
-	found, err := s.cfg.ImagePlatforms(ctx, image, msg.GetRegistryAuth())
+	found, err := s.cfg.ImagePlatforms(ctx, image, auth)
 	if err != nil {
 		return nil
 	}
