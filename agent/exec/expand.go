@@ -71,6 +71,18 @@ func Expand(s Spec) (*modelv1.TaskTemplate, error) {
 	return t, nil
 }
 
+// Hostname returns the host name that [Expand] gives a task on a node with this operating system and architecture.
+// It returns "" if the template sets none, or one that Expand rejects.
+func Hostname(s Spec, system, architecture string) string {
+	values := s.placeholderValues()
+	values.Node.Platform.OS, values.Node.Platform.Architecture = system, architecture
+	name, err := expand(s.Template.GetContainer().GetHostname(), values)
+	if err != nil || len(name) > MaxHostname {
+		return ""
+	}
+	return name
+}
+
 // expandMount replaces the placeholders of a mount with fill. The option pin stays as it is, because the
 // managers read it before they choose a node.
 func expandMount(m *modelv1.Mount, fill func(field string, value *string)) {

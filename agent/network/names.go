@@ -18,6 +18,7 @@ const (
 	serviceNames = iota
 	aliases
 	taskNames // with the prefix "tasks."
+	hostNames // of single tasks; the DNS server has them in another list
 )
 
 // A nameEntry is a name that a service has in a network. Several services can have the same alias.
@@ -38,6 +39,8 @@ func compareNames(a, b nameEntry) int {
 func (e nameEntry) equal(other nameEntry) bool {
 	return compareNames(e, other) == 0 && slices.Equal(e.addresses, other.addresses)
 }
+
+func (e nameEntry) isHost() bool { return e.order == hostNames }
 
 // A nameList contains the names of a state for the DNS server. The zero value has none.
 type nameList struct {
@@ -100,6 +103,10 @@ func (l nameList) network(x id.ID) dns.Network {
 	for i, e := range l.entries[first:] {
 		if e.network != x {
 			break
+		}
+		if e.isHost() {
+			n.Hosts = append(n.Hosts, dns.Name{Name: e.name, Addresses: e.addresses})
+			continue
 		}
 		if last := len(n.Names) - 1; i > 0 && n.Names[last].Name == e.name && l.entries[first+i-1].order == e.order {
 			all := slices.Concat(n.Names[last].Addresses, e.addresses)
@@ -165,7 +172,7 @@ func (s *state) names() (all []nameEntry) {
 // namesOf returns the names of a service. Its name and aliases have its virtual address, or the addresses of its ready
 // tasks if it has none. The names with the prefix "tasks." always have the addresses of the ready tasks. A service without
 // one can have names without an address. The containers of an isolated network do not reach each other, so it has no
-// names.
+// names. The host names of the tasks are also names of their service.
 func (s *state) namesOf(service id.ID) (all []nameEntry) {
 	v := s.services.get(service)
 	if v.name == "" {
@@ -191,8 +198,35 @@ func (s *state) namesOf(service id.ID) (all []nameEntry) {
 			add(taskNames, "tasks."+name, tasks)
 		}
 	}
+	all = append(all, s.hostNamesOf(service)...)
 	slices.SortFunc(all, compareNames)
 	return slices.CompactFunc(all, nameEntry.equal) // an alias can occur twice, or be the name
+}
+
+// hostNamesOf returns the host names of the tasks of a service, in any order. A name has the addresses of its ready tasks,
+// or those of its starting tasks if none is ready.
+func (s *state) hostNamesOf(service id.ID) (all []nameEntry) {
+	type key struct {
+		network id.ID
+		name    string
+		ready   bool
+	}
+	found := map[key][]netip.Addr{}
+	for _, r := range s.groups.get(service).tasks {
+		if t := r.value; t.hostname != "" && !t.stopping {
+			for _, a := range t.attachments {
+				k := key{a.network, t.hostname, t.ready}
+				found[k] = append(found[k], a.address)
+			}
+		}
+	}
+	for k, addresses := range found {
+		if !s.networks[k.network].isolated && (k.ready || found[key{k.network, k.name, true}] == nil) {
+			slices.SortFunc(addresses, netip.Addr.Compare)
+			all = append(all, nameEntry{k.network, hostNames, k.name, service, addresses})
+		}
+	}
+	return all
 }
 
 // networksOf returns the networks of a service, also those without a ready task.

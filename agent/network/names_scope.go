@@ -11,7 +11,8 @@ import (
 // withScopes returns the list with the names that only some containers of this node find. The entries must be those of the state.
 func (l nameList) withScopes() nameList {
 	local := l.state.localAddresses()
-	l.dns.Stacks, l.dns.Starting = l.stacks(local), l.state.starting(local)
+	l.dns.Stacks, l.dns.StackHosts = l.stacks(local)
+	l.dns.Starting = l.state.starting(local)
 	return l
 }
 
@@ -46,9 +47,9 @@ func (s *state) stackOf(v service) (stack string) {
 	return stack
 }
 
-// stacks returns the names that stacks with local tasks share with other services, or nil if there is none. local is the
-// result of localAddresses.
-func (l nameList) stacks(local map[id.ID][]netip.Addr) (all map[string]dns.Scope) {
+// stacks returns the names and the host names that stacks with local tasks share with other services, or nil if there is
+// none. local is the result of localAddresses.
+func (l nameList) stacks(local map[id.ID][]netip.Addr) (names, hosts map[string]dns.Scope) {
 	stacks, containers := map[id.ID]string{}, map[string][]netip.Addr{}
 	for _, r := range l.state.services {
 		if stack := l.state.stackOf(*r.value); stack != "" {
@@ -56,12 +57,21 @@ func (l nameList) stacks(local map[id.ID][]netip.Addr) (all map[string]dns.Scope
 		}
 	}
 	if len(stacks) == 0 {
+		return nil, nil
+	}
+	return l.stackScopes(stacks, containers, false), l.stackScopes(stacks, containers, true)
+}
+
+// stackScopes returns one result of stacks: the host names, or all others. containers contains the local addresses of each
+// stack.
+func (l nameList) stackScopes(stacks map[id.ID]string, containers map[string][]netip.Addr, hosts bool) (all map[string]dns.Scope) {
+	shared := l.sharedNames(stacks, hosts)
+	if len(shared) == 0 {
 		return nil
 	}
-	shared := l.sharedNames(stacks)
 	for _, e := range l.entries {
 		stack := stacks[e.service]
-		if !shared[e.name] || len(containers[stack]) == 0 {
+		if e.isHost() != hosts || !shared[e.name] || len(containers[stack]) == 0 {
 			continue
 		}
 		if all == nil {
@@ -76,10 +86,13 @@ func (l nameList) stacks(local map[id.ID][]netip.Addr) (all map[string]dns.Scope
 }
 
 // sharedNames returns the names that a stack and a service outside of it have. stacks contains the stack of each service
-// that has one.
-func (l nameList) sharedNames(stacks map[id.ID]string) map[string]bool {
+// that has one. hosts selects the host names, or all others.
+func (l nameList) sharedNames(stacks map[id.ID]string, hosts bool) map[string]bool {
 	first, shared := map[string]string{}, map[string]bool{}
 	for _, e := range l.entries {
+		if e.isHost() != hosts {
+			continue
+		}
 		if stack, seen := first[e.name]; !seen {
 			first[e.name] = stacks[e.service]
 		} else if stack != stacks[e.service] {

@@ -67,3 +67,43 @@ func TestTheMembersOfAClusterFindEachOtherBeforeTheyAreHealthy(t *testing.T) {
 		}
 	}
 }
+
+func TestHostNamesLeadToReadyTasksOrElseToStartingOnes(t *testing.T) {
+	s := newSwarm("10.99.0.11", "10.99.0.12")
+	n, private := s.network("net1", "10.0.1.0/24"), s.network("isolated", "10.0.3.0/24")
+	private.Isolated = true
+	minio := s.service("minio", n, "10.0.1.2")
+	s.task(1, minio, n, "10.0.1.10")
+	last, _ := nameList{}.update(parse(t, s.stateOf(1)), nil)
+	add := func(hostname, address string, ready, stopping bool) {
+		task := s.task(2, minio, n, address)
+		task.Hostname, task.Ready, task.Stopping = hostname, ready, stopping
+	}
+	add("Node1", "10.0.1.11", true, false)
+	add("node1", "10.0.1.12", true, false)
+	add("node1", "10.0.1.13", false, false)
+	add("node2", "10.0.1.14", false, false)
+	add("node2", "10.0.1.15", false, true)
+	add("node3", "10.0.1.16", false, true)
+	s.task(1, s.service("alone", private, ""), private, "10.0.3.11").Hostname = "node4"
+	next, changed := last.update(parse(t, s.stateOf(1)), nil)
+	if got, want := fmt.Sprint(next.dns.Networks[id.ID(n.GetId())].Hosts), "[{node1 [10.0.1.11 10.0.1.12]} {node2 [10.0.1.14]}]"; !changed || got != want {
+		t.Errorf("host names %s, changed: %t; want %s", got, changed, want)
+	}
+	if got := next.dns.Networks[id.ID(private.GetId())].Hosts; got != nil {
+		t.Errorf("an isolated network has the host names %v, want none", got)
+	}
+}
+
+func TestTheHostNamesOfAStackWinOnlyOverOtherHostNames(t *testing.T) {
+	s := newSwarm("10.99.0.11", "10.99.0.12")
+	public := s.network("public", "10.0.1.0/24")
+	one, two := s.service("one_a", public, "10.0.1.2", "a"), s.service("two_b", public, "10.0.1.3", "b")
+	s.task(1, one, public, "10.0.1.11").Hostname = "node1"
+	s.task(2, one, public, "10.0.1.12").Hostname = "b"
+	s.task(2, two, public, "10.0.1.13").Hostname = "node1"
+	names, _ := nameList{}.update(parse(t, s.stateOf(1)), nil)
+	if got, want := scopeText(names.dns.StackHosts["one"]), "[10.0.1.11] node1[10.0.1.11]"; got != want || names.dns.Stacks != nil {
+		t.Errorf("host names of the stack %s, other names %v; want %s and none", got, names.dns.Stacks, want)
+	}
+}

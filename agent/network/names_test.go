@@ -104,6 +104,13 @@ func TestAChangeOfSomeServicesGivesTheSameNamesAsAllServices(t *testing.T) {
 				x.Nameservers = []string{"192.0.2.1"}
 				in.Tasks[n-1] = x
 			}
+			for i, x := range in.GetTasks() {
+				if rapid.IntRange(0, 3).Draw(t, "change of the host name") == 0 {
+					x = proto.CloneOf(x)
+					x.Hostname = rapid.SampledFrom([]string{"", "a", "A", "node1"}).Draw(t, "host name")
+					in.Tasks[i] = x
+				}
+			}
 			s, err := parseState(in)
 			if err != nil {
 				t.Fatal(err)

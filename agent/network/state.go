@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
@@ -71,6 +72,7 @@ type task struct {
 	hostPorts []port // of the task's node
 	// nameservers contains the name servers of the service. Empty: those of the host.
 	nameservers []netip.Addr
+	hostname    string // in lower case; empty: it has none of its own
 }
 
 type service struct {
@@ -304,6 +306,7 @@ func (s *state) parseTask(in *dispatchv1.NetworkTask, tasks map[id.ID]*task) err
 		return err
 	}
 	t := task{source: in, slot: in.GetSlot(), node: number(in.GetNode()), ready: in.GetReady() && !in.GetStopping(), stopping: in.GetStopping()}
+	t.hostname = strings.ToLower(in.GetHostname())
 	if t.service, err = id.FromBytes(in.GetService()); err != nil {
 		return err
 	}

@@ -162,6 +162,7 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 		Ready:     t.Desired == taskstate.Running && t.Observed == taskstate.Running,
 		Stopping:  t.Desired > taskstate.Running || node.stopping,
 		HostPorts: template.GetHostPorts(), Nameservers: template.GetContainer().GetDns().GetNameservers(),
+		Hostname: hostnameOf(snap, t, template, node),
 	}
 	for _, a := range t.Attachments {
 		m.Attachments = append(m.Attachments, a.Proto())

@@ -54,13 +54,19 @@ type networks struct {
 type networkNode struct {
 	number   uint32
 	stopping bool // the host shuts down
+	// These are the values for placeholders in the host names of tasks.
+	hostname, system, architecture string
 }
 
 func networkNodeOf(n *modelv1.Node) networkNode {
 	if n.GetNumber() == 0 {
 		return networkNode{}
 	}
-	return networkNode{n.GetNumber(), n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN}
+	d := n.GetDescription()
+	return networkNode{
+		number: n.GetNumber(), stopping: n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
+		hostname: d.GetHostname(), system: d.GetOs(), architecture: d.GetArchitecture(),
+	}
 }
 
 // A usedObject is an object that nodes need.
@@ -144,7 +150,7 @@ func (n *networks) readChanged(snap *store.Snapshot, c store.Change) {
 		k := serviceKey(c.ID())
 		had := n.objects[k].publishes()
 		n.read(snap, k)
-		if n.objects[k].publishes() != had || seen {
+		if n.objects[k].publishes() != had || seen || hasHostnamePlaceholders(snap, c.ID()) {
 			n.readTasks(snap, snap.TasksByService(c.ID()))
 		}
 	}

@@ -25,8 +25,8 @@ type container struct {
 	membership
 	// nameservers contains its own name servers. Empty: those of the host.
 	nameservers []nameserver
-	// stack and starting are its parts of [State.Stacks] and [State.Starting].
-	stack, starting scope
+	// stack, stackHosts and starting are its parts of [State.Stacks], [State.StackHosts] and [State.Starting].
+	stack, stackHosts, starting scope
 }
 
 // scope contains the addresses of a [Scope], by network and canonical name.
@@ -57,6 +57,7 @@ type network struct {
 	internal  bool
 	ipv6      bool
 	addresses map[string][]netip.Addr // by canonical name, without duplicates
+	hosts     map[string][]netip.Addr // the same for host names
 	reverse   map[netip.Addr]string
 }
 
@@ -64,7 +65,9 @@ func newNames(s State) names {
 	networks := make(map[id.ID]*network, len(s.Networks))
 	for x, n := range s.Networks {
 		networks[x] = newNetwork(n)
+		networks[x].hosts = newNetwork(Network{Names: n.Hosts}).addresses
 	}
+	stackHosts := newScopes(s.StackHosts, networks)
 	all, stacks, starting := make(names, len(s.Containers)), newScopes(s.Stacks, networks), newScopes(s.Starting, networks)
 	for address, ids := range s.Containers {
 		m := make(membership, 0, len(ids))
@@ -74,7 +77,7 @@ func newNames(s State) names {
 			}
 			m = append(m, networks[x])
 		}
-		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address], starting[address]}
+		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address], stackHosts[address], starting[address]}
 	}
 	return all
 }
@@ -131,12 +134,9 @@ func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists b
 	if address, ok := reverseAddress(name); ok {
 		return c.lookupAddress(q, address)
 	}
-	inStack := slices.ContainsFunc(c.membership, func(n *network) bool { _, has := c.stack[n][name]; return has })
+	source := c.sourceOf(name)
 	for _, n := range c.membership {
-		addresses, ok := n.addresses[name]
-		if inStack {
-			addresses, ok = c.stack[n][name]
-		}
+		addresses, ok := source(n)[name]
 		if more := c.starting[n][name]; len(more) > 0 {
 			addresses, ok = slices.Concat(addresses, more), true
 		}
@@ -149,6 +149,22 @@ func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists b
 		}
 	}
 	return records, exists
+}
+
+// sourceOf returns the first kind of names that has a name in one of the container's networks, or the last kind. The order
+// is: services of its stack, all services, host names of its stack, all host names.
+func (c container) sourceOf(name string) (source func(*network) map[string][]netip.Addr) {
+	for _, source = range []func(*network) map[string][]netip.Addr{
+		func(n *network) map[string][]netip.Addr { return c.stack[n] },
+		func(n *network) map[string][]netip.Addr { return n.addresses },
+		func(n *network) map[string][]netip.Addr { return c.stackHosts[n] },
+		func(n *network) map[string][]netip.Addr { return n.hosts },
+	} {
+		if slices.ContainsFunc(c.membership, func(n *network) bool { _, has := source(n)[name]; return has }) {
+			break
+		}
+	}
+	return source
 }
 
 // records returns the answer for one address: its own record, and that of the IPv6 address that belongs to it.

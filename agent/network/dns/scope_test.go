@@ -53,3 +53,51 @@ func TestOnlyTheContainersOfAServiceFindItsStartingTasks(t *testing.T) {
 	wantAddresses(t, s, webOnly, "api", "10.0.1.2")
 	wantAddresses(t, s, webAndDB, "tasks.api", "10.0.1.11 10.0.1.12 10.0.1.13")
 }
+
+// withHosts returns testState with host names.
+func withHosts(hosts map[id.ID][]Name) State {
+	s := testState()
+	for x, list := range hosts {
+		n := s.Networks[x]
+		n.Hosts = list
+		s.Networks[x] = n
+	}
+	return s
+}
+
+func TestAContainerFindsTheHostNamesOfItsNetworks(t *testing.T) {
+	t.Parallel()
+	s := withHosts(map[id.ID][]Name{
+		web: {{"Node1", addresses("10.0.1.21")}, {"postgres", addresses("10.0.1.22")}, {"stopped", addresses("10.0.1.23")}},
+		db:  {{"node1", addresses("10.0.2.21")}, {"node2", addresses("10.0.2.22")}},
+	})
+	wantAddresses(t, s, webOnly, "nODE1", "10.0.1.21")
+	wantAddresses(t, s, webAndDB, "node1", "10.0.1.21 10.0.2.21")
+	wantAddresses(t, s, webOnly, "postgres", "10.0.1.22")
+	wantAddresses(t, s, webAndDB, "postgres", "10.0.2.4") // a service wins, also that of another network
+	wantAddresses(t, s, webOnly, "stopped", "")
+	if records, exists := newNames(s)[addresses(webOnly)[0]].lookup(dns.Question{Name: "node2.", Qtype: dns.TypeA, Qclass: dns.ClassINET}, 100); exists {
+		t.Errorf("a container finds a host name of another network: %v", records)
+	}
+}
+
+func TestAHostNameOfTheOwnStackHidesOnlyOtherHostNames(t *testing.T) {
+	t.Parallel()
+	s := withHosts(map[id.ID][]Name{web: {{"node1", addresses("10.0.1.21")}, {"node1", addresses("10.0.1.22")}}})
+	s.StackHosts = map[string]Scope{"one": {Containers: addresses(webOnly), Names: map[id.ID][]Name{
+		web: {{"node1", addresses("10.0.1.21")}, {"api", addresses("10.0.1.23")}},
+	}}}
+	wantAddresses(t, s, webOnly, "node1", "10.0.1.21")
+	wantAddresses(t, s, webOnly, "api", "10.0.1.2")
+	wantAddresses(t, s, webAndDB, "node1", "10.0.1.21 10.0.1.22")
+}
+
+func TestAHostNameNeedsAnIPv4Address(t *testing.T) {
+	t.Parallel()
+	hosts := map[id.ID][]Name{web: {{"node1", addresses("fd00::1")}}}
+	for _, s := range []State{withHosts(hosts), {StackHosts: map[string]Scope{"one": {Names: hosts}}}} {
+		if _, err := readState(writeState(t, s)); err == nil {
+			t.Errorf("%v: no error", s)
+		}
+	}
+}

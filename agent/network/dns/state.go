@@ -36,6 +36,8 @@ type State struct {
 	// Stacks contains names of stacks, by the name of the stack. For the containers of a stack, a name that it has in
 	// one of their networks hides the same name in Networks.
 	Stacks map[string]Scope `json:"stacks,omitempty"`
+	// StackHosts is the same for the host names in [Network.Hosts].
+	StackHosts map[string]Scope `json:"stack_hosts,omitempty"`
 	// Starting contains addresses of tasks that are not ready yet, by service. The containers of the service get them in
 	// addition to the other addresses of a name.
 	Starting map[id.ID]Scope `json:"starting,omitempty"`
@@ -63,6 +65,9 @@ type Network struct {
 	// Names lists the names. Several entries may have the same name: it resolves to the
 	// addresses of all of them. A reverse lookup finds the first name with the address.
 	Names []Name `json:"names,omitempty"`
+	// Hosts lists the host names of tasks in the same way. A container finds one only if none of its networks has the name
+	// in Names. A reverse lookup does not find them.
+	Hosts []Name `json:"hosts,omitempty"`
 	// Internal means that containers in this network do not reach addresses outside of it. A
 	// container that has only internal networks resolves no other names, because queries to
 	// the outside can carry data.
@@ -144,9 +149,10 @@ func (s State) check() error {
 	}
 	var lists [][]Name
 	for _, n := range s.Networks {
-		lists = append(lists, n.Names)
+		lists = append(lists, n.Names, n.Hosts)
 	}
-	for _, x := range slices.AppendSeq(slices.Collect(maps.Values(s.Stacks)), maps.Values(s.Starting)) {
+	scopes := slices.AppendSeq(slices.Collect(maps.Values(s.Stacks)), maps.Values(s.StackHosts))
+	for _, x := range slices.AppendSeq(scopes, maps.Values(s.Starting)) {
 		lists = slices.AppendSeq(lists, maps.Values(x.Names))
 	}
 	for _, list := range lists {

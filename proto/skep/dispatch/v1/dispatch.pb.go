@@ -1807,7 +1807,10 @@ type NetworkTask struct {
 	// host shuts down: it gets new connections while its service has no other ready task.
 	Stopping bool `protobuf:"varint,10,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	// As in skep.model.v1.DNSConfig. Only its own node needs them.
-	Nameservers   []string `protobuf:"bytes,11,rep,name=nameservers,proto3" json:"nameservers,omitempty"`
+	Nameservers []string `protobuf:"bytes,11,rep,name=nameservers,proto3" json:"nameservers,omitempty"`
+	// Host name of its container, with the placeholders replaced. Containers of its networks resolve it.
+	// Empty: its template sets none, or none that DNS allows.
+	Hostname      string `protobuf:"bytes,12,opt,name=hostname,proto3" json:"hostname,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1917,6 +1920,13 @@ func (x *NetworkTask) GetNameservers() []string {
 		return x.Nameservers
 	}
 	return nil
+}
+
+func (x *NetworkTask) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
 }
 
 // NetworkService is a service that is connected to the networks or publishes ports. It can
@@ -2862,7 +2872,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\binternal\x18\x04 \x01(\bR\binternal\x12\x1a\n" +
 	"\bisolated\x18\x05 \x01(\bR\bisolated\x12\x1a\n" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
-	"\x04ipv6\x18\a \x01(\bR\x04ipv6\"\x83\x03\n" +
+	"\x04ipv6\x18\a \x01(\bR\x04ipv6\"\x9f\x03\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -2876,7 +2886,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"host_ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortR\thostPorts\x12\x1a\n" +
 	"\bstopping\x18\n" +
 	" \x01(\bR\bstopping\x12 \n" +
-	"\vnameservers\x18\v \x03(\tR\vnameservers\"\xf4\x01\n" +
+	"\vnameservers\x18\v \x03(\tR\vnameservers\x12\x1a\n" +
+	"\bhostname\x18\f \x01(\tR\bhostname\"\xf4\x01\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +

@@ -1,0 +1,40 @@
+package dispatch
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// resolvable matches the host names that nodes receive. Placeholders can give any bytes, also those that a message cannot have.
+var resolvable = regexp.MustCompile(`^[a-zA-Z0-9_-]+(\.[a-zA-Z0-9_-]+)*$`)
+
+// hostnameOf returns the name under which the containers of its networks find a task, or "".
+func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTemplate, node networkNode) string {
+	if template.GetContainer().GetHostname() == "" {
+		return ""
+	}
+	spec := snap.Service(t.Service).GetSpec()
+	name := exec.Hostname(exec.Spec{
+		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
+		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: node.hostname,
+	}, node.system, node.architecture)
+	if !resolvable.MatchString(name) {
+		return ""
+	}
+	return name
+}
+
+// hasHostnamePlaceholders reports whether a change of a service can change the host names of its tasks.
+func hasHostnamePlaceholders(snap *store.Snapshot, service id.ID) bool {
+	for r := range snap.Revisions(service) {
+		if strings.Contains(r.GetTemplate().GetContainer().GetHostname(), "{{") {
+			return true
+		}
+	}
+	return false
+}
