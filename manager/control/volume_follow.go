@@ -50,6 +50,29 @@ func refuseGlobalPin(service, volume, node string) error {
 		"use the mode replicated or replicated-job, or another name for the volume")
 }
 
+// checkEarlierUsers returns an error if a service would not follow v to another node.
+func checkEarlierUsers(snap *store.Snapshot, v *modelv1.Volume) error {
+	for svc := range snap.Services() {
+		if svc.GetRemoving() || !mayMount(snap, idOf(svc.GetId()), v.GetName()) {
+			continue
+		}
+		t := reconcile.NewFollower(snap, svc).UserBeforePin(v)
+		if t == nil {
+			continue
+		}
+		if !t.Terminal() {
+			return refuseRunning(snap, v.GetName(), t)
+		}
+		name := svc.GetSpec().GetName()
+		hint := "stop the service with: ctl service scale " + name + "=0"
+		if svc.GetSpec().GetReplicated() == nil {
+			hint = "remove the job, and create it again after the move: ctl service rm " + name
+		}
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: service %s has used it since before its pin, and would not follow it", v.GetName(), name), hint)
+	}
+	return nil
+}
+
 // An ownVolume is the volume of a task on one node, while a volume with its name is pinned to another node.
 type ownVolume struct {
 	pinned *modelv1.Volume

@@ -155,7 +155,7 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 			return refuseRunning(snap, name, t)
 		}
 	}
-	return nil
+	return checkEarlierUsers(snap, v)
 }
 
 // refuseMoving returns the error for a volume that another command moves.

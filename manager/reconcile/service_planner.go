@@ -351,8 +351,12 @@ func (d *servicePlanner) updateService(svc *modelv1.Service) {
 // firstAttempts are those of the plan.
 func (d *servicePlanner) reap(o *outcome, firstAttempts []id.ID) {
 	plan := reap.Plan(d.reapInput(o.global, firstAttempts))
+	var located map[id.ID]bool
+	if len(plan.Delete) > 0 && !o.global {
+		located = d.dataLocators()
+	}
 	for _, x := range plan.Delete {
-		if !d.changed[x] {
+		if !d.changed[x] && !located[x] {
 			d.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: d.snap.Task(x).DecidedIndex, Forget: true}}})
 		}
 	}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -64,6 +65,17 @@ func (f *Follower) Needs(name string, slots uint64) bool {
 		}
 	}
 	return false
+}
+
+// UserBeforePin returns the newest task of a slot that follows v, if it has used the data without the pin, or nil.
+// After a move of v, that task would seem to have had a volume of its own.
+func (f *Follower) UserBeforePin(v *modelv1.Volume) *store.Task {
+	for slot, t := range f.useOf(v).last {
+		if t.Node == idOf(v.GetNode()) && !slices.Contains(t.Volumes, idOf(v.GetId())) && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
+			return t
+		}
+	}
+	return nil
 }
 
 // NamedVolume returns the pinned volume that a mount of a service names in a slot, or nil. A name that depends on
@@ -140,15 +152,16 @@ func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
 	return volumeUse{}
 }
 
-// addUser adds t to the history of the pinned volumes that it names. A task whose slot or node was removed does not
-// count, and neither does one that has ended without a container.
+// addUser adds t to the history of the pinned volumes that it names. A task whose slot was removed does not
+// count, and neither does one that has ended without a container. One whose node was removed counts only for the
+// pinned volume, which is still there.
 func (f *Follower) addUser(t *store.Task) {
-	if t.Desired == taskstate.Remove || f.snap.Node(t.Node) == nil || t.Terminal() && !mayHaveUsed(t) {
+	if t.Desired == taskstate.Remove || t.Node.IsZero() || t.Terminal() && !mayHaveUsed(t) {
 		return
 	}
 	for _, m := range f.mounts(t.Revision) {
 		v := NamedVolume(f.snap, f.service, m, t.Slot)
-		if v == nil {
+		if v == nil || f.snap.Node(t.Node) == nil && t.Node != idOf(v.GetNode()) {
 			continue
 		}
 		use := f.history[v.GetName()]
@@ -166,8 +179,12 @@ func (f *Follower) addUser(t *store.Task) {
 }
 
 // HasOwnData reports whether t, whose mount names v, is on another node with a volume of its own. That is not so
-// if v has moved away from there, or if an operator has given up that data by ending its pin.
+// if v has moved away from there, if that host has joined again as the node of v, or if an operator has given up
+// that data by ending its pin.
 func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
+	if !v.GetMoved() && bytes.Equal(snap.Node(t.Node).GetDescription().GetVolumes()[v.GetName()], v.GetId()) {
+		return false
+	}
 	return !t.Node.IsZero() && t.Node != idOf(v.GetNode()) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
 		return x == idOf(v.GetId()) || snap.Volume(x) == nil
 	})

@@ -5,7 +5,9 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -58,6 +60,25 @@ func (d *servicePlanner) unpinnedUsers() map[string]*store.Task {
 		}
 	}
 	return d.lastUsers
+}
+
+// dataLocators returns the tasks whose records stay in addition to the history, because nothing else shows where the data
+// of a slot is: the newest one that may have used its volumes, and the newest one that has certainly had a container.
+func (d *servicePlanner) dataLocators() map[id.ID]bool {
+	mounts := d.snap.Revision(d.id, d.service.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	if !slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return featurelevel.IsVolume(m) && m.GetSource() != "" }) {
+		return nil
+	}
+	kept := make(map[id.ID]bool)
+	seen, found := make(map[uint64]bool), make(map[uint64]bool) // by slot
+	for _, t := range slices.Backward(d.tasks) {
+		if t.Desired == taskstate.Remove || t.Run != 0 || t.Node.IsZero() || !mayHaveUsed(t) || found[t.Slot] {
+			continue
+		}
+		kept[t.ID] = !seen[t.Slot] || t.HadContainer()
+		seen[t.Slot], found[t.Slot] = true, t.HadContainer()
+	}
+	return kept
 }
 
 // mayHaveUsed reports whether a container of t may have written to its volumes. After a power failure, a

@@ -1,0 +1,161 @@
+package control
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/reap"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// runBeforePin starts the service db on dev03 and then pins its volume there, so its task has no pinned volume.
+func (w pinWorld) runBeforePin() {
+	w.Helper()
+	others := func(a modelv1.Availability) { w.setAvailability("dev01", a); w.setAvailability("dev02", a) }
+	others(modelv1.Availability_AVAILABILITY_PAUSE)
+	w.create(plainService("data", 1))
+	w.wantPlaces("dev03")
+	others(modelv1.Availability_AVAILABILITY_ACTIVE)
+	w.pin("data")
+}
+
+// reportData lets node n report that it has the pinned volume data.
+func (w pinWorld) reportData(n byte) {
+	w.Helper()
+	d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
+	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.snapshot().VolumeByName("data").GetId()}
+	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+}
+
+// moveData moves the volume data to dev02.
+func (w pinWorld) moveData() error {
+	w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		if progress, ok := resp.(*dispatchv1.ReceiveVolumeResponse); ok {
+			progress.Done = true
+		}
+		return w.nodes.call(ctx, node, kind, req, resp)
+	}
+	_, err := w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"})
+	if err == nil {
+		w.reportData(2)
+	}
+	return err
+}
+
+// rejectTasks replaces the task of db with more rejected ones than the history has room for.
+func (w pinWorld) rejectTasks() {
+	w.Helper()
+	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
+		w.Fatal(err)
+	}
+	for range 3 * reap.DefaultHistory {
+		w.settle(ends(taskstate.Rejected, "no such image"))
+		w.pass(10 * time.Minute)
+	}
+}
+
+func TestAMoveLeavesNoServiceBehindThatRanBeforeThePin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.upgrade()
+		w.runBeforePin()
+		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.wantPlaces("pending")
+		err := w.moveData()
+		w.wantPlaces("pending")
+		w.wantRefusal(err, errdefs.IsFailedPrecondition, "service db has used it since before its pin", "ctl service scale db=0")
+		w.scale(0)
+		if err := w.moveData(); err != nil {
+			t.Fatal(err)
+		}
+		w.scale(1)
+		w.wantPlaces("dev02*")
+	})
+}
+
+func TestAServiceThatRanBeforeThePinFollowsItsHostToANewNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.upgrade()
+		w.runBeforePin()
+		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.wantPlaces("pending")
+		w.node(4, modelv1.Role_ROLE_WORKER)
+		w.reportData(4)
+		w.wantPlaces("dev04*")
+	})
+}
+
+func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
+	t.Parallel()
+	for name, run := range map[string]func(pinWorld){
+		"own data": func(w pinWorld) {
+			w.upgrade()
+			w.create(plainService("data", 1, "node.hostname==dev01"))
+			w.wantPlaces("dev01")
+			w.pin("data")
+			w.rejectTasks()
+			w.restart()
+			w.wantPlaces("dev01")
+		},
+		"data that an update pins": func(w pinWorld) {
+			w.create(plainService("data", 1, "node.hostname==dev02"))
+			w.wantPlaces("dev02")
+			w.rejectTasks()
+			w.change(func(req *controlv1.UpdateServiceRequest) { req.Template = pinnedService("db", "data").GetTemplate() })
+			w.wantPlaces("dev02*")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newPinWorld(t)
+				run(w)
+				w.pass(time.Hour)
+				w.settle(nil)
+				kept := 0
+				for range w.snapshot().Tasks() {
+					kept++
+				}
+				if kept != reap.DefaultHistory {
+					t.Errorf("%d tasks are kept after a new one has run, want %d", kept, reap.DefaultHistory)
+				}
+			})
+		})
+	}
+}
+
+// TestAServiceWaitsForAVolumeWhoseNodeWasRemoved has a service from before level 3.
+func TestAServiceWaitsForAVolumeWhoseNodeWasRemoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.pin("data")
+		w.create(plainService("data", 1))
+		w.wantPlaces("dev03*")
+		if _, err := w.reportCompromised("dev03", true); err != nil {
+			t.Fatal(err)
+		}
+		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindMember, Key: store.MemberKey(3)}}})
+		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNode, Key: num(3).Bytes()}}})
+		w.wantPlaces("pending")
+		if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+			t.Fatal(err)
+		}
+		w.wantPlaces("dev01")
+	})
+}
