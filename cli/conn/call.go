@@ -78,7 +78,7 @@ func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A
 // outcome is unknown or no manager can serve it. It returns an error about a missing
 // quorum or manager only if every host does and no earlier attempt may have succeeded.
 func Change[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
-	err = c.retry(ctx, changing, func(api controlv1.ControlClient) (err error) {
+	err = c.retry(ctx, changeOf(q), func(api controlv1.ControlClient) (err error) {
 		a, err = method(api, ctx, q)
 		return err
 	})

@@ -129,9 +129,21 @@ func (k localClient) Invoke(ctx context.Context, method string, q, a any, opts .
 // kindOf returns whether a request reads or changes the swarm: only changes have an id.
 func kindOf(q any) callKind {
 	if m, ok := q.(proto.Message); ok && m.ProtoReflect().Descriptor().Fields().ByName("request_id") != nil {
-		return changing
+		return changeOf(q)
 	}
 	return reading
+}
+
+// largeRequest is the size in bytes above which a request can take longer than longPatience on a slow link.
+const largeRequest = 16 << 10
+
+// changeOf returns the kind of a call that changes the swarm. A probe would wait behind a large request, so only the
+// keepalive ends that call.
+func changeOf(q any) callKind {
+	if m, ok := q.(proto.Message); ok && proto.Size(m) > largeRequest {
+		return callKind{change: true}
+	}
+	return changing
 }
 
 // take returns a connection that no other call uses.

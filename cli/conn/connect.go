@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -250,6 +251,7 @@ type attempt struct {
 	// abandoned is cancelled by abandon.
 	abandoned context.Context //nolint:containedctx // it ends the dials and sockets of gRPC, which outlive each call
 	cancel    context.CancelFunc
+	received  atomic.Int64 // bytes from the manager
 
 	mu   sync.Mutex // guards the fields below; never held during I/O
 	err  error      // of the dial or the certificate check
@@ -321,6 +323,7 @@ func (a *attempt) dialer(dial dialFunc) dialFunc {
 		conn, err := dial(ctx, address)
 		if err == nil {
 			context.AfterFunc(a.abandoned, func() { _ = conn.Close() }) // gRPC may have closed it before
+			return countingConn{conn, &a.received}, a.setError(nil)
 		}
 		return conn, a.setError(err)
 	}

@@ -2,8 +2,10 @@ package conn
 
 import (
 	"context"
+	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skep-project/skep/internal/rpc"
@@ -14,7 +16,7 @@ import (
 // while a call waits, the client probes its manager with a stale read, which needs no other node. If the
 // probe has no answer and another manager answers, the client breaks the connection, and the usual retry
 // follows. A slow call does not count, and neither does a slow network: a new connection takes longer than
-// a probe.
+// a probe. The answer to a probe can wait behind a long one, so each byte from the manager ends its silence.
 const (
 	// readPatience is the silence after which a read goes to another manager.
 	readPatience = 400 * time.Millisecond
@@ -76,13 +78,40 @@ func (w *silenceWatch) probe(ctx context.Context, limit time.Duration) {
 	_, _ = w.api.ListManagers(rpc.Stale(ctx), &controlv1.ListManagersRequest{}) // a refusal is an answer too
 }
 
-// tryOther waits for pause, and then abandons the connection as soon as the host at answers.
+// tryOther waits for pause, and then abandons the connection as soon as the host at answers, unless the
+// manager has sent something meanwhile.
 func (w *silenceWatch) tryOther(ctx context.Context, at int, pause time.Duration) {
-	for ; sleep(ctx, pause); pause = probeInterval {
-		if cc, _, err := newAttempt(ctx, w.hosts[at], w.attempt.who).connect(ctx, w.dial); err == nil {
-			_ = cc.Close() // no call is pending on it
+	for ; ; pause = probeInterval {
+		before := w.attempt.received.Load()
+		silent := func() bool { return w.attempt.received.Load() == before }
+		if !sleep(ctx, pause) {
+			return
+		}
+		if silent() && w.answers(ctx, at) && silent() {
 			w.attempt.abandon(at)
 			return
 		}
 	}
+}
+
+// answers reports whether the host at answers on a new connection.
+func (w *silenceWatch) answers(ctx context.Context, at int) bool {
+	cc, _, err := newAttempt(ctx, w.hosts[at], w.attempt.who).connect(ctx, w.dial)
+	if err == nil {
+		_ = cc.Close() // no call is pending on it
+	}
+	return err == nil
+}
+
+// A countingConn counts the bytes that it receives.
+type countingConn struct {
+	net.Conn
+	received *atomic.Int64
+}
+
+// Read implements [net.Conn].
+func (c countingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.received.Add(int64(n))
+	return n, err
 }

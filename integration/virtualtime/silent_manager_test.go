@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/cli/iostreams"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // cutPower ends a host without a word to its peers: their connections stay open.
@@ -173,4 +175,46 @@ func TestRemoteClientKeepsItsManager(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A slowConn receives 50 KB/s and sends 20 KB/s. It does not delay other connections, as on a link that is shared fairly.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b[:min(len(b), 1000)])
+	time.Sleep(time.Duration(n) * 20 * time.Microsecond)
+	return n, err
+}
+
+func (c slowConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Duration(len(b)) * 50 * time.Microsecond)
+	return c.Conn.Write(b)
+}
+
+// TestALongMessageOnASlowLinkIsNoSilence: a probe or its answer waits behind the message.
+func TestALongMessageOnASlowLinkIsNoSilence(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		who, stack := userOf(ms, ms[1]), c.net.stack("10.0.0.99")
+		dial := func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := stack.dial(ctx, address)
+			if err != nil {
+				return nil, err
+			}
+			return slowConn{conn}, nil
+		}
+		streams := iostreams.Streams{Out: io.Discard, Err: io.Discard}
+		api := ctl.New(streams.WithDefaults(), ctl.Managers(who)).WithRemote(ctl.Remote{UserContext: who, Dial: dial})
+		defer api.Close()
+		ctx, stop := c.within(time.Minute)
+		defer stop()
+		large := &modelv1.ContainerSpec{Image: "alpine", Env: []string{"A=" + strings.Repeat("a", 100_000)}}
+		create := &controlv1.CreateServiceRequest{RequestId: ctl.RequestID(), Spec: replicated("web", 0), Template: &modelv1.TaskTemplate{Container: large}}
+		if _, err := ctl.Change(ctx, api, controlv1.ControlClient.CreateService, create); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := ctl.Read(ctx, api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: "web"}); err != nil {
+			t.Error(err)
+		}
+	})
 }
