@@ -22,7 +22,7 @@ func TestAVirtualMachineThatDoesNotBootIsNamedAndEnded(t *testing.T) {
 	if err := errors.Join(err, qemu.Start()); err != nil {
 		t.Fatal(err)
 	}
-	go qemu.Wait() //nolint:errcheck // the script waits until the process is gone
+	go qemu.Wait() // the script waits until the process is gone
 	pid := strconv.Itoa(qemu.Process.Pid)
 	for name, text := range map[string]string{
 		"machine.sh": string(script), "ip": "#!/bin/sh\nexit 1\n", "seq": "#!/bin/sh\necho 1\n",
