@@ -188,8 +188,8 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		v, err := service(snap, msg.GetRef())
-		if err == nil && !msg.GetRollback() {
-			err = s.checkVolumeOptions(ctx, snap, v, msg.GetTemplate())
+		if err == nil {
+			err = s.checkVolumeOptions(ctx, snap, v, templateToCheck(snap, v, msg))
 		}
 		return idOf(v.GetId()), err
 	}

@@ -46,6 +46,17 @@ func newOptions(next, running *modelv1.TaskTemplate) (mounts []*modelv1.Mount) {
 	return mounts
 }
 
+// templateToCheck returns the template whose volume options an update gives to a service. For a rollback, it has only the
+// mounts that agents check: the tasks of a revision that an older version has accepted start with any options.
+func templateToCheck(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) *modelv1.TaskTemplate {
+	if !msg.GetRollback() {
+		return msg.GetTemplate()
+	}
+	mounts := slices.Clone(snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate().GetContainer().GetMounts())
+	mounts = slices.DeleteFunc(mounts, func(m *modelv1.Mount) bool { return !m.GetCheckOptions() })
+	return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: mounts}}
+}
+
 // visibleOptions returns the options of a mount as the list of volumes would show them.
 func visibleOptions(m *modelv1.Mount) map[string]string {
 	return sanitizeVolume(&modelv1.NodeVolume{Options: exec.VisibleVolumeOptions(exec.DriverOptions(m))}).GetOptions()

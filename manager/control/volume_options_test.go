@@ -82,3 +82,42 @@ func TestAnUpdateIsRefusedIfTheDataOfItsVolumeHasOtherOptions(t *testing.T) {
 		})
 	}
 }
+
+func TestARollbackIsRefusedIfTheNodeWouldRejectItsVolumeOptions(t *testing.T) {
+	t.Parallel()
+	directory := func(path string) map[string]string {
+		return map[string]string{"type": "none", "o": "bind", "device": path}
+	}
+	for name, tt := range map[string]struct {
+		checked         bool
+		onNode, refusal string
+	}{
+		"used with the new options":   {true, "/srv/two", "service db: volume data exists on node dev01 with device=/srv/two, and the service would have device=/srv/one"},
+		"used with the old options":   {true, "/srv/one", ""},
+		"the node accepts the others": {false, "/srv/two", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			onNode := &modelv1.NodeVolume{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: true, Tasks: [][]byte{num(91).Bytes()}}
+			w := volumeWorld(t, nodeVolumesFake{1: {onNode}})
+			if tt.checked {
+				w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+			}
+			req := pinnedService("db", "data")
+			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
+			w.task(91, w.create(req), 1, 1, taskstate.Running)
+			if err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+				req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/two")
+			}); err != nil {
+				t.Fatal(err)
+			}
+			onNode.Unused = false
+			_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "db", Rollback: true})
+			if tt.refusal != "" {
+				w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
+			} else if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
