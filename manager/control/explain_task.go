@@ -236,6 +236,7 @@ func (e *explainer) pending(t *store.Task) reason {
 			return // it waits for something else, such as an address or the end of another task
 		}
 		r.command, r.evidence = e.remedy(service, refusals), refusalLines(refusals)
+		e.volumeRemedy(t, refusals, r)
 		if old := e.preview.Predecessor(t); old.HoldsReplica() && slices.ContainsFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == old.Node && f.LacksResources }) {
 			r.command = "ctl service update --update-order stop-first " + service
 			r.evidence = append(r.evidence, fmt.Sprintf("the task that it replaces runs on %s until then, and could make room", e.nodeName(old.Node)))

@@ -140,7 +140,11 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		}
 		spec.Name = name
 		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), dockerSocketWarnings(name, tpl))
-		return createService(tx, x, spec, tpl, msg)
+		if err := createService(tx, x, spec, tpl, msg); err != nil {
+			return err
+		}
+		warnings = append(warnings, pinWarnings(tx.Snapshot, tx.Service(x))...)
+		return nil
 	})
 	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: warnings}, err
 }
@@ -217,6 +221,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, v, msg))
 		if v.GetTarget() != old.GetTarget() {
 			warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
+			warnings = append(warnings, pinWarnings(tx.Snapshot, v)...)
 		}
 		if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
 			return err

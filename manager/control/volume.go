@@ -62,7 +62,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		return nil, rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v))
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: exec.DriverOptions(mount)}
-	if exec.IsPinned(mount) {
+	if exec.IsPinned(mount) && !expectsData(snap.VolumeByName(mount.GetSource())) {
 		req.Id = id.New().Bytes()
 	}
 	resp := &dispatchv1.CreateVolumeResponse{}
@@ -77,6 +77,12 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		warnings = ownVolumeWarnings(s.snapshot(), mount.GetSource())
 	}
 	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
+}
+
+// expectsData reports whether v is a pin whose data is on a known node. That node must not get a new id for the volume:
+// if its disk is missing, it would take the empty directory for the data.
+func expectsData(v *modelv1.Volume) bool {
+	return v.GetUsed() && !v.GetRemoving() && len(v.GetAlsoOn()) == 0
 }
 
 // randomVolumeName returns a name as Docker gives it to a volume without one.
@@ -187,7 +193,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	}
 	name := v.GetVolume().GetName()
 	if v.GetFault() != "" {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), "to give up its data, use: ctl volume unpin "+name)
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
 	if len(v.GetServices()) > 0 {
 		return nil, refuseUsedVolume(snap, name, v.GetServices())

@@ -130,14 +130,19 @@ func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 }
 
 // taskVolumes returns the pinned volumes that a task without a node needs, if they exist.
-func taskVolumes(snap *store.Snapshot, t *store.Task) (out []*modelv1.Volume) {
+func taskVolumes(snap *store.Snapshot, t *store.Task) []*modelv1.Volume {
 	svc := snap.Service(t.Service)
-	for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
-		if v := reconcile.NamedVolume(snap, svc, m, t.Slot); v != nil && exec.IsPinned(m) {
+	return slotVolumes(snap, svc, reconcile.NewFollower(snap, svc), t.Revision, t.Slot)
+}
+
+// slotVolumes returns the pinned volumes that a new task of a revision needs in a slot, if they exist.
+func slotVolumes(snap *store.Snapshot, svc *modelv1.Service, follower *reconcile.Follower, number, slot uint64) (out []*modelv1.Volume) {
+	for _, m := range snap.Revision(idOf(svc.GetId()), number).GetTemplate().GetContainer().GetMounts() {
+		if v := reconcile.NamedVolume(snap, svc, m, slot); v != nil && exec.IsPinned(m) {
 			out = append(out, v)
 		}
 	}
-	return append(out, reconcile.NewFollower(snap, svc).Volumes(t.Revision, t.Slot)...)
+	return append(out, follower.Volumes(number, slot)...)
 }
 
 // awaitedRemoval completes the reason of a task that waits because one of its volumes is being removed. It reports

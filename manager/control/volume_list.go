@@ -128,7 +128,7 @@ func missingVolume(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) *co
 	case n == nil:
 		view.Fault = "its node was removed from the swarm"
 	case v.GetUsed() && !v.GetRemoving():
-		view.Fault = "its data is missing on node " + nodeName(n)
+		view.Fault = missingOn(n)
 	}
 	return view
 }

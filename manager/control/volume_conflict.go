@@ -1,0 +1,124 @@
+package control
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/manager/reconcile"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const (
+	// maxCheckedSlots limits the slots whose volumes pinWarnings checks. "ctl explain" names the conflicts of the others.
+	maxCheckedSlots = 1000
+	// defaultVolumesDir is where a node with the default state directory has its volumes.
+	defaultVolumesDir = "/var/lib/skep/volumes/"
+)
+
+// pinWarnings returns a warning for each of the first pinned volumes of a service whose node violates a constraint.
+// It is no error, because the labels of the node can change, and the volume can move.
+func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
+	revision, name := snap.Revision(idOf(svc.GetId()), svc.GetTarget()), svc.GetSpec().GetName()
+	if len(revision.GetTemplate().GetPlacement().GetConstraints()) == 0 {
+		return nil
+	}
+	for _, v := range serviceVolumes(snap, svc) {
+		if c := constraintAgainst(snap, svc, svc.GetTarget(), v); c != "" && len(warnings) < maxNamedUsers {
+			warnings = append(warnings, fmt.Sprintf("service %s: volume %s is pinned to node %s, which does not satisfy the constraint %s, so no task can run with the volume; "+
+				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(name, c), moveHint(svc, v)))
+		}
+	}
+	return warnings
+}
+
+// serviceVolumes returns the pinned volumes that new tasks in the first slots of a service need, if they exist.
+func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.Volume) {
+	slots, mounts := uint64(1), snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return hasPlaceholders(m.GetSource()) }) {
+		slots = max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
+	}
+	follower := reconcile.NewFollower(snap, svc)
+	for slot := range min(slots, maxCheckedSlots) {
+		for _, v := range slotVolumes(snap, svc, follower, svc.GetTarget(), slot+1) {
+			if !slices.Contains(out, v) {
+				out = append(out, v)
+			}
+		}
+	}
+	return out
+}
+
+// constraintAgainst returns the first constraint of a revision that the node of v violates, or "".
+func constraintAgainst(snap *store.Snapshot, svc *modelv1.Service, number uint64, v *modelv1.Volume) string {
+	service, node := idOf(svc.GetId()), snap.Node(idOf(v.GetNode()))
+	g, err := schedule.GroupOf(service, snap.Revision(service, number))
+	if err != nil || node == nil { // the reason of the task names these faults
+		return ""
+	}
+	n := schedule.NodeOf(node)
+	return g.ViolatedConstraint(&n)
+}
+
+// constraintRemoval returns the command that removes a constraint, quoted for a shell.
+func constraintRemoval(service, constraint string) string {
+	return "ctl service update --constraint-rm '" + strings.ReplaceAll(constraint, "'", `'\''`) + "' " + service
+}
+
+// moveHint returns how a volume gets to a node that the constraints of a service allow.
+func moveHint(svc *modelv1.Service, v *modelv1.Volume) string {
+	hint := "or move the data to a node that satisfies the constraint: "
+	if svc.GetSpec().GetReplicated() != nil {
+		hint += "ctl service scale " + svc.GetSpec().GetName() + "=0, then "
+	}
+	return hint + "ctl volume move --to NODE " + v.GetName()
+}
+
+// volumeRemedy completes the reason of a task if the node of its pinned volume violates a constraint, or has lost the data.
+func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
+	svc := e.snap.Service(t.Service)
+	for _, v := range taskVolumes(e.snap, t) {
+		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
+		if i < 0 {
+			continue
+		}
+		listed := e.snap.Node(refusals[i].Node).GetDescription().GetVolumes()[v.GetName()]
+		if c := constraintAgainst(e.snap, svc, t.Revision, v); c != "" {
+			r.command = cmp.Or(e.labelCommand(refusals), constraintRemoval(svc.GetSpec().GetName(), c))
+			r.evidence = append(r.evidence, moveHint(svc, v))
+			return
+		}
+		if refusals[i].Cause == schedule.OtherVolume && v.GetUsed() && !bytes.Equal(listed, v.GetId()) {
+			path := defaultVolumesDir + v.GetName()
+			r.command, r.evidence = "ls -A "+path+"/_data", []string{
+				fmt.Sprintf("%s expects the data in %s, or in the same place of another state directory: mount its disk, or put the files back", refusals[i].Name, path),
+				"the task starts by itself when the data is back",
+				"to give up the data and start with an empty volume: ctl volume unpin " + v.GetName(),
+				onMachine,
+			}
+			return
+		}
+	}
+}
+
+// faultHint returns the next step for a pinned volume that its node does not offer. A node that does not answer
+// probably still has the data.
+func faultHint(snap *store.Snapshot, v *controlv1.VolumeView) string {
+	n, giveUp := snap.Node(idOf(v.GetNode())), "to give up its data, use: ctl volume unpin "+v.GetVolume().GetName()
+	if n == nil || v.GetFault() == missingOn(n) {
+		return giveUp
+	}
+	retry := "try again when node " + v.GetNodeName() + " answers"
+	if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {
+		return retry + "; if it is lost for good, " + giveUp
+	}
+	return retry
+}
+
+// missingOn returns the fault of a pinned volume that is not in the answer of its node.
+func missingOn(n *modelv1.Node) string { return "its data is missing on node " + nodeName(n) }
