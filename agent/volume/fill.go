@@ -25,6 +25,9 @@ const (
 	copiedDir  = ".skep-copied"
 )
 
+// lostAndFound is the directory for lost files, which a new file system has.
+const lostAndFound = "lost+found"
+
 // Fill implements [exec.Volumes].
 func (m *Manager) Fill(ctx context.Context, task id.ID, v exec.Volume, source string) error {
 	name := nameOf(task, v)
@@ -117,15 +120,14 @@ func moveUp(data *os.Root) error {
 	return data.RemoveAll(copiedDir)
 }
 
-// entries returns the names in a directory. It leaves out the directory for lost files, which a new
-// file system has.
+// entries returns the names in a directory. It leaves out lostAndFound.
 func entries(dir *os.Root) ([]string, error) {
 	d, err := dir.Open(".")
 	if err != nil {
 		return nil, err
 	}
 	names, err := d.Readdirnames(-1)
-	names = slices.DeleteFunc(names, func(name string) bool { return name == "lost+found" })
+	names = slices.DeleteFunc(names, func(name string) bool { return name == lostAndFound })
 	return names, errors.Join(err, d.Close())
 }
 

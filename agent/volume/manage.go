@@ -68,7 +68,7 @@ func (m *Manager) describe(ctx context.Context, name string, size bool) (*modelv
 }
 
 // Create creates a volume. If it exists, Create returns it unchanged, except that a pinned one gets its
-// id.
+// id, if it has none or has lost its data.
 func (m *Manager) Create(ctx context.Context, req *dispatchv1.CreateVolumeRequest) (*dispatchv1.CreateVolumeResponse, error) {
 	name := req.GetName()
 	if err := errors.Join(exec.ValidateVolumeName(name), exec.ValidateVolumeDriver("", req.GetOptions())); err != nil {
@@ -84,7 +84,7 @@ func (m *Manager) Create(ctx context.Context, req *dispatchv1.CreateVolumeReques
 		r = record{CreatedAt: time.Now().UTC(), Labels: req.GetLabels(), Options: req.GetOptions(), Unused: true}
 		err = m.create(name, r)
 	}
-	if x, invalid := id.FromBytes(req.GetId()); err == nil && invalid == nil && !x.IsZero() && r.ID == "" {
+	if x, invalid := id.FromBytes(req.GetId()); err == nil && invalid == nil && !x.IsZero() && m.acceptsPin(name, r) {
 		err = m.pin(name, &r, x)
 	}
 	if err != nil {

@@ -141,9 +141,13 @@ func (m *Manager) Unmount(ctx context.Context, task id.ID) error {
 	return m.forEach(ctx, task, m.unmountAfter)
 }
 
-// unmountAfter unmounts the file system of a volume if a task was the last one that ran with it.
+// unmountAfter unmounts the file system of a volume if a task was the last one that ran with it. For a
+// pinned volume without one, it records the end of the task.
 func (m *Manager) unmountAfter(ctx context.Context, name string, task id.ID) error {
 	r, err := m.read(name)
+	if err == nil && r.guardsData() {
+		return m.recordEnd(ctx, name, task)
+	}
 	if err != nil || r.Options["device"] == "" {
 		return err
 	}

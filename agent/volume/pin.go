@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -14,24 +13,31 @@ import (
 const maxPinned = 1000
 
 // checkPin returns an error unless the data of a volume belongs to the pin. A volume without an id
-// becomes the pinned one, if no task expects other data.
+// becomes the pinned one, if no task expects other data. So does one that has lost its data.
 func (m *Manager) checkPin(name string, r *record, pin exec.Pin) error {
 	switch {
 	case r.ID == pin.ID.String():
-		return nil
-	case r.ID != "":
+		return m.checkData(name, *r)
+	case r.ID == "" && pin.Used:
+		return m.missing(name, m.path(name)+" is another volume")
+	case pin.Used || !m.acceptsPin(name, *r):
 		return exec.Rejected(fmt.Errorf("this node has the data of an earlier volume %s", name))
-	case pin.Used:
-		return m.missing()
 	}
 	return m.pin(name, r, pin.ID)
 }
 
+// acceptsPin reports whether a volume can get the id of a new pin. If it had one and has lost its data, an operator has
+// given up that data by ending the pin.
+func (m *Manager) acceptsPin(name string, r record) bool {
+	fault, _ := m.dataFault(name, r) // data that cannot be read may exist
+	return r.ID == "" || fault != ""
+}
+
 // missing returns the error for a volume without its data. The managers then get a new list of the pinned
 // volumes, so that the next task waits until the data is back.
-func (m *Manager) missing() error {
+func (m *Manager) missing(name, fault string) error {
 	wait.Notify(m.changed)
-	return exec.Rejected(errors.New("its data is missing on this node"))
+	return exec.Rejected(fmt.Errorf("its data is missing on this node: %s; mount its disk or put the files back, or give up the data: ctl volume unpin %s", fault, name))
 }
 
 // pin writes the id of a pinned volume beside its data. It creates the volume if it does not exist.
@@ -39,7 +45,7 @@ func (m *Manager) pin(name string, r *record, x id.ID) error {
 	if err := m.checkPinned(); err != nil {
 		return err
 	}
-	r.ID = x.String()
+	r.ID, r.dataState = x.String(), dataState{}
 	defer wait.Notify(m.changed)
 	return m.create(name, *r)
 }
@@ -53,7 +59,8 @@ func (m *Manager) checkPinned() error {
 	return err
 }
 
-// Pinned returns the ids of the pinned volumes on this host, by name.
+// Pinned returns the ids of the pinned volumes on this host, by name. It leaves out those that were
+// refused because their data is missing, until it is back.
 func (m *Manager) Pinned() (map[string]id.ID, error) {
 	names, err := m.names()
 	if err != nil {
@@ -65,7 +72,7 @@ func (m *Manager) Pinned() (map[string]id.ID, error) {
 		if err != nil {
 			continue // the volume is being deleted, or its record is damaged; tasks get the error
 		}
-		if x, err := id.Parse(r.ID); err == nil {
+		if x, err := id.Parse(r.ID); err == nil && !m.staysLost(name, r) {
 			out[name] = x
 		}
 	}

@@ -154,6 +154,9 @@ func (m *Mover) adopt(part, name string, r record) error {
 	if err := m.volumes.create(part, r); err != nil {
 		return err
 	}
+	if err := m.volumes.storeState(part); err != nil {
+		return err
+	}
 	if err := os.Rename(m.volumes.path(part), m.volumes.path(name)); err != nil {
 		return err
 	}

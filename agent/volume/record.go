@@ -32,6 +32,8 @@ type record struct {
 	Anonymous bool `json:"anonymous,omitempty"`
 	// Unused is true until a task has got the volume. Until then its options can change.
 	Unused bool `json:"unused,omitempty"`
+	// dataState is the state in which tasks had the data of a pinned volume.
+	dataState
 }
 
 // copyID returns Copy as managers see it.
@@ -99,6 +101,7 @@ func (m *Manager) delete(name string, r record) error {
 	if err := os.Rename(m.path(name), m.path(deletedPrefix+id.New().String())); err != nil {
 		return err
 	}
+	m.lost.Delete(name)
 	parent, err := os.OpenRoot(m.dir)
 	if err == nil {
 		err = errors.Join(durable.SyncDir(parent), parent.Close())

@@ -119,12 +119,12 @@ func (m *Mover) maySend(name string, volume []byte) error {
 		return err
 	}
 	if x, err := id.FromBytes(volume); err != nil || r.ID != x.String() {
-		return m.volumes.missing()
+		return m.volumes.missing(name, m.volumes.path(name)+" is another volume")
 	}
 	if len(r.Options) > 0 {
 		return errors.New("it mounts a file system, whose data is not on the node; unpin it, and create it on the other node")
 	}
-	return nil
+	return m.volumes.checkData(name, r)
 }
 
 // awaitPeer returns the connection of the other node. It closes those of others.

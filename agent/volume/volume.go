@@ -13,6 +13,7 @@
 //   - A volume is deleted only by Remove, or with its task if it is anonymous.
 //   - The content of an image is copied into a volume completely or not at all, before a container
 //     starts with it, and only if the volume is empty.
+//   - No task and no move gets a pinned volume whose directory has lost its disk or its content.
 //   - A file system that the kernel mounts after its task has stopped waiting is unmounted at once. Until then the
 //     volume is neither deleted nor given to a task.
 //   - Containers can write to the data at any time. So the package accesses it only through
@@ -30,6 +31,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -51,6 +53,7 @@ type Manager struct {
 	dir     string
 	locks   keylock.Locks // by name of the volume
 	changed chan struct{} // capacity 1: the pinned volumes have changed
+	lost    sync.Map      // the names of the pinned volumes that were refused because their data is missing
 	sizes   sizes
 	late    lateMounts
 	// kernelMount is [unix.Mount], except in tests.
@@ -119,11 +122,13 @@ func (m *Manager) attach(ctx context.Context, task id.ID, name string, v exec.Vo
 	if err := m.mount(ctx, name, r.Options); err != nil { // the task must not keep the file system of a later one mounted
 		return errors.Join(err, os.WriteFile(m.path(name, tasksDir, task.String()), []byte(endedTask), 0o600))
 	}
-	if !r.Unused {
-		return nil
+	if r.Unused {
+		r.Unused = false
+		if err := m.write(name, r); err != nil {
+			return err
+		}
 	}
-	r.Unused = false
-	return m.write(name, r)
+	return m.storeState(name)
 }
 
 // open returns the record of a volume. It creates the volume if it does not exist and the task does not
@@ -132,7 +137,7 @@ func (m *Manager) open(name string, v exec.Volume) (record, error) {
 	r, err := m.read(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && (v.MustExist || v.Pin != nil && v.Pin.Used):
-		return r, m.missing()
+		return r, m.missing(name, m.path(name, recordFile)+" does not exist")
 	case errors.Is(err, fs.ErrNotExist):
 		r = record{CreatedAt: time.Now().UTC(), Anonymous: v.Name == "", Labels: v.Labels, Options: v.Options, Unused: v.Options["device"] != ""}
 		if v.Pin != nil {
@@ -179,7 +184,8 @@ func (m *Manager) forEach(ctx context.Context, task id.ID, f func(ctx context.Co
 // interrupted one.
 func (m *Manager) release(ctx context.Context, name string, task id.ID) error {
 	if r, err := m.read(name); err == nil && r.ID != "" && len(r.Options) == 0 {
-		return m.removeUser(name, task) // without the lock, which a move to another node can have for hours
+		_ = m.recordEnd(ctx, name, task) // for a container without a known end; a full disk must not keep the task
+		return m.removeUser(name, task)  // without the lock, which a move to another node can have for hours
 	}
 	leave, err := m.locks.Lock(ctx, name)
 	if err != nil {
