@@ -28,10 +28,12 @@ func (d *servicePlanner) locateData(volumes []schedule.Volume) {
 	}
 }
 
-// usesVolume reports whether t uses v, with a pin or, as an earlier task of the service, without one.
+// usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
 func (d *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
-	last := d.unpinnedUsers()[v.Name]
-	return slices.Contains(t.Volumes, v.ID) || last != nil && last.ID == t.ID
+	return slices.Contains(t.Volumes, v.ID) || slices.ContainsFunc(d.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		name, err := exec.VolumeName(m, d.snap.Service(t.Service), t.Slot)
+		return err == nil && featurelevel.IsVolume(m) && name == v.Name
+	})
 }
 
 // unpinnedUsers returns the last task with data in each volume without a pin, by the name of the volume.

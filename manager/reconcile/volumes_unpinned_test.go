@@ -88,3 +88,21 @@ func TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows(t *testing.T) {
 		})
 	}
 }
+
+// TestANewPinWaitsForTheTaskOfARemovedService: that task has the data without a pin, and may still write to it.
+func TestANewPinWaitsForTheTaskOfARemovedService(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
+		w.createUnpinned(f)
+		f.up[2] = false
+		w.edit(1, nil, func(s *modelv1.Service) { s.Removing = true })
+		synctest.Wait()
+		w.write(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
+		w.createPinned(2, 1, "db")
+		w.wantPending(2, "volume db is still in use by task ")
+		f.up[2] = true
+		f.settle(synctest.Wait)
+		if got := w.tasks(2, running); len(got) != 1 || got[0].Node != nodeID(2) {
+			t.Errorf("tasks %v, want one on dev02", got)
+		}
+	})
+}
