@@ -115,7 +115,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 	newID := func(snap *store.Snapshot) (id.ID, error) {
 		return id.New(), s.checkVolumeOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
 	}
-	a, err := s.change(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
+	a, aboutData, err := s.changeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
 		name := msg.GetSpec().GetName()
 		if name == "" {
 			name = randomServiceName(tx.Snapshot)
@@ -146,7 +146,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		warnings = append(warnings, pinWarnings(tx.Snapshot, tx.Service(x))...)
 		return nil
 	})
-	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: warnings}, err
+	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: append(warnings, aboutData...)}, err
 }
 
 func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, msg *controlv1.CreateServiceRequest) error {
@@ -198,7 +198,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		return idOf(v.GetId()), err
 	}
 	var changed, warnings []string
-	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+	a, aboutData, err := s.changeService(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		old, err := editable(tx.Snapshot, x, msg)
 		if err != nil {
 			return err
@@ -234,7 +234,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 	if a.repeated {
 		return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: a.index}, nil
 	}
-	return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: s.snapshot().Service(a.object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: warnings}, nil
+	return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: s.snapshot().Service(a.object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: append(warnings, aboutData...)}, nil
 }
 
 // editable returns the service, or an error if msg may not change it.

@@ -54,7 +54,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err := exec.ValidateVolume(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
-	n, err := s.node(ctx, snap, msg.GetNode())
+	n, warnings, err := s.nodeForVolume(ctx, snap, msg, mount)
 	if err != nil {
 		return nil, err
 	}
@@ -69,12 +69,11 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
 		return nil, err
 	}
-	var warnings []string
 	if exec.IsPinned(mount) {
 		if err := s.pinVolume(ctx, msg, n, resp.GetVolume()); err != nil {
 			return nil, err
 		}
-		warnings = ownVolumeWarnings(s.snapshot(), mount.GetSource())
+		warnings = append(warnings, ownVolumeWarnings(s.snapshot(), mount.GetSource())...)
 	}
 	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
 }

@@ -1,0 +1,265 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Only the nodes know the volumes without a pin. So before a name gets a pin, the managers search the nodes for
+// its data. Otherwise the scheduler could choose another node, and the task would start with an empty volume.
+
+// maxSearchedNames limits the names in a request to a node. For more names, the node lists all its volumes.
+const maxSearchedNames = 100
+
+// errSearchFirst ends a transaction that has new pins for which the nodes have not been asked.
+var errSearchFirst = errors.New("the nodes must be asked for their volumes")
+
+// newPins has the names of the volumes that a change of a service pins. The value is true if the service had the
+// mount before, and only gets more tasks.
+type newPins map[string]bool
+
+// changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
+// volumes of the service to the nodes that have their data. The warnings are about these volumes.
+func (s *Server) changeService(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
+	var service id.ID
+	var pins newPins
+	a, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
+		if err := fn(tx, x); err != nil || s.cfg.CallNode == nil {
+			return err
+		}
+		if service, pins = x, newPinsOf(tx.Base(), tx.Snapshot, x); len(pins) > 0 {
+			return errSearchFirst
+		}
+		return nil
+	})
+	if !errors.Is(err, errSearchFirst) {
+		return a, nil, err
+	}
+	found, warnings, err := s.searchData(ctx, s.snapshot(), pins)
+	if err != nil {
+		return answer{}, nil, err
+	}
+	var pinned []*modelv1.Volume
+	a, err = s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return service, nil }, func(tx *store.Tx, x id.ID) (err error) {
+		if pinned, err = pinToData(tx, found); err != nil {
+			return err
+		}
+		return fn(tx, x)
+	})
+	if err != nil || a.repeated {
+		return a, nil, err
+	}
+	return a, append(warnings, s.markPinned(ctx, pinned)...), nil
+}
+
+// newPinsOf returns the volumes that a change of a service pins, unless a task shows where their data is.
+func newPinsOf(before, after *store.Snapshot, x id.ID) newPins {
+	old, svc := before.Service(x), after.Service(x)
+	running, next := before.Revision(x, old.GetTarget()).GetTemplate(), after.Revision(x, svc.GetTarget()).GetTemplate()
+	mounts := next.GetContainer().GetMounts()
+	if !slices.ContainsFunc(mounts, exec.IsPinned) {
+		return nil
+	}
+	slots := uint64(1) // a service that is scaled to 0 needs its data later
+	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return exec.IsPinned(m) && hasPlaceholders(m.GetSource()) }) {
+		slots = min(max(1, slotCount(svc)), maxReplicas)
+	}
+	pins := make(newPins)
+	for slot := uint64(1); slot <= slots; slot++ {
+		wanted, _ := exec.PinnedVolumes(next, svc, slot) // no task starts with an invalid name
+		had, _ := exec.PinnedVolumes(running, old, slot)
+		for _, v := range wanted {
+			known := slices.ContainsFunc(had, func(o exec.PinnedVolume) bool { return o.Name == v.Name })
+			if after.VolumeByName(v.Name) == nil && (!known || slotCount(svc) > slotCount(old)) {
+				pins[v.Name] = known
+			}
+		}
+	}
+	// The records of removed slots, and those of a job's earlier runs, can be deleted before the next task starts.
+	if len(pins) > 0 && svc.GetSpec().GetReplicated() != nil && slotCount(svc) >= slotCount(old) {
+		located := locatedByTasks(after, svc)
+		maps.DeleteFunc(pins, func(name string, _ bool) bool { return located[name] })
+	}
+	return pins
+}
+
+// slotCount returns the number of slots of a replicated service or job.
+func slotCount(svc *modelv1.Service) uint64 {
+	return max(svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
+}
+
+// locatedByTasks returns the names of the volumes whose last task has used them without a pin, and keeps its
+// record. The reconcile loop pins them to the node of that task.
+func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]bool {
+	located, newest := make(map[string]bool), make(map[string]uint64)
+	for t := range snap.TasksByService(idOf(svc.GetId())) {
+		if !t.HadContainer() || snap.Node(t.Node) == nil {
+			continue
+		}
+		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
+			if name, err := exec.VolumeName(m, svc, t.Slot); err == nil && featurelevel.IsVolume(m) && t.CreatedIndex >= newest[name] {
+				located[name], newest[name] = !exec.IsPinned(m) && t.Desired != taskstate.Remove, t.CreatedIndex
+			}
+		}
+	}
+	return located
+}
+
+// searchData asks all nodes for the volumes of pins, and returns those that a task has used. It returns an error if
+// several nodes have one of them.
+func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newPins) (found []*controlv1.VolumeView, warnings []string, err error) {
+	names, req := slices.Sorted(maps.Keys(pins)), &dispatchv1.ListVolumesRequest{}
+	if len(names) <= maxSearchedNames {
+		req.Names = names
+	}
+	views, silent := s.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), req)
+	used := make(map[string][]*controlv1.VolumeView)
+	for _, v := range views {
+		if name := v.GetVolume().GetName(); !v.GetVolume().GetUnused() && snap.VolumeByName(name) == nil {
+			used[name] = append(used[name], v)
+		}
+	}
+	for _, name := range names {
+		copies := used[name]
+		unpinned := slices.IndexFunc(copies, func(v *controlv1.VolumeView) bool { return len(v.GetVolume().GetId()) > 0 })
+		switch {
+		case pins[name] && unpinned >= 0: // an operator has given up the data of this service
+			warnings = append(warnings, fmt.Sprintf("volume %s: the service does not get the data on node %s, whose pin has ended", name, copies[unpinned].GetNodeName()))
+		case len(copies) > 1:
+			return nil, nil, refuseSeveralCopies(name, copies)
+		default:
+			found = append(found, copies...)
+		}
+	}
+	return found, append(warnings, silentWarnings(names, silent)...), nil
+}
+
+// silentWarnings returns the warning for the nodes that were asked for volumes in vain. silent has their errors.
+func silentWarnings(names, silent []string) []string {
+	if len(silent) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("a node that does not answer may have data of %s, which is pinned without that data: %s",
+		volumeNames(firstOf(names)), strings.Join(firstOf(silent), "; "))}
+}
+
+// firstOf returns as many texts as a message has room for, and then the number of the others.
+func firstOf(texts []string) []string {
+	if len(texts) <= maxNamedUsers {
+		return texts
+	}
+	return append(slices.Clone(texts[:maxNamedUsers]), fmt.Sprintf("and %d more", len(texts)-maxNamedUsers))
+}
+
+func refuseSeveralCopies(name string, copies []*controlv1.VolumeView) error {
+	var nodes []string
+	byID := hasDuplicates(copies, (*controlv1.VolumeView).GetNodeName)
+	for _, v := range copies {
+		node := v.GetNodeName()
+		if byID {
+			node = idOf(v.GetNode()).String()
+		}
+		nodes = append(nodes, node)
+	}
+	slices.Sort(nodes)
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
+		"choose the node with: ctl volume create --opt pin=true --node NODE "+name)
+}
+
+// pinToData pins the volumes in found to their nodes, and returns the new records. Data that was pinned before keeps its id.
+// The other records are not Used, because a node accepts an id for existing data only then.
+func pinToData(tx *store.Tx, found []*controlv1.VolumeView) (pinned []*modelv1.Volume, err error) {
+	for _, view := range found {
+		data := view.GetVolume()
+		if tx.VolumeByName(data.GetName()) != nil { // another request was faster
+			continue
+		}
+		v := &modelv1.Volume{Id: data.GetId(), Name: data.GetName(), Labels: data.GetLabels(), Node: view.GetNode(), Used: true}
+		if len(v.GetId()) == 0 {
+			v.Id, v.Used = id.New().Bytes(), false
+		}
+		if err := tx.PutVolume(v); err != nil {
+			return nil, err
+		}
+		pinned = append(pinned, v)
+	}
+	return pinned, nil
+}
+
+// markPinned has the nodes write the ids of new pins beside the data, and returns a warning for each pin. It runs after
+// the transaction, so that a refused request changes no node. If it fails, the first task writes the id.
+func (s *Server) markPinned(ctx context.Context, pinned []*modelv1.Volume) (warnings []string) {
+	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), volumeTimeout)
+	defer stop()
+	for _, v := range pinned {
+		text := pinnedToData(v.GetName(), volumeNode(s.snapshot(), v))
+		if err := s.markData(ctx, v); err != nil {
+			text += fmt.Sprintf("; the node learns of the pin only with the first task: %v", err)
+		}
+		warnings = append(warnings, text)
+	}
+	return warnings
+}
+
+func pinnedToData(name, node string) string {
+	return fmt.Sprintf("volume %s is now pinned to node %s, which has data with this name", name, node)
+}
+
+// markData has the node of v write its id beside the data. From then on, no task starts without this data.
+func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
+	if v.GetUsed() {
+		return nil
+	}
+	req, resp := &dispatchv1.CreateVolumeRequest{Name: v.GetName(), Id: v.GetId()}, &dispatchv1.CreateVolumeResponse{}
+	if err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
+		return err
+	}
+	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
+		stored := tx.Volume(idOf(v.GetId()))
+		if stored == nil || stored.GetUsed() || !bytes.Equal(resp.GetVolume().GetId(), v.GetId()) {
+			return nil
+		}
+		stored = proto.CloneOf(stored)
+		stored.Used = true
+		return tx.PutVolume(stored)
+	})
+	return err
+}
+
+// nodeForVolume returns the node on which msg creates the volume of a mount. Clients send "self" if the user names no node.
+// A new pin then goes to the node that has the data.
+func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *controlv1.CreateVolumeRequest, m *modelv1.Mount) (*modelv1.Node, []string, error) {
+	n, err := s.node(ctx, snap, msg.GetNode())
+	if err != nil || msg.GetNode() != self || msg.GetName() == "" || !exec.IsPinned(m) {
+		return n, nil, err
+	}
+	if v := snap.VolumeByName(msg.GetName()); v != nil {
+		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && snap.Answered(callerName(ctx), msg.GetRequestId()) != nil {
+			n = chosen // by an earlier attempt of this request
+		}
+		return n, nil, nil
+	}
+	found, warnings, err := s.searchData(ctx, snap, newPins{msg.GetName(): false})
+	if err != nil || len(found) == 0 {
+		return n, warnings, err
+	}
+	return snap.Node(idOf(found[0].GetNode())), append(warnings, pinnedToData(msg.GetName(), found[0].GetNodeName())), nil
+}

@@ -1,0 +1,203 @@
+package control
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A searchWorld is a pinWorld whose nodes pin data that they already have, and report it, as agents do.
+type searchWorld struct {
+	pinWorld
+	calls *atomic.Int32
+}
+
+func newSearchWorld(t *testing.T, data nodeVolumesFake) searchWorld {
+	w := searchWorld{newPinWorld(t), &atomic.Int32{}}
+	for n, volumes := range data {
+		for _, v := range volumes {
+			w.nodes[n] = append(w.nodes[n], proto.CloneOf(v))
+		}
+	}
+	w.cfg.CallNode = w.call
+	return w
+}
+
+func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.calls.Add(1)
+	create, _ := req.(*dispatchv1.CreateVolumeRequest)
+	i := slices.IndexFunc(w.nodes[node[15]], func(v *modelv1.NodeVolume) bool { return v.GetName() == create.GetName() })
+	if i < 0 {
+		return w.nodes.call(ctx, node, kind, req, resp)
+	}
+	v := w.nodes[node[15]][i]
+	if len(v.GetId()) == 0 {
+		v.Id = create.GetId()
+	}
+	resp.(*dispatchv1.CreateVolumeResponse).Volume = v
+	d := proto.CloneOf(w.snapshot().Node(node).GetDescription())
+	if d.Volumes == nil {
+		d.Volumes = make(map[string][]byte)
+	}
+	d.Volumes[v.GetName()] = v.GetId()
+	return w.log.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Description: d}}})
+}
+
+// wantPin checks the node of a pinned volume, and that the node has the id beside its data. "" means no pin.
+func (w searchWorld) wantPin(name, node string) {
+	w.Helper()
+	v := w.snapshot().VolumeByName(name)
+	if v == nil || node == "" {
+		if v != nil || node != "" {
+			w.Errorf("volume %s has the pin %v, want one to %q", name, v, node)
+		}
+		return
+	}
+	marked := slices.ContainsFunc(w.nodes[v.GetNode()[15]], func(data *modelv1.NodeVolume) bool { return slices.Equal(data.GetId(), v.GetId()) })
+	if got := volumeNode(w.snapshot(), v); got != node || !v.GetUsed() || !marked {
+		w.Errorf("volume %s is pinned to %s, used %v, marked %v; want %s, used and marked", name, got, v.GetUsed(), marked, node)
+	}
+}
+
+func addPin(req *controlv1.UpdateServiceRequest) {
+	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+}
+
+func TestAPinForAServiceWithoutTasksGoesToTheData(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+		w.create(plainService("data", 0))
+		w.change(addPin)
+		w.wantPin("data", "dev03")
+		w.scale(1)
+		w.wantPlaces("dev03*")
+	})
+}
+
+func TestEachNewSlotGetsItsData(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "db-1"}, {Name: "db-2"}}, 2: {{Name: "db-3"}}})
+	w.create(plainService("{{.Service.Name}}-{{.Task.Slot}}", 2))
+	if err := w.update("db", addPin); err != nil {
+		t.Fatal(err)
+	}
+	w.wantPin("db-1", "dev03")
+	w.wantPin("db-2", "dev03")
+	w.wantPin("db-3", "")
+	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 * maxSearchedNames }); err != nil {
+		t.Fatal(err)
+	}
+	w.wantPin("db-3", "dev02")
+	w.wantPin("db-4", "")
+}
+
+func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
+	t.Parallel()
+	data, unused := []*modelv1.NodeVolume{{Name: "data"}}, []*modelv1.NodeVolume{{Name: "data", Unused: true}}
+	for name, tt := range map[string]struct {
+		data                   nodeVolumesFake
+		down                   byte
+		node, warning, refusal string
+	}{
+		"one node":      {data: nodeVolumesFake{2: data}, node: "dev02", warning: "volume data is now pinned to node dev02"},
+		"one is unused": {data: nodeVolumesFake{1: unused, 3: data}, node: "dev03", warning: "pinned to node dev03"},
+		"pinned before": {data: nodeVolumesFake{2: {{Name: "data", Id: num(90).Bytes()}}}, node: "dev02", warning: "pinned to node dev02"},
+		"one is down":   {data: nodeVolumesFake{2: data}, down: 3, node: "dev02", warning: "may have data of volume data, which is pinned without that data: node dev03 is down"},
+		"two nodes":     {data: nodeVolumesFake{1: data, 3: data}, refusal: "2 nodes have data with this name: dev01, dev03"},
+	} {
+		service, volume := pinnedService("db", "data"), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: self, Options: map[string]string{"pin": "true"}}
+		for kind, send := range map[string]func(searchWorld) (interface{ GetWarnings() []string }, error){
+			"service": func(w searchWorld) (interface{ GetWarnings() []string }, error) {
+				return w.CreateService(w.ctx(), service)
+			},
+			"volume": func(w searchWorld) (interface{ GetWarnings() []string }, error) {
+				return w.CreateVolume(w.ctx(), volume)
+			},
+		} {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				w := newSearchWorld(t, tt.data)
+				delete(w.nodes, tt.down)
+				resp, err := send(w)
+				w.wantPin("data", tt.node)
+				if tt.refusal != "" {
+					w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume create --opt pin=true --node NODE data")
+					return
+				}
+				if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, tt.warning) {
+					t.Errorf("warnings %q, error %v; want %q", got, err, tt.warning)
+				}
+				if _, err := send(w); err != nil {
+					t.Errorf("the same request again: %v", err)
+				}
+			})
+		}
+	}
+}
+
+func TestARefusedRequestPinsNothing(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "db-1"}, {Name: "db-2"}}, 3: {{Name: "db-2"}}})
+	w.create(web())
+	ambiguous := plainService("db-{{.Task.Slot}}", 2)
+	ambiguous.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+	for _, req := range []*controlv1.CreateServiceRequest{ambiguous, pinnedService("web", "db-1")} {
+		if _, err := w.CreateService(w.ctx(), req); err == nil {
+			t.Errorf("service %s was created, want an error", req.GetSpec().GetName())
+		}
+		w.wantPin("db-1", "")
+		if got := w.nodes[2][0].GetId(); got != nil {
+			t.Errorf("the data has the id %x, want none", got)
+		}
+	}
+}
+
+func TestOnlyANewPinWithoutATaskAsksTheNodes(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data"}}, 3: {{Name: "data"}}})
+	w.task(91, w.create(plainService("data", 1)), 1, 2, taskstate.Running)
+	// If the slot is removed, so is the record of its task.
+	err := w.update("db", func(req *controlv1.UpdateServiceRequest) { addPin(req); req.Spec.GetReplicated().Replicas = 0 })
+	w.wantRefusal(err, errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
+	w.pin("other")
+	w.calls.Store(0)
+	w.create(web())
+	w.create(pinnedService("other", "other"))
+	for _, edit := range []func(*controlv1.UpdateServiceRequest){addPin, func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }} {
+		if err := w.update("db", edit); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := w.calls.Load(); got != 0 {
+		t.Errorf("%d calls to nodes, want none", got)
+	}
+}
+
+func TestScalingUpDoesNotUndoAnUnpin(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+	w.create(plainService("data", 0))
+	if err := w.update("db", addPin); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 1 }); err != nil {
+		t.Fatal(err)
+	}
+	w.wantPin("data", "")
+}
