@@ -15,6 +15,9 @@ func ignoreNoNewPrivileges(req *controlv1.UpdateServiceRequest, stored *modelv1.
 		return
 	}
 	without := proto.CloneOf(req.GetTemplate())
+	if !without.GetContainer().GetNoNewPrivileges() {
+		return
+	}
 	without.Container.NoNewPrivileges = false
 	if proto.Equal(without, stored) {
 		req.Template = without
