@@ -49,6 +49,17 @@ func (s *testHost) privilegedImage() string {
 	return "privileged.test/box:1"
 }
 
+// hostLibraries returns mounts of the C library. The init process is the program of this test, which needs that library if it
+// has the race detector.
+func hostLibraries() (mounts []*modelv1.Mount) {
+	for _, dir := range []string{"/lib", "/lib64"} {
+		if _, err := os.Stat(dir); err == nil {
+			mounts = append(mounts, &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: dir, Target: dir, ReadOnly: true})
+		}
+	}
+	return mounts
+}
+
 // TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt runs them from the first process, and from an additional
 // one, as health checks are.
 func TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt(t *testing.T) {
@@ -76,6 +87,9 @@ func TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt(t *testing.
 	} {
 		tmpl := shell(show + "; sleep 600")
 		tmpl.Defaults, tmpl.Container.Image, tmpl.Container.NoNewPrivileges, tmpl.Container.Init = tt.defaults, image, tt.forbidden, tt.init
+		if tt.init {
+			tmpl.Container.Mounts = hostLibraries()
+		}
 		spec := s.spec(tmpl)
 		spec.Exclusive = tt.exclusive
 		c := s.runtime.Task(spec)
