@@ -46,6 +46,7 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 		},
 		NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{}, Networks: endpointsOf(t)},
 	}
+	out.State.Health = inspectHealth(healthOf(v.GetTask(), svc))
 	if command := slices.Concat(spec.Command, spec.Args); len(command) > 0 {
 		out.Path, out.Args = command[0], command[1:]
 	}

@@ -39,7 +39,7 @@ func containerName(v *controlv1.TaskView) string {
 
 // listContainers returns the containers of all nodes or of one, the newest first.
 func (s *Server) listContainers(r *http.Request) (response, error) {
-	f, err := readFilters(r, "id", "name", "label", "status", "exited", "ancestor", "network", "volume", "is-task")
+	f, err := readFilters(r, "id", "name", "label", "status", "exited", "ancestor", "network", "volume", "is-task", "health")
 	if err != nil {
 		return response{}, err
 	}
@@ -96,7 +96,7 @@ func (f filters) matchContainer(c container.Summary, names filter.Names, status 
 	}
 	return f.hasPrefix("id", c.ID) && (names.Match(c.Names[0]) || names.Match(strings.TrimPrefix(c.Names[0], "/"))) && f.hasLabels("label", c.Labels) && f.has("status", string(c.State)) &&
 		(len(f["exited"]) == 0 || c.State == container.StateExited && f.has("exited", strconv.Itoa(int(status.GetExitCode())))) &&
-		f.hasAny("network", networks) && f.hasAny("volume", volumes) && f.has("is-task", "true")
+		f.hasAny("network", networks) && f.hasAny("volume", volumes) && f.has("is-task", "true") && f.has("health", string(c.Health.Status))
 }
 
 // hasAny reports whether a key has no values, or one of them is in have.
@@ -166,11 +166,14 @@ func runs(v *controlv1.TaskView) int {
 }
 
 // refuseContainer refuses to change a container. Clients that wait for the end of a container expect to hear
-// that it does not exist.
+// that it does not exist. Terraform removes the containers of a removed service, which the nodes do anyway.
 func (s *Server) refuseContainer(r *http.Request) (response, error) {
-	v, _, err := s.container(r.Context(), r.PathValue("id"))
+	v, svc, err := s.container(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return response{}, err
+	}
+	if svc.GetService().GetRemoving() {
+		return response{}, rpc.Errorf(errdefs.ErrNotFound, "No such container: %s", rpc.OneLine(r.PathValue("id"), 100))
 	}
 	hint := "docker service update " + v.GetServiceName() + " changes all its containers"
 	switch action := r.PathValue("action"); {
@@ -193,6 +196,8 @@ func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: endpointsOf(t)}, Mounts: mountPoints(spec.Mounts),
 	}
 	out.State, out.Status = containerState(v.GetTask().GetStatus(), time.Now())
+	out.Health = &container.HealthSummary{Status: healthOf(v.GetTask(), svc)}
+	out.Status += healthNotes[out.Health.Status]
 	out.HostConfig.NetworkMode = string(networkMode(t))
 	for _, p := range templateOf(v.GetTask(), svc).GetHostPorts() {
 		port := portToDocker(p, swarm.PortConfigPublishModeHost)
@@ -217,14 +222,10 @@ func containerLabels(v *controlv1.TaskView, spec *swarm.ContainerSpec) map[strin
 	return labels
 }
 
-// containerState returns the state of a container and the text that lists show for it. A task is starting
-// until its first health check succeeds.
+// containerState returns the state of a container and the text that lists show for it.
 func containerState(status *modelv1.TaskStatus, now time.Time) (container.ContainerState, string) {
 	since := units.HumanDuration(now.Sub(timeOf(status.GetAt())))
-	switch status.GetState() {
-	case taskstate.Starting:
-		return container.StateRunning, "Up " + since + " (health: starting)"
-	case taskstate.Running:
+	if state := status.GetState(); state == taskstate.Starting || state == taskstate.Running {
 		return container.StateRunning, "Up " + since
 	}
 	return container.StateExited, "Exited (" + strconv.Itoa(int(status.GetExitCode())) + ") " + since + " ago"

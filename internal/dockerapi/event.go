@@ -45,7 +45,7 @@ func (s *Server) watchEvents(w http.ResponseWriter, r *http.Request) {
 		}
 		for _, v := range m.GetEvents() {
 			if e, known := dockerEvent(m.GetAt(), v); known && f.matchEvent(e) {
-				_ = enc.Encode(e) // as above
+				_ = enc.Encode(withOldFields(e)) // as above
 			}
 		}
 	}
@@ -109,8 +109,22 @@ func dockerEvent(at int64, v *controlv1.Event) (events.Message, bool) {
 	return out, slices.Contains(eventTypes, out.Type)
 }
 
-// containerEvent translates an event of a task. Its container starts when the task runs, and dies with an exit code.
-// The other states of tasks are not those of containers.
+// An eventWithOldFields has the fields that events of containers have up to version 1.51 of the API.
+type eventWithOldFields struct {
+	Status events.Action `json:"status,omitempty"`
+	ID     string        `json:"id,omitempty"`
+	events.Message
+}
+
+func withOldFields(e events.Message) eventWithOldFields {
+	if e.Type != events.ContainerEventType {
+		return eventWithOldFields{Message: e}
+	}
+	return eventWithOldFields{Status: e.Action, ID: e.Actor.ID, Message: e}
+}
+
+// containerEvent translates an event of a task. Its container starts when the task runs, dies with an exit code, and is
+// destroyed with the task. The other states of tasks are not those of containers.
 func containerEvent(out events.Message, v *controlv1.Event) (events.Message, bool) {
 	name := v.GetName() + "." + out.Actor.ID
 	if node := v.GetAttributes()["nodeid"]; node != "" { // a task without a slot, as in taskName
@@ -127,6 +141,8 @@ func containerEvent(out events.Message, v *controlv1.Event) (events.Message, boo
 		out.Action, out.Actor.Attributes["exitCode"] = events.ActionDie, code
 	case v.GetAction() == taskstate.Name(taskstate.Running):
 		out.Action = events.ActionStart
+	case v.GetAction() == "destroy" && v.GetAttributes()["node"] != "":
+		out.Action = events.ActionDestroy
 	default:
 		return out, false
 	}

@@ -1,0 +1,40 @@
+package dockerapi
+
+import (
+	"strings"
+
+	"github.com/moby/moby/api/types/container"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// healthOf returns the health of a task's container. It follows from the state, because a task runs only while it is healthy.
+// As in Docker, a container with a check is unhealthy after its end. The template does not show whether the image has a check,
+// so such a check is visible only while the task starts and after it has failed.
+func healthOf(t *modelv1.Task, svc *controlv1.ServiceView) container.HealthStatus {
+	test := templateOf(t, svc).GetContainer().GetHealth().GetTest()
+	switch status := t.GetStatus(); {
+	case len(test) > 0 && test[0] == "NONE":
+		return container.NoHealthcheck
+	case status.GetState() == taskstate.Starting:
+		return container.Starting
+	case len(test) == 0 && !strings.HasPrefix(status.GetError(), string(container.Unhealthy)):
+		return container.NoHealthcheck
+	case status.GetState() == taskstate.Running:
+		return container.Healthy
+	}
+	return container.Unhealthy
+}
+
+// healthNotes end the status of a running container in a list.
+var healthNotes = map[container.HealthStatus]string{container.Starting: " (health: starting)", container.Healthy: " (healthy)"}
+
+// inspectHealth returns the health for "docker inspect", or nil without a check. The results of single checks are not kept.
+func inspectHealth(status container.HealthStatus) *container.Health {
+	if status == container.NoHealthcheck {
+		return nil
+	}
+	return &container.Health{Status: status, Log: []*container.HealthcheckResult{}}
+}
