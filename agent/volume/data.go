@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -56,6 +57,19 @@ func (m *Manager) stateOf(name string) (s dataState, err error) {
 	s.Filled = slices.ContainsFunc(names, func(name string) bool { return name != lostAndFound })
 	s.Mounted, err = mountinfo.Mounted(dir.Name())
 	return s, err
+}
+
+// mountIn returns a mount point in the directory dir or below it, or "".
+func mountIn(dir string) (string, error) {
+	dir, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return "", err
+	}
+	mounts, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
+	if len(mounts) == 0 {
+		return "", err
+	}
+	return mounts[len(mounts)-1].Mountpoint, nil
 }
 
 // dataFault returns why the directory of a volume does not have the data that tasks had, or "".

@@ -122,6 +122,21 @@ func (m *Manager) Remove(ctx context.Context, req *dispatchv1.RemoveVolumeReques
 	case !user.IsZero():
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by task %s", name, user)
 	}
+	if err := m.checkDisks(name, r); err != nil {
+		return nil, err
+	}
 	defer wait.Notify(m.changed)
 	return &dispatchv1.RemoveVolumeResponse{}, m.delete(name, r)
+}
+
+// checkDisks returns an error if an operator has mounted a file system in a volume, whose directory then cannot be deleted.
+func (m *Manager) checkDisks(name string, r record) error {
+	if err := m.unmount(name, r.Options); err != nil {
+		return err
+	}
+	point, err := mountIn(m.path(name))
+	if point == "" {
+		return err
+	}
+	return rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted while a disk is mounted in it; on its node, first run: umount %s", name, point)
 }

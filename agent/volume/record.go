@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -109,11 +110,18 @@ func (m *Manager) delete(name string, r record) error {
 	return errors.Join(err, m.deleteLeft(deletedPrefix))
 }
 
-// deleteLeft deletes the directories whose names begin with prefix.
+// deleteLeft deletes the directories whose names begin with prefix. It leaves those with a mount point: the same
+// disk can be mounted at another volume by now.
 func (m *Manager) deleteLeft(prefix string) (err error) {
 	left, _ := filepath.Glob(m.path(prefix + "*")) // the pattern is valid
 	for _, dir := range left {
-		err = errors.Join(err, os.RemoveAll(dir))
+		point, failed := mountIn(dir)
+		if failed == nil && point == "" {
+			failed = os.RemoveAll(dir)
+		}
+		if !errors.Is(failed, fs.ErrNotExist) { // another call was faster
+			err = errors.Join(err, failed)
+		}
 	}
 	return err
 }

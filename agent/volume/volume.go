@@ -11,6 +11,7 @@
 //
 // Invariants:
 //   - A volume is deleted only by Remove, or with its task if it is anonymous.
+//   - No deletion reaches into a file system that an operator has mounted in a volume.
 //   - The content of an image is copied into a volume completely or not at all, before a container
 //     starts with it, and only if the volume is empty.
 //   - No task and no move gets a pinned volume whose directory has lost its disk or its content.
