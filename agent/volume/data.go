@@ -59,6 +59,15 @@ func (m *Manager) stateOf(name string) (s dataState, err error) {
 	return s, err
 }
 
+// isUnused reports whether no task has had a volume, and no operator has copied files into it or mounted a disk there.
+func (m *Manager) isUnused(name string, r record) bool {
+	if !r.Unused || r.Options["device"] != "" {
+		return r.Unused
+	}
+	now, err := m.stateOf(name)
+	return err == nil && now == dataState{}
+}
+
 // mountIn returns a mount point in the directory dir or below it, or "".
 func mountIn(dir string) (string, error) {
 	dir, err := filepath.EvalSymlinks(dir)

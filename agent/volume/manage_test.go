@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +15,25 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
+
+func TestAVolumeThatAnOperatorHasPreparedIsNotUnused(t *testing.T) {
+	t.Parallel()
+	for steps, unused := range map[string]bool{"": true, "write": false, "mkfs mount": false} {
+		t.Run(steps, func(t *testing.T) {
+			t.Parallel()
+			h := newDiskHost(t)
+			h.do(steps)
+			list, err := h.m.List(t.Context(), &dispatchv1.ListVolumesRequest{})
+			if err != nil || list.GetVolumes()[0].GetUnused() != unused {
+				t.Errorf("volumes %v, %v; want unused to be %v", list, err, unused)
+			}
+			other := bindTo(t.TempDir())
+			if _, err := h.m.open("db", other); errors.Is(err, exec.ErrRejected) == unused {
+				t.Errorf("options that would hide the directory: %v, want them accepted: %v", err, unused)
+			}
+		})
+	}
+}
 
 // mountDisk mounts the disk of h at path, until the end of the test.
 func (h *diskHost) mountDisk(path string) {

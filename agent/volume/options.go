@@ -14,7 +14,7 @@ func (m *Manager) changeOptions(name string, r *record, v exec.Volume) error {
 	if !v.CheckOptions || len(v.Options) == 0 || maps.Equal(r.Options, v.Options) {
 		return nil
 	}
-	if have, want := exec.VisibleVolumeOptions(r.Options), exec.VisibleVolumeOptions(v.Options); !r.Unused && !maps.Equal(have, want) {
+	if have, want := exec.VisibleVolumeOptions(r.Options), exec.VisibleVolumeOptions(v.Options); !m.isUnused(name, *r) && !maps.Equal(have, want) {
 		return exec.Rejected(fmt.Errorf("it exists on this node with %s, and the service has %s: remove the volume, or give the service the old options",
 			exec.DifferingOptions(have, want), exec.DifferingOptions(want, have)))
 	}
