@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -32,9 +33,16 @@ const maxSearchedNames = 100
 // errSearchFirst ends a transaction that has new pins for which the nodes have not been asked.
 var errSearchFirst = errors.New("the nodes must be asked for their volumes")
 
-// newPins has the names of the volumes that a change of a service pins. The value is true if the service had the
-// mount before, and only gets more tasks.
-type newPins map[string]bool
+// newPins has the volumes that a change of a service pins, by name.
+type newPins map[string]newPin
+
+// A newPin describes the mount that pins a volume.
+type newPin struct {
+	// known is true if the service had the mount before, and only gets more tasks.
+	known bool
+	// hasDevice is true if the options of the mount name a file system.
+	hasDevice bool
+}
 
 // changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
 // volumes of the service to the nodes that have their data. The warnings are about these volumes.
@@ -72,33 +80,81 @@ func (s *Server) changeService(ctx context.Context, msg request, prepare func(*s
 
 // newPinsOf returns the volumes that a change of a service pins, unless a task shows where their data is.
 func newPinsOf(before, after *store.Snapshot, x id.ID) newPins {
-	old, svc := before.Service(x), after.Service(x)
-	running, next := before.Revision(x, old.GetTarget()).GetTemplate(), after.Revision(x, svc.GetTarget()).GetTemplate()
-	mounts := next.GetContainer().GetMounts()
-	if !slices.ContainsFunc(mounts, exec.IsPinned) {
-		return nil
+	old, next := withTemplate(before, before.Service(x)), withTemplate(after, after.Service(x))
+	pins := pinsOfChange(old, next)
+	maps.DeleteFunc(pins, func(name string, _ newPin) bool { return after.VolumeByName(name) != nil })
+	if len(pins) == 0 || !keepsPlaces(old, next) {
+		return pins
 	}
-	slots := uint64(1) // a service that is scaled to 0 needs its data later
-	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return exec.IsPinned(m) && hasPlaceholders(m.GetSource()) }) {
-		slots = min(max(1, slotCount(svc)), maxReplicas)
+	var services []*controlv1.ServiceView
+	for svc := range before.Services() {
+		services = append(services, withTemplate(before, svc))
 	}
-	pins := make(newPins)
-	for slot := uint64(1); slot <= slots; slot++ {
-		wanted, _ := exec.PinnedVolumes(next, svc, slot) // no task starts with an invalid name
-		had, _ := exec.PinnedVolumes(running, old, slot)
-		for _, v := range wanted {
-			known := slices.ContainsFunc(had, func(o exec.PinnedVolume) bool { return o.Name == v.Name })
-			if after.VolumeByName(v.Name) == nil && (!known || slotCount(svc) > slotCount(old)) {
-				pins[v.Name] = known
+	located, slots := locatedByTasks(after, next.GetService()), countSlots(services)
+	maps.DeleteFunc(pins, func(name string, _ newPin) bool { return located[name] && slots[name] == 1 })
+	return pins
+}
+
+// withTemplate returns a view that has only a service and its template. svc can be nil.
+func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.ServiceView {
+	return &controlv1.ServiceView{Service: svc, Template: snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()}
+}
+
+// pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already.
+func pinsOfChange(old, next *controlv1.ServiceView) newPins {
+	pins, had, grows := make(newPins), make(map[string]bool), slotCount(next.GetService()) > slotCount(old.GetService())
+	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), exec.IsPinned) {
+		return pins
+	}
+	for name, m := range slotMounts(old, slotCount(next.GetService())) {
+		had[name] = had[name] || exec.IsPinned(m)
+	}
+	for name, m := range slotMounts(next, slotCount(next.GetService())) {
+		if exec.IsPinned(m) && (!had[name] || grows) {
+			pins[name] = newPin{known: had[name], hasDevice: m.GetVolumeOptions()["device"] != ""}
+		}
+	}
+	return pins
+}
+
+// slotMounts returns the names of the volumes in the first slots of a service, with their mounts. It has at least one slot,
+// because a service that is scaled to 0 needs its data later. A name without placeholders occurs only once for each mount.
+func slotMounts(v *controlv1.ServiceView, slots uint64) iter.Seq2[string, *modelv1.Mount] {
+	return func(yield func(string, *modelv1.Mount) bool) {
+		for _, m := range v.GetTemplate().GetContainer().GetMounts() {
+			for slot := uint64(1); featurelevel.IsVolume(m) && (slot == 1 || slot <= min(slots, maxReplicas) && hasPlaceholders(m.GetSource())); slot++ {
+				if name, err := exec.VolumeName(m, v.GetService(), slot); err == nil && !yield(name, m) {
+					return
+				}
 			}
 		}
 	}
-	// The records of removed slots, and those of a job's earlier runs, can be deleted before the next task starts.
-	if len(pins) > 0 && svc.GetSpec().GetReplicated() != nil && slotCount(svc) >= slotCount(old) {
-		located := locatedByTasks(after, svc)
-		maps.DeleteFunc(pins, func(name string, _ bool) bool { return located[name] })
+}
+
+// countSlots returns how many slots of the services mount each volume, by its name. Without a pin, each slot can have
+// data on another node.
+func countSlots(services []*controlv1.ServiceView) map[string]uint64 {
+	all := make(map[string]uint64)
+	for _, v := range services {
+		slots, own := max(1, slotCount(v.GetService())), make(map[string]uint64)
+		for name, m := range slotMounts(v, slots) {
+			if own[name] = slots; strings.Contains(m.GetSource(), ".Task.Slot") {
+				own[name] = 1
+			}
+		}
+		for name, n := range own {
+			all[name] += n
+		}
 	}
-	return pins
+	return all
+}
+
+// keepsPlaces reports whether the new tasks of a changed service can follow the records of its present ones. The records
+// of removed slots, and those of a job's earlier runs, can be deleted before the next task starts. Other constraints can
+// be meant to lead to other data.
+func keepsPlaces(old, next *controlv1.ServiceView) bool {
+	was, is := old.GetService().GetSpec().GetReplicated().GetReplicas(), next.GetService().GetSpec().GetReplicated().GetReplicas()
+	return was > 0 && is >= was && slices.Equal(old.GetTemplate().GetPlacement().GetConstraints(), next.GetTemplate().GetPlacement().GetConstraints())
 }
 
 // slotCount returns the number of slots of a replicated service or job.
@@ -123,25 +179,36 @@ func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]bool 
 	return located
 }
 
-// searchData asks all nodes for the volumes of pins, and returns those that a task has used. It returns an error if
-// several nodes have one of them.
+// searchData asks all nodes for the volumes of pins, and returns those with data. It returns an error if several nodes
+// have one of them.
 func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newPins) (found []*controlv1.VolumeView, warnings []string, err error) {
 	names, req := slices.Sorted(maps.Keys(pins)), &dispatchv1.ListVolumesRequest{}
 	if len(names) <= maxSearchedNames {
 		req.Names = names
 	}
 	views, silent := s.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), req)
-	used := make(map[string][]*controlv1.VolumeView)
+	if found, warnings, err = chooseData(pins, views); err != nil {
+		return nil, nil, err
+	}
+	return found, append(warnings, silentWarnings(names, silent)...), nil
+}
+
+// chooseData returns the volumes in views that have the data for pins. It leaves out names that are pinned already.
+func chooseData(pins newPins, views []*controlv1.VolumeView) (found []*controlv1.VolumeView, warnings []string, err error) {
+	used, pinned := make(map[string][]*controlv1.VolumeView), make(map[string]bool)
 	for _, v := range views {
-		if name := v.GetVolume().GetName(); !v.GetVolume().GetUnused() && snap.VolumeByName(name) == nil {
+		name := v.GetVolume().GetName()
+		pinned[name] = pinned[name] || v.GetPinned()
+		if pins[name].takes(v.GetVolume()) {
 			used[name] = append(used[name], v)
 		}
 	}
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(pins)) {
 		copies := used[name]
 		unpinned := slices.IndexFunc(copies, func(v *controlv1.VolumeView) bool { return len(v.GetVolume().GetId()) > 0 })
 		switch {
-		case pins[name] && unpinned >= 0: // an operator has given up the data of this service
+		case pinned[name]:
+		case pins[name].known && unpinned >= 0: // an operator has given up the data of this service
 			warnings = append(warnings, fmt.Sprintf("volume %s: the service does not get the data on node %s, whose pin has ended", name, copies[unpinned].GetNodeName()))
 		case len(copies) > 1:
 			return nil, nil, refuseSeveralCopies(name, copies)
@@ -149,7 +216,13 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 			found = append(found, copies...)
 		}
 	}
-	return found, append(warnings, silentWarnings(names, silent)...), nil
+	return found, warnings, nil
+}
+
+// takes reports whether v can have data for the pin. The file system in the options of v can have some before the first
+// task, and a mount that names none finds it only on that node.
+func (p newPin) takes(v *modelv1.NodeVolume) bool {
+	return !v.GetUnused() || !p.hasDevice && v.GetOptions()["device"] != ""
 }
 
 // silentWarnings returns the warning for the nodes that were asked for volumes in vain. silent has their errors.
@@ -257,7 +330,7 @@ func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *c
 		}
 		return n, nil, nil
 	}
-	found, warnings, err := s.searchData(ctx, snap, newPins{msg.GetName(): false})
+	found, warnings, err := s.searchData(ctx, snap, newPins{msg.GetName(): {hasDevice: m.GetVolumeOptions()["device"] != ""}})
 	if err != nil || len(found) == 0 {
 		return n, warnings, err
 	}

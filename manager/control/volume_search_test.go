@@ -201,3 +201,51 @@ func TestScalingUpDoesNotUndoAnUnpin(t *testing.T) {
 	}
 	w.wantPin("data", "")
 }
+
+// TestTheLastTaskDoesNotChooseTheDataOfOthers has a database on dev03, and a newer task with an empty volume on dev02.
+func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
+	t.Parallel()
+	for name, pin := range map[string]func(searchWorld) error{
+		"another service": func(w searchWorld) error {
+			w.task(91, w.create(plainService("data", 1)), 1, 3, taskstate.Running)
+			backup := plainService("data", 1)
+			backup.Spec.Name = "backup"
+			w.task(92, w.create(backup), 1, 2, taskstate.Running)
+			return w.update("backup", addPin)
+		},
+		"another replica": func(w searchWorld) error {
+			db := w.create(plainService("data", 2))
+			w.task(91, db, 1, 3, taskstate.Running)
+			w.task(92, db, 2, 2, taskstate.Running)
+			return w.update("db", addPin)
+		},
+		"a constraint that leads back to the data": func(w searchWorld) error {
+			w.task(92, w.create(plainService("data", 1)), 1, 2, taskstate.Running)
+			return w.update("db", func(req *controlv1.UpdateServiceRequest) {
+				addPin(req)
+				req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev03"}}
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data"}}, 3: {{Name: "data"}}})
+			w.wantRefusal(pin(w), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev02, dev03", "--node NODE data")
+		})
+	}
+}
+
+// TestANewPinGoesToAVolumeThatAnOperatorHasCreatedForADisk: only that volume has the options that lead to the data.
+func TestANewPinGoesToAVolumeThatAnOperatorHasCreatedForADisk(t *testing.T) {
+	t.Parallel()
+	disk := nodeVolumesFake{3: {{Name: "data", Unused: true, Options: map[string]string{"type": "ext4", "device": "/dev/sdb"}}}}
+	w := newSearchWorld(t, disk)
+	w.create(pinnedService("db", "data"))
+	w.wantPin("data", "dev03")
+
+	// A mount with options of its own does not need it. It can be left from a task with a wrong device.
+	w, req := newSearchWorld(t, disk), pinnedService("db", "data")
+	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true", "type": "ext4", "device": "/dev/sdc"}
+	w.create(req)
+	w.wantPin("data", "")
+}
