@@ -62,8 +62,8 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 		return nil, rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v))
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: exec.DriverOptions(mount)}
-	if exec.IsPinned(mount) && !expectsData(snap.VolumeByName(mount.GetSource())) {
-		req.Id = id.New().Bytes()
+	if exec.IsPinned(mount) {
+		req.Id = idForData(snap.VolumeByName(mount.GetSource()))
 	}
 	resp := &dispatchv1.CreateVolumeResponse{}
 	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
@@ -78,10 +78,17 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	return &controlv1.CreateVolumeResponse{Volume: volumeView(s.snapshot(), n, resp.GetVolume()), Warnings: warnings}, nil
 }
 
-// expectsData reports whether v is a pin whose data is on a known node. That node must not get a new id for the volume:
-// if its disk is missing, it would take the empty directory for the data.
-func expectsData(v *modelv1.Volume) bool {
-	return v.GetUsed() && !v.GetRemoving() && len(v.GetAlsoOn()) == 0
+// idForData returns the id that a node writes beside the data of a pinned volume that an operator creates. v is the
+// present pin, or nil. A node that must have the data gets no id: if its disk is missing, it would take the empty
+// directory for the data.
+func idForData(v *modelv1.Volume) []byte {
+	switch {
+	case v == nil || v.GetRemoving() || len(v.GetAlsoOn()) > 0:
+		return id.New().Bytes()
+	case v.GetUsed():
+		return nil
+	}
+	return v.GetId()
 }
 
 // randomVolumeName returns a name as Docker gives it to a volume without one.
@@ -102,10 +109,10 @@ func (s *Server) pinVolume(ctx context.Context, msg request, n *modelv1.Node, fo
 		case isAlsoOn(v, n):
 			chosen.Moved = true // the other node keeps its copy
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
-		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving()):
+		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
 			v = proto.CloneOf(v)
 			v.Found, v.AlsoOn, v.Moved = false, nil, v.GetMoved() || len(v.GetAlsoOn()) > 0
-			v.Removing = false // the removal did not reach the node
+			v.Used, v.Removing = true, false // a removal did not reach the node
 			return tx.PutVolume(v)
 		case idOf(v.GetId()) != x && v.GetRemoving(): // the removal reached the node, but its result not the managers
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))

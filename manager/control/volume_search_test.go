@@ -202,6 +202,12 @@ func TestScalingUpDoesNotUndoAnUnpin(t *testing.T) {
 	w.wantPin("data", "")
 }
 
+// createPin pins the volume data to a node.
+func (w pinWorld) createPin(node string) error {
+	_, err := w.CreateVolume(w.ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: node, Options: map[string]string{"pin": "true"}})
+	return err
+}
+
 // TestTheLastTaskDoesNotChooseTheDataOfOthers has a database on dev03, and a newer task with an empty volume on dev02.
 func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 	t.Parallel()
@@ -248,4 +254,32 @@ func TestANewPinGoesToAVolumeThatAnOperatorHasCreatedForADisk(t *testing.T) {
 	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true", "type": "ext4", "device": "/dev/sdc"}
 	w.create(req)
 	w.wantPin("data", "")
+}
+
+// TestAVolumeCanBeCreatedForAPinThatNoTaskHasUsed: the scheduler has pinned it for a task with a wrong image.
+func TestAVolumeCanBeCreatedForAPinThatNoTaskHasUsed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.create(pinnedService("db", "data"))
+		w.settle(ends(taskstate.Rejected, "no such image"))
+		if err := w.createPin("dev01"); err != nil {
+			t.Error(err)
+		}
+		w.reportVolumes(1)
+		w.restart()
+		w.wantPlaces("dev01*")
+		w.wantPin("data", "dev01")
+	})
+}
+
+// reportVolumes lets node n report the ids of its volumes.
+func (w searchWorld) reportVolumes(n byte) {
+	w.Helper()
+	d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
+	d.Volumes = make(map[string][]byte)
+	for _, v := range w.nodes[n] {
+		d.Volumes[v.GetName()] = v.GetId()
+	}
+	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }
