@@ -80,3 +80,41 @@ func TestADeploymentChangesTheOptionsOfAVolumeOnlyBeforeItsFirstUse(t *testing.T
 	v.Unused = true
 	check(t, x.run("deploy", "shop", "-d"), 0, "Updating service shop_web\n")
 }
+
+func TestADeploymentChangesNothingIfSeveralNodesHaveTheDataOfANewPin(t *testing.T) {
+	t.Parallel()
+	const (
+		alone   = "services: {app: {image: nginx}, db: {image: postgres, volumes: [\"data:/d\"]}}\n"
+		shared  = "services: {app: {image: nginx, volumes: [\"data:/d\"]}, db: {image: postgres, volumes: [\"data:/d\"]}}\n"
+		plain   = "volumes: {data: {}}\n"
+		pinned  = "volumes: {data: {driver_opts: {pin: \"true\"}}}\n"
+		refusal = "services.db.volumes: volume shop_data cannot be pinned: 2 nodes have data with this name"
+	)
+	for name, tt := range map[string]struct {
+		before, services string
+		chosen, refused  bool
+	}{
+		"a new stack":                      {services: alone, refused: true},
+		"two services with their own data": {before: shared + plain, services: shared, refused: true},
+		"an operator has chosen a node":    {services: alone, chosen: true},
+		"the only user keeps its data":     {before: alone + plain, services: alone},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			x := newStackTest(t)
+			if tt.before != "" {
+				x.write("shop.yml", tt.before)
+				check(t, x.run("deploy", "shop", "-d"), 0, "Creating service shop_db\n")
+			}
+			x.swarm.AddVolume(0, "shop_data", 0)
+			x.swarm.AddVolume(1, "shop_data", 0).Pinned = tt.chosen
+			x.write("shop.yml", tt.services+pinned)
+			if r := x.run("deploy", "shop", "-d"); tt.refused {
+				check(t, r, 1, "", refusal, "ctl volume create --opt pin=true --node NODE shop_data")
+				x.wantNoChange()
+			} else {
+				check(t, r, 0, "service shop_db\n")
+			}
+		})
+	}
+}

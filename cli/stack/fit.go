@@ -3,13 +3,17 @@ package stack
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the
@@ -66,6 +70,38 @@ func (d *deployment) checkVolumes(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// checkNewPins adds a fault for each service that would pin a volume for which several nodes have data.
+func (d *deployment) checkNewPins(ctx context.Context) error {
+	pinning := slices.DeleteFunc(slices.Clone(d.Services), func(v stackspec.Service) bool { return !control.PinsVolumes(d.change(v)) })
+	if len(pinning) == 0 {
+		return nil
+	}
+	services, err := conn.ListServices(ctx, d.api, &controlv1.Filter{})
+	if err != nil {
+		return err
+	}
+	volumes, _, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{}, false) // the managers warn of a node that does not answer
+	if err != nil {
+		return err
+	}
+	for _, v := range pinning {
+		old, next := d.change(v)
+		if err := control.CheckNewPins(old, next, services, volumes); err != nil {
+			d.fault(v.Path.With("volumes"), fmt.Errorf("%w; %s", err, rpc.HintOf(err)))
+		}
+	}
+	return nil
+}
+
+// change returns a service as it is, or nil, and as the files describe it.
+func (d *deployment) change(v stackspec.Service) (old, next *controlv1.ServiceView) {
+	old, spec := d.have.services[v.Spec.GetName()], proto.CloneOf(v.Spec)
+	if v.DefaultReplicas {
+		keepReplicas(spec, old.GetService().GetSpec())
+	}
+	return old, &controlv1.ServiceView{Service: &modelv1.Service{Id: old.GetService().GetId(), Spec: spec}, Template: v.Template}
 }
 
 // addRefusal adds the error with which the managers would refuse the object at a path, with its hint.

@@ -2,6 +2,7 @@ package control
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -85,6 +86,22 @@ func CheckVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate
 		}
 	}
 	return refuseOtherOptions(spec.GetName(), newOptions(next, running), found)
+}
+
+// PinsVolumes reports whether a change of a service can pin volumes, so that CheckNewPins is necessary. old is nil for a
+// new service. Both need only the service and its template.
+func PinsVolumes(old, next *controlv1.ServiceView) bool { return len(pinsOfChange(old, next)) > 0 }
+
+// CheckNewPins returns an error if a change of a service pins a volume for which several nodes have data. services and
+// volumes are all those of the swarm.
+func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.ServiceView, volumes []*controlv1.VolumeView) error {
+	pins := pinsOfChange(old, next)
+	if keepsPlaces(old, next) { // the only user of a volume keeps the data of its last task
+		own, all := countSlots([]*controlv1.ServiceView{old}), countSlots(services)
+		maps.DeleteFunc(pins, func(name string, p newPin) bool { return !p.known && own[name] == 1 && all[name] == 1 })
+	}
+	_, _, err := chooseData(pins, volumes)
+	return err
 }
 
 // newGlobalVolumes returns the mounts of the named volumes that next adds to a global service or job.
