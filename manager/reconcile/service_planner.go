@@ -168,6 +168,8 @@ func (d *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []place
 			place = placeLater
 		} else if slices.ContainsFunc(seekers[number], func(s placementRequest) bool { return d.hasPinnedVolumes(number, s.slot) }) {
 			place = d.placePinned
+		} else if d.snap.Cluster().GetHistoryIndex() != 0 {
+			place = d.placeRestored
 		}
 		for i, p := range place(number, seekers[number], o) {
 			if s := seekers[number][i]; s.index >= 0 {

@@ -142,7 +142,7 @@ func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
 		for name, use := range f.history {
 			pinned := f.snap.VolumeByName(name)
 			for _, t := range use.last {
-				use.own = use.own || HasOwnData(f.snap, t, pinned)
+				use.own = use.own || f.keepsOwnData(t, pinned)
 			}
 		}
 	}
@@ -172,10 +172,19 @@ func (f *Follower) addUser(t *store.Task) {
 		if last := use.last[t.Slot]; last == nil || last.CreatedIndex < t.CreatedIndex {
 			use.last[t.Slot] = t
 		}
-		if HasOwnData(f.snap, t, v) && !slices.Contains(use.elsewhere, t.Revision) {
+		if f.keepsOwnData(t, v) && !slices.Contains(use.elsewhere, t.Revision) {
 			use.elsewhere = append(use.elsewhere, t.Revision)
 		}
 	}
+}
+
+// keepsOwnData reports whether the successors of t stay away from v. The node of a task from a backup proves nothing if v
+// was pinned or moved after the backup: the data of the task can be in v now.
+func (f *Follower) keepsOwnData(t *store.Task, v *modelv1.Volume) bool {
+	restored := f.snap.Cluster().GetHistoryIndex()
+	found := v.GetMeta().GetCreatedIndex() == f.snap.Node(idOf(v.GetNode())).GetVolumesIndex() // by the first list of its node
+	outdated := t.CreatedIndex < restored && v.GetMeta().GetVersion() >= restored && (found || v.GetMoved())
+	return !outdated && HasOwnData(f.snap, t, v)
 }
 
 // HasOwnData reports whether t, whose mount names v, is on another node with a volume of its own. That is not so

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,6 +53,31 @@ func (r *round) silentNodes(isSilent func(*modelv1.Node) bool) *silentNodes {
 	return s
 }
 
+// await returns the reason of a task that waits for the expected nodes to report a volume, and sets the wake time.
+func (s *silentNodes) await(volume string, o *outcome) string {
+	if !s.change.IsZero() {
+		o.wakeAt(s.change)
+	}
+	return fmt.Sprintf("volume %s may be on a node that has not reported its volumes since the swarm was restored: %s", volume, joinNames(s.expected))
+}
+
+// placeRestored places tasks without pinned volumes in a restored swarm. A volume that they name can have been pinned after
+// the backup, so they wait for the expected nodes. They do not wait for a node that cannot list its volumes, which can last.
+func (d *servicePlanner) placeRestored(number uint64, seekers []placementRequest, o *outcome) []placement {
+	mounts := d.snap.Revision(d.id, number).GetTemplate().GetContainer().GetMounts()
+	i := slices.IndexFunc(mounts, hasLocalData)
+	if i < 0 {
+		return d.placeRevision(number, seekers, o)
+	}
+	silent := d.silentNodes(func(n *modelv1.Node) bool { return d.snap.AwaitsVolumes(n) && !n.GetDescription().GetVolumesUnknown() })
+	if len(silent.expected) == 0 {
+		return d.placeRevision(number, seekers, o)
+	}
+	reason := silent.await(mounts[i].GetSource(), o)
+	o.addRefusal(schedule.Outcome{Reason: reason})
+	return slices.Repeat([]placement{{reason: reason}}, len(seekers))
+}
+
 // unknownLocation explains why it is not known yet which node has the data of one of the volumes, or
 // returns "". A restored state can be older than a volume. If a task then started on any node, it would
 // start without its data.
@@ -71,10 +97,7 @@ func (d *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome) 
 		nodes := d.nodesWith(found)
 		switch names := nodeNames(nodes); {
 		case len(silent.expected) > 0:
-			if !silent.change.IsZero() {
-				o.wakeAt(silent.change)
-			}
-			return fmt.Sprintf("volume %s may be on a node that has not reported its volumes since the swarm was restored: %s", v.Name, joinNames(silent.expected))
+			return silent.await(v.Name, o)
 		case len(nodes) > 1, len(nodes) == 1 && !bytes.Equal(nodes[0].GetId(), found.GetNode()): // the other one can be an older copy
 			return fmt.Sprintf("volume %s has data on %s; choose the node with: ctl volume create --opt pin=true --node NODE %s", v.Name, strings.Join(names, " and "), v.Name)
 		case found == nil && d.mayHaveLostData(v.Name, silent):

@@ -53,7 +53,7 @@ func (s *state) findVolumes(n *modelv1.Node, d *modelv1.NodeDescription) {
 			s.takeOver(n, name, x)
 		}
 		if restored && !bytes.Equal(x, n.GetDescription().GetVolumes()[name]) {
-			s.findVolume(n, name, x)
+			s.findVolume(n, name, x, first)
 		}
 	}
 }
@@ -89,10 +89,12 @@ func (s *state) isGone(n *modelv1.Node) bool {
 }
 
 // findVolume adds a volume whose data is on n. If another node has reported a volume with this name,
-// an operator must choose one.
-func (s *state) findVolume(n *modelv1.Node, name string, x []byte) {
+// an operator must choose one. first is true if n has never listed its volumes, so that x can be older than the backup.
+func (s *state) findVolume(n *modelv1.Node, name string, x []byte, first bool) {
 	v := (&Snapshot{state: s}).VolumeByName(name)
 	moved := v != nil && bytes.Equal(v.GetId(), x)
+	// The pin in the backup has ended since, and n has got a new one.
+	replaced := !first && v.GetMeta().GetCreatedIndex() < s.cluster.GetHistoryIndex() && featurelevel.OfCluster(s.cluster) >= featurelevel.Third
 	switch {
 	case v == nil && s.volume(x) == nil:
 		// A conflict means that the id is invalid. The node then keeps the data, and no task gets it.
@@ -100,7 +102,7 @@ func (s *state) findVolume(n *modelv1.Node, name string, x []byte) {
 	case v == nil || bytes.Equal(v.GetNode(), n.GetId()):
 	case moved && !v.GetMoved() && s.hasLost(v):
 		s.correctNode(v, n.GetId())
-	case moved || v.GetFound():
+	case moved || replaced || v.GetFound():
 		v = proto.CloneOf(v)
 		v.Found, v.AlsoOn = true, append(v.AlsoOn, n.GetId())
 		_ = s.putVolume(v) // its name and node are unchanged, so there is no conflict

@@ -1,0 +1,134 @@
+package control
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/id"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// restore begins a new history with the current state, which is that of the backup.
+func (w pinWorld) restore() {
+	w.Helper()
+	for _, history := range []string{"former", "restored"} {
+		c := proto.CloneOf(w.snapshot().Cluster())
+		c.History = []byte(history)
+		w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	}
+}
+
+// rejoin lets nodes report after a restore. They have the pinned volume data with the id x, or none if x is zero.
+func (w pinWorld) rejoin(x id.ID, nodes ...byte) {
+	w.Helper()
+	for _, n := range nodes {
+		d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
+		d.History, d.Volumes = w.snapshot().Cluster().GetHistory(), nil
+		if !x.IsZero() {
+			d.Volumes = map[string][]byte{"data": x.Bytes()}
+		}
+		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d,
+			Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}})
+	}
+}
+
+func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) {
+	t.Parallel()
+	var none id.ID
+	for name, run := range map[string]func(pinWorld){
+		"a service in the network of its host waits for the nodes": func(w pinWorld) {
+			w.restore()
+			w.create(plainService("data", 1))
+			w.rejoin(none, 1, 2)
+			w.wantPlaces("pending")
+			w.rejoin(num(90), 3)
+			w.wantPlaces("dev03*")
+		},
+		"it does not wait for a lost node": func(w pinWorld) {
+			w.restore()
+			w.create(plainService("data", 1))
+			w.rejoin(none, 1, 2)
+			w.markDown(3, w.snapshot().Now().UnixNano())
+			w.pass(clusterspec.DefaultLease + time.Second)
+			w.wantPlaces("dev01")
+		},
+		"the volume was pinned and moved": func(w pinWorld) {
+			w.create(plainService("data", 1))
+			w.wantPlaces("dev01")
+			w.restore()
+			w.rejoin(none, 1, 2)
+			w.rejoin(num(90), 3)
+			w.restart()
+			w.wantPlaces("dev03*")
+		},
+		"the volume was moved, and the task is older than the pin": func(w pinWorld) {
+			w.runBeforePin()
+			w.restore()
+			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 2)
+			w.rejoin(none, 1, 3)
+			w.restart()
+			w.wantPlaces("dev02*")
+		},
+		"a task that has started before the node returned keeps its new data": func(w pinWorld) {
+			w.create(plainService("data", 0))
+			w.restore()
+			w.rejoin(none, 1, 2)
+			w.markDown(3, w.snapshot().Now().UnixNano())
+			w.pass(time.Minute)
+			w.scale(1)
+			w.rejoin(num(90), 3)
+			w.wantPlaces("dev01")
+			w.wantFinding("db: it has its own volume data, and does not use the one that is pinned to dev03", "ctl service scale db=0")
+			w.restart()
+			w.wantPlaces("dev01")
+			w.scale(0)
+			w.scale(1)
+			w.wantPlaces("dev03*")
+		},
+		"the backup has the pin, and the service has its own data": func(w pinWorld) {
+			w.create(plainService("data", 1))
+			w.wantPlaces("dev01")
+			w.pin("data")
+			w.restore()
+			w.rejoin(none, 1, 2)
+			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
+			w.restart()
+			w.wantPlaces("dev01")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				w := newPinWorld(t)
+				w.upgrade()
+				run(w)
+			})
+		})
+	}
+}
+
+// TestAfterARestoreAnOperatorChoosesBetweenTheOldPinAndANewOne: after the backup, the volume was unpinned and then pinned to dev02.
+func TestAfterARestoreAnOperatorChoosesBetweenTheOldPinAndANewOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data", Id: num(90).Bytes()}}})
+		w.upgrade()
+		w.rejoin(id.ID{}, 1, 2)
+		w.pin("data")
+		w.restore()
+		w.rejoin(id.ID{}, 1)
+		w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
+		w.rejoin(num(90), 2)
+		w.create(pinnedService("db", "data"))
+		w.wantPlaces("pending")
+		if err := w.createPin("dev02"); err != nil {
+			t.Fatal(err)
+		}
+		w.wantPlaces("dev02*")
+	})
+}
