@@ -157,6 +157,10 @@ changed: $(GOTESTSUM) ## lint all, and test the packages that differ from BASE (
 		$(MAKE) --no-print-directory --keep-going lint test-packages PACKAGES="$$(sed 's|^github.com/skep-project/skep/||' <<<"$$packages" | tr '\n' ' ')" && failed=0 || failed=$$?; \
 		$(GO) run ./integration/cmd/testtable $(RESULTS); exit $$failed
 
+# The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
+# the results of all others until their code or the files that they read change. internal/arch checks the list.
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/registry internal/dockerapi internal/durable internal/node internal/rpc internal/tarcopy manager/consensus
+
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
 
@@ -164,14 +168,16 @@ LAB_PROGRAMS := build runtime $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)
 below   = $(filter $(1:%=%/%) $(1),$(PACKAGES))
 CHANGED_UNITS = $(filter-out $(call below,integration $(RUN_EACH_TIME)),$(PACKAGES))
 CHANGED_LABS  = $(filter-out %/quorum,$(call below,integration/lab integration/cmd integration/internal integration/security))
-test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/$(s)),$(s))) $(if $(filter %/quorum,$(PACKAGES)),quorum) $(if $(CHANGED_LABS),$(LAB_PROGRAMS))
+test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/$(s)),$(s))) $(if $(filter %/quorum,$(PACKAGES)),quorum) $(if $(CHANGED_LABS),$(LAB_PROGRAMS)) \
+		$(if $(call below,$(RUN_EACH_TIME)),runtime)
 	$(if $(CHANGED_UNITS),$(call phase,unit,$(call gorace,unit) $(CHANGED_UNITS:%=./%)))
 	$(if $(filter manager/store,$(PACKAGES)),$(call phase,invariants,$(INVARIANTS)))
 	$(if $(call below,$(RUN_EACH_TIME)),$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) $(call gorace,unit-machine) -count=1 $(addprefix ./,$(call below,$(RUN_EACH_TIME)))))
 	$(if $(CHANGED_LABS),$(call phase,lab,$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(CHANGED_LABS:%=./%)))
 
+# One linter runs on a machine at a time. Without the flag, a second one fails instead of waiting.
 lint: $(LINT)
-	$(call phase,lint,$(PRODUCT) $(LINT) run --build-tags lab ./...)
+	$(call phase,lint,$(PRODUCT) $(LINT) run --allow-serial-runners --build-tags lab ./...)
 
 proto-lint: $(BUF)
 	$(call phase,buf lint,$(BUF) lint)
@@ -184,10 +190,6 @@ proto-current: $(BUF)
 
 mod-current:
 	$(call phase,modules are tidy and verified,$(GO) mod tidy -diff && $(GO) mod verify)
-
-# The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
-# the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/registry internal/dockerapi internal/durable internal/node internal/rpc internal/tarcopy manager/consensus
 
 # gorace is gotest with the race detector, which needs cgo.
 gorace = $(subst $(PRODUCT),CGO_ENABLED=1,$(gotest)) -race

@@ -5,7 +5,7 @@
 set -euo pipefail
 
 base=$(git merge-base HEAD "$1")
-files=$(git diff --name-only --no-renames "$base"; git ls-files --others --exclude-standard)
+files=$(git -c core.quotePath=false diff --name-only --no-renames "$base" && git -c core.quotePath=false ls-files --others --exclude-standard)
 [ -n "$files" ] || exit 0
 if grep -qxE 'go\.(mod|sum)' <<<"$files"; then
 	go list -tags lab ./...
@@ -19,6 +19,13 @@ package_of() {
 	[ "$dir" = . ] || echo "./$dir"
 }
 
+# readers_of PATH: the packages whose tests or scripts name a document.
+readers_of() {
+	local reader
+	{ git grep -lF "$(basename "$1")" -- '*_test.go' '*.txtar' || true; } |
+		while read -r reader; do package_of "$(dirname "$reader")"; done
+}
+
 # code are the packages that differ, and tests those of which only the tests can give another result.
 code=() tests=(./internal/arch) # which checks all sources, documents and the Makefile
 while read -r file; do
@@ -26,11 +33,13 @@ while read -r file; do
 	tools/runtime/*) code+=(./agent/containerd) ;;
 	tools/nfpm/* | packaging/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
 	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
+	tools/cfssl/*) tests+=(./integration/cli) ;;
+	Makefile | tools/changed.sh) tests+=(./integration/cmd/testtable) ;;
 	tools/*) ;; # modules of their own
 	agent/guard/guardinit/testdata/*) code+=(./agent/guard/guardtest) tests+=(./agent/guard/guardinit) ;; # a program that tests build
 	*/testdata/*) tests+=("$(package_of "${file%%/testdata/*}")") ;;
 	*_test.go) tests+=("$(package_of "$(dirname "$file")")") ;;
-	*.md) tests+=(./cli $(git grep -lF "$(basename "$file")" -- '*_test.go' | xargs -r -n 1 dirname | sed 's|^|./|' || true)) ;;
+	*.md) tests+=(./cli $(readers_of "$file")) ;;
 	*) code+=("$(package_of "$(dirname "$file")")") ;;
 	esac
 done <<<"$files"

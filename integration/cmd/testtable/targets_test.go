@@ -1,0 +1,90 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+// root is the path of the module's root folder from this package.
+const root = "../../.."
+
+// output runs a command in dir. The variables of a calling git or make do not reach it: they would lead it into
+// the caller's repository.
+func output(t *testing.T, dir, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir = dir
+	cmd.Env = slices.DeleteFunc(cmd.Environ(), func(v string) bool { return strings.HasPrefix(v, "GIT_") || strings.HasPrefix(v, "MAKE") })
+	cmd.Env = append(cmd.Env, "GIT_CONFIG_GLOBAL="+os.DevNull, "GOWORK=off")
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, &stderr)
+	}
+	return string(out)
+}
+
+// recipes returns the commands that make would run in a fresh clone.
+func recipes(t *testing.T, args ...string) string {
+	t.Helper()
+	return output(t, root, "make", append([]string{"--dry-run", "--always-make"}, args...)...)
+}
+
+func TestTheLinterWaitsForThatOfAnotherRun(t *testing.T) {
+	if got := recipes(t, "lint"); !strings.Contains(got, " run --allow-serial-runners ") {
+		t.Errorf("the linter gives up after five seconds if another one runs:\n%s", got)
+	}
+}
+
+func TestTestsOfTheRuntimeFindContainerdInAFreshClone(t *testing.T) {
+	for _, args := range [][]string{{"unit-machine"}, {"test-packages", "PACKAGES=agent/containerd/supervisor"}} {
+		before, _, found := strings.Cut(recipes(t, args...), "SKEP_NEED_CONTAINERD")
+		if !found || !strings.Contains(before, " bin/containerd\n") {
+			t.Errorf("make %q does not install bin/containerd before the tests:\n%s", args, before)
+		}
+	}
+}
+
+func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
+	script, err := filepath.Abs(root + "/tools/changed.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	repository := t.TempDir()
+	if err := os.CopyFS(repository, fstest.MapFS{
+		"go.mod":                    {Data: []byte("module m\n")},
+		"cli/a.go":                  {Data: []byte("package cli\n")},
+		"internal/arch/a.go":        {Data: []byte("package arch\n")},
+		"integration/cli/a_test.go": {Data: []byte("package cli\n")},
+		"integration/cli/testdata/daemon/a.txtar": {Data: []byte("guide scripted.md\n")},
+		"reader/a_test.go":                        {Data: []byte("package reader // reads read.md\n")},
+		"reader/testdata/a":                       {},
+		"tools/cfssl/go.mod":                      {Data: []byte("module cfssl\n")},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	output(t, repository, "git", "init")
+	output(t, repository, "git", "add", ".")
+	output(t, repository, "git", "-c", "user.name=a", "-c", "user.email=a@example.org", "commit", "-m", "first")
+	for file, want := range map[string]string{
+		"read.md":            "m/cli m/internal/arch m/reader",
+		"scripted.md":        "m/cli m/integration/cli m/internal/arch",
+		"unread.md":          "m/cli m/internal/arch",
+		"reader/testdata/é":  "m/internal/arch m/reader",
+		"tools/cfssl/go.sum": "m/integration/cli m/internal/arch",
+	} {
+		if err := os.WriteFile(filepath.Join(repository, file), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(strings.Fields(output(t, repository, script, "HEAD")), " "); got != want {
+			t.Errorf("%s selects %s, want %s", file, got, want)
+		}
+		output(t, repository, "git", "clean", "--force")
+	}
+}
