@@ -31,7 +31,7 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 	for _, v := range serviceVolumes(snap, svc) {
 		if c := constraintAgainst(snap, svc, svc.GetTarget(), v); c != "" && len(warnings) < maxNamedUsers {
 			warnings = append(warnings, fmt.Sprintf("service %s: volume %s is pinned to node %s, which does not satisfy the constraint %s, so no task can run with the volume; "+
-				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(name, c), moveHint(svc, v)))
+				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(name, c), moveHint(snap, svc, v)))
 		}
 	}
 	return warnings
@@ -70,9 +70,17 @@ func constraintRemoval(service, constraint string) string {
 	return "ctl service update --constraint-rm '" + strings.ReplaceAll(constraint, "'", `'\''`) + "' " + service
 }
 
-// moveHint returns how a volume gets to a node that the constraints of a service allow.
-func moveHint(svc *modelv1.Service, v *modelv1.Volume) string {
+// moveHint returns how a volume gets to a node that the constraints of a service allow. A move needs the id of the pin
+// beside the data, and an unused pin has none there.
+func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) string {
 	hint := "or move the data to a node that satisfies the constraint: "
+	switch {
+	case v.GetUsed():
+	case locatedByTasks(snap, svc)[v.GetName()]: // the data is older than the pin
+		hint += "ctl volume create --opt pin=true --node " + volumeNode(snap, v) + " " + v.GetName() + ", then "
+	default:
+		return "or end the pin, which no task has used, to start with an empty volume: ctl volume unpin " + v.GetName()
+	}
 	if svc.GetSpec().GetReplicated() != nil {
 		hint += "ctl service scale " + svc.GetSpec().GetName() + "=0, then "
 	}
@@ -90,7 +98,7 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 		listed := e.snap.Node(refusals[i].Node).GetDescription().GetVolumes()[v.GetName()]
 		if c := constraintAgainst(e.snap, svc, t.Revision, v); c != "" {
 			r.command = cmp.Or(e.labelCommand(refusals), constraintRemoval(svc.GetSpec().GetName(), c))
-			r.evidence = append(r.evidence, moveHint(svc, v))
+			r.evidence = append(r.evidence, moveHint(e.snap, svc, v))
 			return
 		}
 		if refusals[i].Cause == schedule.OtherVolume && v.GetUsed() && !bytes.Equal(listed, v.GetId()) {

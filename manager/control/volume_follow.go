@@ -115,6 +115,21 @@ func ownVolumeWarnings(snap *store.Snapshot, name string) (warnings []string) {
 	return warnings
 }
 
+// lostPinWarnings returns a warning if services follow the pinned volume with the name. Their mounts do not pin the next one.
+func lostPinWarnings(snap *store.Snapshot, name string) []string {
+	var services []string
+	for svc := range snap.Services() {
+		if !svc.GetRemoving() && reconcile.NewFollower(snap, svc).Needs(name, max(1, slotCount(svc))) {
+			services = append(services, svc.GetSpec().GetName())
+		}
+	}
+	if len(services) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("volume %s: without the option pin, %s will not pin the next volume, and a later task can start on a node without its data; "+
+		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, serviceNames(services), name)}
+}
+
 // ownVolumes adds the volumes that tasks of a service use in place of pinned ones.
 func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()

@@ -1,0 +1,108 @@
+package control
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// unpin ends the pin of the volume data, and returns the warnings.
+func (w pinWorld) unpin() string {
+	w.Helper()
+	resp, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"})
+	if err != nil {
+		w.Fatal(err)
+	}
+	return strings.Join(resp.GetWarnings(), "\n")
+}
+
+// TestUnpinNamesTheServicesThatGetNoNewPin: without one, such a service leaves its new data behind when its node fails.
+func TestUnpinNamesTheServicesThatGetNoNewPin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.upgrade()
+		w.pin("data")
+		w.create(plainService("data", 1))
+		w.wantPlaces("dev03*")
+		w.create(pinnedService("pinning", "data"))
+		other := plainService("other", 1)
+		other.Spec.Name = "other"
+		w.create(other)
+		got := w.unpin()
+		for _, want := range []string{"volume data: without the option pin, service db will not pin the next volume", "ctl volume create --opt pin=true --node NODE data"} {
+			if !strings.Contains(got, want) {
+				t.Errorf("warnings %q, want %q", got, want)
+			}
+		}
+	})
+}
+
+func TestAServiceWithoutTheOptionFollowsTheNewPinAfterTheLossOfItsNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.upgrade()
+		w.pin("data")
+		w.create(plainService("data", 1))
+		w.wantPlaces("dev03*")
+		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.scale(0)
+		w.unpin()
+		if err := w.createPin("dev02"); err != nil {
+			t.Fatal(err)
+		}
+		w.reportVolumes(2)
+		w.scale(1)
+		w.wantPlaces("dev02*")
+	})
+}
+
+// TestTheHintForAnUnusedPinAgainstAConstraintWorks: the node has no volume that it could send in a move.
+func TestTheHintForAnUnusedPinAgainstAConstraintWorks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		req := plainService("data", 1)
+		req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+		x := w.create(req)
+		w.settle(ends(taskstate.Rejected, "no such image"))
+		if err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+			req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev02"}}
+		}); err != nil {
+			t.Fatal(err)
+		}
+		got := pinWarnings(w.snapshot(), w.snapshot().Service(x))
+		if !slices.ContainsFunc(got, func(text string) bool { return strings.HasSuffix(text, "ctl volume unpin data") }) {
+			t.Errorf("warnings %q, want the hint to unpin", got)
+		}
+		w.unpin()
+		w.wantPlaces("dev02*")
+	})
+}
+
+// TestTheHintForAnUnusedPinKeepsOlderData: the update that added the pin had a wrong image.
+func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{1: {{Name: "data"}}})
+	x := w.create(plainService("data", 1))
+	w.task(91, x, 1, 1, taskstate.Running)
+	if err := w.update("db", addPin); err != nil {
+		t.Fatal(err)
+	}
+	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(1).Bytes()}}})
+	const want = "ctl volume create --opt pin=true --node dev01 data, then ctl service scale db=0, then ctl volume move --to NODE data"
+	if got := moveHint(w.snapshot(), w.snapshot().Service(x), w.snapshot().VolumeByName("data")); !strings.HasSuffix(got, want) {
+		t.Errorf("hint %q, want %q", got, want)
+	}
+	if err := w.createPin("dev01"); err != nil {
+		t.Fatal(err)
+	}
+	w.wantPin("data", "dev01")
+}
