@@ -56,7 +56,7 @@ func readEventsRequest(r *http.Request) (filters, *controlv1.WatchEventsRequest,
 	if err != nil {
 		return nil, nil, err
 	}
-	req := &controlv1.WatchEventsRequest{}
+	req := &controlv1.WatchEventsRequest{Filter: &controlv1.EventFilter{All: true}} // with the deletions of tasks
 	if req.Since, err = readTime(r, "since"); err != nil {
 		return nil, nil, err
 	}

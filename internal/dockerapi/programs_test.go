@@ -50,4 +50,9 @@ func TestEventsShowTheWholeLifeOfAContainer(t *testing.T) {
 	if want := []string{"start", "die", "destroy"}; !slices.Equal(got, want) {
 		t.Errorf("events %q, want %q", got, want)
 	}
+	s.Edit(func(s *clitest.Swarm) {
+		if !s.EventRequests[0].GetFilter().GetAll() {
+			t.Error("the request lacks the filter all, without which the managers send no deletions of tasks")
+		}
+	})
 }
