@@ -116,6 +116,25 @@ func TestAnUpdateWithoutAChangeSetsThePreviousSpec(t *testing.T) {
 	})
 }
 
+// TestAJobHasAPreviousSpecAfterEachUpdate acts as shepherd does, which ends at a service without one.
+func TestAJobHasAPreviousSpecAfterEachUpdate(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		api := newDockerClient(t, c.managers(1, nil)[0])
+		spec := func(image, argument string) json.RawMessage {
+			return json.RawMessage(`{"Name":"web","Mode":{"ReplicatedJob":{}},"TaskTemplate":{"ContainerSpec":{"Image":"` + image + `","Args":["` + argument + `"]}}}`)
+		}
+		api.create("/services", jsonText(spec("busybox:1", "a")))
+		for i, step := range []struct{ image, argument, previous string }{
+			{"busybox:2", "a", "busybox:1"}, {"busybox:2", "a", "busybox:2"}, {"busybox", "a", "busybox:2"}, {"busybox", "b", "busybox"},
+		} {
+			api.update(spec(step.image, step.argument))
+			if got := settingText(api.service().PreviousSpec, "TaskTemplate.ContainerSpec.Image"); got != jsonText(step.previous) {
+				t.Errorf("update %d: the previous image is %s, want %s", i+1, got, step.previous)
+			}
+		}
+	})
+}
+
 func TestTheSpellingOfAServiceHasNoSecrets(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]

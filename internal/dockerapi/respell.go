@@ -54,8 +54,7 @@ func respell(spec *swarm.ServiceSpec, sent swarm.ServiceSpec) {
 	if c, w := spec.RollbackConfig, sent.RollbackConfig; c != nil && w != nil && c.FailureAction == swarm.UpdateFailureActionPause && w.FailureAction == swarm.UpdateFailureActionRollback {
 		c.FailureAction = w.FailureAction
 	}
-	isJob := spec.Mode.ReplicatedJob != nil || spec.Mode.GlobalJob != nil
-	if p := task.RestartPolicy; isJob && p != nil && p.Condition == swarm.RestartPolicyConditionOnFailure &&
+	if p := task.RestartPolicy; isJob(spec.Mode) && p != nil && p.Condition == swarm.RestartPolicyConditionOnFailure &&
 		(was.RestartPolicy == nil || was.RestartPolicy.Condition != p.Condition) {
 		p.Condition = swarm.RestartPolicyConditionAny // the same for a job
 	}

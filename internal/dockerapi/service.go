@@ -245,11 +245,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 		ServiceStatus: &swarm.ServiceStatus{RunningTasks: v.GetRunning(), DesiredTasks: v.GetDesired(), CompletedTasks: v.GetCompleted()},
 	}
 	spelled := spellingOf(v)
-	if spelled.keptTemplate(svc) {
-		out.PreviousSpec = new(out.Spec)
-	} else if v.GetPreviousTemplate() != nil {
-		out.PreviousSpec = new(storedSpec(v, v.GetPreviousTemplate(), defaults))
-	}
+	out.PreviousSpec = previousSpec(v, spelled, defaults)
 	out.Endpoint.Spec = *serviceSpec{spec: svc.GetSpec(), template: v.GetTemplate()}.endpointToDocker()
 	out.Endpoint.Ports = out.Endpoint.Spec.Ports
 	out.Endpoint.Spec.Ports = respellPorts(out.Endpoint.Ports, valueOr(spelled.Spec.EndpointSpec, swarm.EndpointSpec{}).Ports)
@@ -258,7 +254,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 			out.Endpoint.VirtualIPs = append(out.Endpoint.VirtualIPs, swarm.EndpointVirtualIP{NetworkID: idText(a.GetNetwork()), Addr: address})
 		}
 	}
-	if m := out.Spec.Mode; m.ReplicatedJob != nil || m.GlobalJob != nil {
+	if isJob(out.Spec.Mode) {
 		out.JobStatus = &swarm.JobStatus{} // clients need it for each job, also before its first run
 	}
 	if runs := svc.GetJob().GetRuns(); len(runs) > 0 {

@@ -22,6 +22,8 @@ type spelling struct {
 	HostIsDefault bool `json:",omitempty"`
 	// Target and LastRevision are those of the service before an update. While it has them, that update has changed no task.
 	Target, LastRevision uint64
+	// Image is that of the service before an update.
+	Image string `json:",omitempty"`
 }
 
 // newSpelling returns the spelling of a request. now is the service that the request updates, or nil.
@@ -44,6 +46,7 @@ func newSpelling(sent swarm.ServiceSpec, cluster *modelv1.Cluster, now *controlv
 	return spelling{
 		Spec: spec, HostIsDefault: onHost || clusterspec.DefaultNetwork(cluster.GetSpec()) == hostNetwork,
 		Target: now.GetService().GetTarget(), LastRevision: now.GetService().GetLastRevision(),
+		Image: familiarImage(now.GetTemplate().GetContainer().GetImage()),
 	}
 }
 
@@ -100,3 +103,24 @@ func spellingOf(v *controlv1.ServiceView) (s spelling) {
 func (s spelling) keptTemplate(v *modelv1.Service) bool {
 	return s.Target != 0 && s.Target == v.GetTarget() && s.LastRevision == v.GetLastRevision()
 }
+
+// previousSpec returns the spec of a service before its last update, or nil. The managers keep no previous template of a job, so
+// it gets its own with the previous image. Programs that update images read that after each update.
+func previousSpec(v *controlv1.ServiceView, s spelling, defaults bool) *swarm.ServiceSpec {
+	svc := v.GetService()
+	switch {
+	case s.keptTemplate(svc):
+		return new(storedSpec(v, v.GetTemplate(), defaults))
+	case v.GetPreviousTemplate() != nil:
+		return new(storedSpec(v, v.GetPreviousTemplate(), defaults))
+	case s.Image != "" && s.LastRevision+1 == svc.GetTarget() && isJob(modeToDocker(svc.GetSpec())):
+		spec := storedSpec(v, v.GetTemplate(), defaults)
+		if c := spec.TaskTemplate.ContainerSpec; !sameImage(c.Image, s.Image) {
+			c.Image = s.Image
+		}
+		return &spec
+	}
+	return nil
+}
+
+func isJob(m swarm.ServiceMode) bool { return m.ReplicatedJob != nil || m.GlobalJob != nil }
