@@ -52,7 +52,25 @@ func (r *router) update(ctx context.Context, s *state, index uint64, attached ma
 		r.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "comparing all objects of the container network", slog.Any("reason", err))
 	}
 	_ = r.finish() // without it, apply needs nft to delete unused balancers; it corrects what has failed
-	return r.apply(ctx, s, index, attached)
+	results, err := r.apply(ctx, s, index, attached)
+	if last != nil && err == nil {
+		r.cleanup = &cleanup{gone: last.detached(attached)}
+	}
+	return results, err
+}
+
+// detached returns the addresses of the containers that are not attached any more. The kernel has deleted their routes with
+// their links, so a comparison does not find them.
+func (a *applied) detached(attached map[id.ID]bool) map[netip.Addr]none {
+	gone := map[netip.Addr]none{}
+	for x := range a.attached {
+		if t, has := a.state.tasks.find(x); has && !attached[x] {
+			for _, address := range t.addresses() {
+				gone[address] = none{}
+			}
+		}
+	}
+	return gone
 }
 
 // untilComparison returns the time after which update compares all objects.

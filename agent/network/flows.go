@@ -9,17 +9,19 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/internal/containerip"
 )
 
 // The kernel sends all packets of a flow the way of the first one. A UDP client that keeps its
-// port would never reach another container, so some flows must be deleted. TCP connections end
-// by themselves or are reset.
+// port would never reach another container, so some flows must be deleted. The same applies to a TCP
+// connection whose end the kernel has missed: the client's next one from that port would follow it.
 
 // deleteRouterFlows deletes the UDP flows with the addresses of tasks that are gone, and those
-// that the load balancer has sent to a task that is not ready any more.
+// that the load balancer has sent to a task that is not ready any more. Of TCP connections, it deletes the open ones
+// to tasks that are gone. The next packet of such a connection is answered with a reset.
 func (r *router) deleteRouterFlows(router *kernel, ready, gone map[netip.Addr]none) error {
 	if _, less := diff(ready, r.ready); len(gone)+len(less) == 0 && r.ready != nil {
 		r.ready = ready
@@ -32,7 +34,7 @@ func (r *router) deleteRouterFlows(router *kernel, ready, gone map[netip.Addr]no
 	return err
 }
 
-// deleteOutdatedFlows deletes the UDP flows of deleteRouterFlows.
+// deleteOutdatedFlows deletes the flows of deleteRouterFlows.
 func (k *kernel) deleteOutdatedFlows(ready, gone map[netip.Addr]none) error {
 	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
 		client, server := containerip.ToIPv4(addrOf(f.Forward.SrcIP)), containerip.ToIPv4(addrOf(f.Reverse.SrcIP))
@@ -40,8 +42,16 @@ func (k *kernel) deleteOutdatedFlows(ready, gone map[netip.Addr]none) error {
 		_, serverGone := gone[server]
 		_, serverReady := ready[server]
 		balanced := server != containerip.ToIPv4(addrOf(f.Forward.DstIP))
-		return clientGone || serverGone || balanced && !serverReady
+		return isUDP(f) && (clientGone || serverGone || balanced && !serverReady) || isOpenTCP(f) && serverGone
 	})
+}
+
+func isUDP(f *netlink.ConntrackFlow) bool { return f.Forward.Protocol == unix.IPPROTO_UDP }
+
+// isOpenTCP reports whether the kernel would take a new connection with the same ports for this one.
+func isOpenTCP(f *netlink.ConntrackFlow) bool {
+	tcp, is := f.ProtoInfo.(*netlink.ProtoInfoTCP)
+	return is && tcp.State != nl.TCP_CONNTRACK_TIME_WAIT && tcp.State != nl.TCP_CONNTRACK_CLOSE
 }
 
 // deleteHostFlows deletes the UDP flows to ports that were not published when they began.
@@ -62,7 +72,7 @@ func (r *router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
 	err = host.deleteFlows(func(f *netlink.ConntrackFlow) bool {
 		_, isLocal := local[addrOf(f.Forward.DstIP)]
 		_, isAdded := added[f.Forward.DstPort]
-		return isLocal && isAdded && containerip.ToIPv4(addrOf(f.Reverse.SrcIP)) != routerAddress.Addr()
+		return isUDP(f) && isLocal && isAdded && containerip.ToIPv4(addrOf(f.Reverse.SrcIP)) != routerAddress.Addr()
 	})
 	if err == nil {
 		r.udpPorts = ports
@@ -70,13 +80,11 @@ func (r *router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
 	return err
 }
 
-// A flowFilter selects UDP flows.
+// A flowFilter selects flows.
 type flowFilter func(f *netlink.ConntrackFlow) bool
 
 // MatchConntrackFlow implements [netlink.CustomConntrackFilter].
-func (is flowFilter) MatchConntrackFlow(f *netlink.ConntrackFlow) bool {
-	return f.Forward.Protocol == unix.IPPROTO_UDP && is(f)
-}
+func (is flowFilter) MatchConntrackFlow(f *netlink.ConntrackFlow) bool { return is(f) }
 
 // deleteFlows asks for no flows if the namespace has none, because the kernel looks for them in a large table of all
 // namespaces.
@@ -87,7 +95,7 @@ func (k *kernel) deleteFlows(filter flowFilter) error {
 	for _, family := range []netlink.InetFamily{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		_, err := k.ConntrackDeleteFilters(netlink.ConntrackTable, family, filter)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return fmt.Errorf("delete UDP flows: %w", err)
+			return fmt.Errorf("delete outdated flows: %w", err)
 		}
 	}
 	return nil

@@ -1,0 +1,78 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// TestAClientThatUsesAPortAgainReachesATaskThatRuns: a router can miss the end of a connection, for example if its client has
+// lost power, or has sent a reset before the last data. A busy client has the same port again within a minute.
+func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
+	p := newPublication(t)
+	p.only(t, p.t2)
+	entries := map[string]int{"10.99.0.11:8080": 40001, "10.99.0.12:8080": 40002, "[fd99::12]:8080": 40003}
+	for address, port := range entries {
+		c, err := dialFrom(p.w.outside, port, address)
+		must(t, err)
+		_, err = io.ReadAll(c)
+		must(t, err)
+		closeSilently(t, c)
+	}
+	p.tasks, p.portsOnly[2], p.t3.Ready = p.tasks[1:], true, true
+	p.set()
+	must(t, p.h2.manager.Detach(t.Context(), taskID(p.t2)))
+	p.h1.applied()
+	p.h3.applied()
+	router, err := openKernel(p.h2.manager.RouterNamespace())
+	must(t, err)
+	defer router.close()
+	for address, port := range entries {
+		eventually(t, func() error { return router.forgotten(port) })
+		c, err := dialFrom(p.w.outside, port, address)
+		must(t, err)
+		answer, err := io.ReadAll(c)
+		if err = errors.Join(err, c.Close()); !strings.HasPrefix(string(answer), "c3") {
+			t.Errorf("%s: answer %q, %v; want one of c3", address, answer, err)
+		}
+	}
+}
+
+func dialFrom(k *kernel, port int, address string) (c net.Conn, err error) {
+	err = k.run(func() error {
+		c, err = (&net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
+		return err
+	})
+	return c, err
+}
+
+// closeSilently closes a connection without a packet.
+func closeSilently(t *testing.T, c net.Conn) {
+	t.Helper()
+	raw, err := c.(*net.TCPConn).SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_REPAIR, 1) }))
+	must(t, errors.Join(err, c.Close()))
+}
+
+// forgotten returns an error while the namespace tracks a connection from a client's port.
+func (k *kernel) forgotten(port int) error {
+	for _, family := range []netlink.InetFamily{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		flows, err := k.ConntrackTableList(netlink.ConntrackTable, family)
+		if err != nil {
+			return err
+		}
+		for _, f := range flows {
+			if int(f.Forward.SrcPort) == port {
+				return fmt.Errorf("the router still tracks %v", f)
+			}
+		}
+	}
+	return nil
+}
