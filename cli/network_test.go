@@ -201,6 +201,14 @@ func TestTheEncryptionOfTheDataPathIsASetting(t *testing.T) {
 	check(t, clitest.Run(t, s, "swarm", "update", "--data-path-encryption", "maybe"), 2, "", `--data-path-encryption "maybe": want on or off`)
 }
 
+func TestTurningEncryptionOffNamesTheNetworksThatAskedForIt(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddNetworks()
+	s.Networks[0].Spec.Options = map[string]string{"encrypted": ""}
+	want := "network " + s.Networks[0].GetSpec().GetName() + " has the option encrypted, and its packets are not encrypted any more"
+	check(t, clitest.Run(t, s, "swarm", "update", "--data-path-encryption", "off"), 0, "Swarm updated.\n", want)
+}
+
 func TestThePortOfTheDataPathIsASetting(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddNetworks()

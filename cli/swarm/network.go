@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/control"
@@ -114,6 +116,22 @@ func warnOfLostIPv6(s *iostreams.Streams, c *cli.Context, spec *modelv1.ClusterS
 	if n := spec.GetNetworks(); clusterspec.PreventsIPv6(n) && (c.IsSet("data-path-mtu") || c.IsSet("data-path-encryption")) {
 		s.Warn(fmt.Sprintf("with a data path MTU of %d, containers have no IPv6 addresses, and published ports accept only IPv4 clients; IPv6 needs at least: ctl swarm update --data-path-mtu %d",
 			n.GetDataPathMtu(), clusterspec.IPv6DataPathMTU(n)))
+	}
+}
+
+// warnOfLostEncryption names the networks that were created with Docker's option "encrypted", if a change of the settings has
+// turned encryption off.
+func warnOfLostEncryption(ctx context.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) {
+	const off = modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
+	if old.GetNetworks().GetEncryption() == off || spec.GetNetworks().GetEncryption() != off {
+		return
+	}
+	networks, _ := conn.ListNetworks(ctx, api, nil) // the change is made, so the command does not fail for a warning
+	for _, n := range networks {
+		if _, has := n.GetSpec().GetOptions()[clusterspec.EncryptedOption]; has && !n.GetRemoving() {
+			api.Streams().Warn(fmt.Sprintf("network %s has the option encrypted, and its packets are not encrypted any more; to undo this: ctl swarm update --data-path-encryption on",
+				n.GetSpec().GetName()))
+		}
 	}
 }
 

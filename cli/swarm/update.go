@@ -101,6 +101,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		_, err = conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
 			warnOfLostIPv6(api.Streams(), c, req.GetSpec())
+			warnOfLostEncryption(ctx, api, resp.GetCluster().GetSpec(), req.GetSpec())
 			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
