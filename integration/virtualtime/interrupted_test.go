@@ -16,7 +16,7 @@ import (
 )
 
 // An interrupter kills the leader when it logs a step, before it can begin the next one. A step that the next leader
-// repeats kills nobody.
+// repeats does not kill that leader.
 type interrupter struct {
 	c *cluster
 

@@ -225,7 +225,7 @@ func (p newPin) takes(v *modelv1.NodeVolume) bool {
 	return !v.GetUnused() || !p.hasDevice && v.GetOptions()["device"] != ""
 }
 
-// silentWarnings returns the warning for the nodes that were asked for volumes in vain. silent has their errors.
+// silentWarnings returns the warning for the nodes that did not list their volumes. silent has their errors.
 func silentWarnings(names, silent []string) []string {
 	if len(silent) == 0 {
 		return nil
