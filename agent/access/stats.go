@@ -2,9 +2,11 @@ package access
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
@@ -27,11 +29,19 @@ func (s *Server) Stats(ctx context.Context, request []byte, stream Stream) error
 	if err := decode(request, asked); err != nil {
 		return err
 	}
+	return s.WatchUsage(ctx, asked, func(m *controlv1.NodeStatsResponse) error { return stream.Send(m) })
+}
+
+// WatchUsage sends the usage of the tasks that run every second, until ctx ends or send fails.
+func (s *Server) WatchUsage(ctx context.Context, asked *controlv1.NodeStatsRequest, send func(*controlv1.NodeStatsResponse) error) error {
 	rt, ok := s.Runtime.(usageRuntime)
 	if !ok {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "the runtime of this node does not know what containers use")
 	}
-	began := time.Now()
+	boot, err := bootTime()
+	if err != nil {
+		return err
+	}
 	tick := time.NewTicker(statsInterval)
 	defer tick.Stop()
 	for {
@@ -42,10 +52,10 @@ func (s *Server) Stats(ctx context.Context, request []byte, stream Stream) error
 				continue
 			}
 			if u, err := rt.Usage(task); err == nil { // otherwise it has just ended
-				m.Tasks = append(m.Tasks, taskUsage(task, time.Since(began), u))
+				m.Tasks = append(m.Tasks, taskUsage(task, time.Since(boot), u))
 			}
 		}
-		if err := stream.Send(m); err != nil {
+		if err := send(m); err != nil {
 			return err
 		}
 		select {
@@ -54,6 +64,16 @@ func (s *Server) Stats(ctx context.Context, request []byte, stream Stream) error
 		case <-tick.C:
 		}
 	}
+}
+
+// bootTime returns the start of the host by the monotonic clock. Samples count their time from it, so that a client
+// can compare those of two requests.
+func bootTime() (time.Time, error) {
+	var since unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &since); err != nil {
+		return time.Time{}, fmt.Errorf("read the time since boot: %w", err)
+	}
+	return time.Now().Add(-time.Duration(since.Nano())), nil
 }
 
 func taskUsage(task id.ID, at time.Duration, u exec.Usage) *controlv1.TaskUsage {

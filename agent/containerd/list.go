@@ -84,6 +84,7 @@ func (r *Runtime) listContainers(ctx context.Context) ([]exec.Container, error) 
 		if listed.Task.IsZero() { // another program copied the labels
 			continue
 		}
+		listed.CreatedAt = record.CreatedAt
 		listed.AwaitsHealth = record.Extensions[healthExtension] != nil && !healthOf(record.Labels).Healthy
 		if p := processes[c.ID()]; p != nil {
 			r.addStatus(&listed, p)

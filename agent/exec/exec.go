@@ -94,6 +94,8 @@ type Container struct {
 	ID string
 	// CreatedIndex is the index of the log entry that created the task.
 	CreatedIndex uint64
+	// CreatedAt is the time at which the runtime created the container; zero for the remains of an interrupted Prepare.
+	CreatedAt time.Time
 	// Started is true if the container was ever started, even if it has ended since.
 	Started bool
 	// Running is true while the container's process runs.

@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -71,12 +72,10 @@ func Expand(s Spec) (*modelv1.TaskTemplate, error) {
 	return t, nil
 }
 
-// Hostname returns the host name that [Expand] gives a task on a node with this operating system and architecture.
-// It returns "" if the template sets none, or one that Expand rejects.
-func Hostname(s Spec, system, architecture string) string {
-	values := s.placeholderValues()
-	values.Node.Platform.OS, values.Node.Platform.Architecture = system, architecture
-	name, err := expand(s.Template.GetContainer().GetHostname(), values)
+// Hostname returns the host name that [Expand] gives a task. It returns "" if the template sets none, or one that
+// Expand rejects.
+func Hostname(s Spec) string {
+	name, err := expand(s.Template.GetContainer().GetHostname(), s.placeholderValues())
 	if err != nil || len(name) > MaxHostname {
 		return ""
 	}
@@ -120,7 +119,7 @@ func (s Spec) placeholderValues() placeholders {
 	var p placeholders
 	p.Service.ID, p.Service.Name, p.Service.Labels = s.Service.String(), s.ServiceName, s.ServiceLabels
 	p.Node.ID, p.Node.Hostname = s.Node.String(), s.NodeHostname
-	p.Node.Platform.OS, p.Node.Platform.Architecture = runtime.GOOS, runtime.GOARCH
+	p.Node.Platform.OS, p.Node.Platform.Architecture = cmp.Or(s.NodeOS, runtime.GOOS), cmp.Or(s.NodeArchitecture, runtime.GOARCH)
 	p.Task.ID, p.Task.Name = s.Task.String(), s.Name()
 	p.Task.Slot = s.Node.String()
 	if s.Slot != 0 {

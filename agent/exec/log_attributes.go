@@ -3,6 +3,9 @@ package exec
 import (
 	"fmt"
 	"maps"
+	"net/url"
+	"slices"
+	"strings"
 )
 
 // LogAttributes returns the tag of a task's output, and the labels that the log driver selects. They are labels
@@ -28,6 +31,22 @@ func LogAttributes(s Spec) (tag string, labels map[string]string, err error) {
 		}
 	}
 	return tag, labels, nil
+}
+
+// LogDetails returns the [LogAttributes] of a task in Docker's format: "KEY=VALUE,…" with the escapes of URLs.
+func LogDetails(s Spec) string {
+	tag, labels, err := LogAttributes(s)
+	if err != nil {
+		return "" // a label of the service that the tag needs was removed after the task had started
+	}
+	if tag != "" {
+		labels["tag"] = tag
+	}
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		parts = append(parts, url.QueryEscape(name)+"="+url.QueryEscape(labels[name]))
+	}
+	return strings.Join(parts, ",")
 }
 
 // tagPlaceholders holds the values that the tag of a task's output may use.

@@ -28,6 +28,8 @@ type Spec struct {
 	ServiceName   string
 	NodeHostname  string
 	ServiceLabels map[string]string
+	// NodeOS and NodeArchitecture are the platform of the node. Empty means that of this host.
+	NodeOS, NodeArchitecture string
 	// Exclusive means that at most one container of the slot may run. The runtime uses its [Guards] for it.
 	Exclusive bool
 	// Template is shared and must not be changed. It is nil for a container whose

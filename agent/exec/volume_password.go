@@ -3,7 +3,12 @@ package exec
 import (
 	"maps"
 	"regexp"
+	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // hiddenPassword replaces the passwords that users see in the options of a volume.
@@ -32,4 +37,30 @@ func VisibleVolumeOptions(options map[string]string) map[string]string {
 // HasHiddenPassword reports whether options are those of VisibleVolumeOptions, and a password is missing.
 func HasHiddenPassword(options map[string]string) bool {
 	return strings.Contains(options["o"], "="+hiddenPassword)
+}
+
+// VisibleTemplate returns a template as users may see it: without the passwords of its volumes, and without
+// the fields that only managers set.
+func VisibleTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
+	if !slices.ContainsFunc(t.GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		return m.GetCheckOptions() || m.GetWaitForPin() || HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
+	}) {
+		return t
+	}
+	t = proto.CloneOf(t)
+	for _, m := range t.GetContainer().GetMounts() {
+		m.VolumeOptions, m.CheckOptions, m.WaitForPin = VisibleVolumeOptions(m.GetVolumeOptions()), false, false
+	}
+	return t
+}
+
+// VisibleTaskTemplate returns the [VisibleTemplate] of a task, with the placeholders replaced. They stay if a label that
+// they need was removed after the task had started.
+func VisibleTaskTemplate(s Spec) *modelv1.TaskTemplate {
+	s.Template = VisibleTemplate(s.Template) // first, because a value can hide the end of a password
+	expanded, err := Expand(s)
+	if err != nil {
+		return s.Template
+	}
+	return VisibleTemplate(expanded)
 }

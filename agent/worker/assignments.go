@@ -306,12 +306,16 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 		delete(w.templates, k)
 	}
 	for t, p := range c.put {
+		p.createdAt = time.Now()
 		if was := w.tasks[t]; was != nil {
-			p.status, p.acked = was.status, was.acked
+			p.status, p.acked, p.createdAt = was.status, was.acked, was.createdAt
 		}
 		w.tasks[t] = p
 	}
 	for _, t := range c.drop {
+		if a := w.tasks[t]; a != nil && taskstate.HasContainer(a.status) {
+			w.addEvent(t, a, Removed)
+		}
 		delete(w.tasks, t)
 	}
 	w.applyFiles(c)

@@ -38,8 +38,11 @@ func (w *Worker) recordState(ctx context.Context, t id.ID, status *modelv1.TaskS
 		w.mu.Unlock()
 		return nil, false
 	}
-	status = taskstate.Join(a.status, status)
+	was, status := a.status, taskstate.Join(a.status, status)
 	a.status, a.acked = status, false
+	if status != was {
+		w.addEvent(t, a, actionOf(status))
+	}
 	b := w.queueState(ctx, t, a)
 	w.mu.Unlock()
 	if taskstate.Terminal(status.GetState()) {

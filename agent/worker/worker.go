@@ -109,6 +109,7 @@ type Worker struct {
 	leftovers bool
 	hostStops bool // see StopWithHost
 	held      bool // see HoldTasks
+	events    eventLog
 }
 
 // assigned is one task of the set.
@@ -117,6 +118,8 @@ type assigned struct {
 	template   *dispatchv1.Template
 	status     *modelv1.TaskStatus // nil while the state is unknown
 	acked      bool
+	// createdAt is the time of the assignment, or that of the container's creation if the worker has adopted it.
+	createdAt time.Time
 }
 
 // unknown reports whether this node has neither a template nor a container for the task.
@@ -152,7 +155,7 @@ func New(cfg Config) (*Worker, error) {
 		cfg: cfg, journal: cfg.Journal,
 		applying: make(chan struct{}, 1), wake: make(chan struct{}, 1), sweep: make(chan struct{}, 1), networksChanged: make(chan struct{}, 1),
 		tasks: make(map[id.ID]*assigned), runners: make(map[id.ID]*running), removing: make(map[id.ID]bool),
-		files: newFiles(),
+		files: newFiles(), events: newEventLog(),
 	}
 	c, err := w.journal.load()
 	if err != nil {
@@ -185,7 +188,7 @@ func (w *Worker) restore(c contents) error {
 		}
 		w.tasks[t] = &assigned{
 			assignment: a, template: c.templates[k],
-			status: c.states[t].GetStatus(), acked: c.states[t].GetAcknowledged(),
+			status: c.states[t].GetStatus(), acked: c.states[t].GetAcknowledged(), createdAt: time.Now(),
 		}
 	}
 	if err := w.restoreNetworks(c.networks); err != nil {
@@ -203,6 +206,7 @@ func (w *Worker) restore(c contents) error {
 // Run runs the assigned tasks until ctx ends. It first adopts the running containers.
 // When it returns, only the containers are still running.
 func (w *Worker) Run(ctx context.Context) error {
+	defer close(w.events.ended)
 	w.adopt(ctx)
 	w.reportUnacknowledged()
 	var all sync.WaitGroup
@@ -235,6 +239,7 @@ func (w *Worker) adopt(ctx context.Context) {
 		if !ok {
 			continue
 		}
+		w.setCreated(c)
 		if now := task.Adopt(was, c, time.Now()); now != was {
 			w.recordState(ctx, c.Task, now) // reported below with the other unacknowledged states
 		}

@@ -53,7 +53,7 @@ func (s *Server) getArchive(w http.ResponseWriter, r *http.Request) {
 
 // openArchive begins to copy a file or directory of a container. It also returns the value of statHeader.
 func (s *Server) openArchive(ctx context.Context, ref, name string) (*archive, string, error) {
-	v, _, err := s.container(ctx, ref)
+	v, err := s.containerToEnter(ctx, ref)
 	if err != nil {
 		return nil, "", err
 	}
@@ -178,7 +178,7 @@ func (r *archiveStream) Read(p []byte) (int, error) {
 
 // putArchive writes the files of a tar archive into a directory of a container.
 func (s *Server) putArchive(r *http.Request) (response, error) {
-	v, _, err := s.container(r.Context(), r.PathValue("id"))
+	v, err := s.containerToEnter(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}

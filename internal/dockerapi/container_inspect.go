@@ -1,7 +1,9 @@
 package dockerapi
 
 import (
-	"encoding/json"
+	"bytes"
+	"cmp"
+	"context"
 	"maps"
 	"net/http"
 	"net/netip"
@@ -9,26 +11,77 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
 func (s *Server) getContainer(r *http.Request) (response, error) {
-	v, svc, err := s.container(r.Context(), r.PathValue("id"))
+	src := s.source()
+	c, err := findContainer(r.Context(), src, r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}
-	return response{body: containerInspect(v, svc)}, nil
+	template, err := src.template(r.Context(), c)
+	if err != nil {
+		return response{}, err
+	}
+	if template != nil {
+		c = c.withTemplate(template)
+	}
+	out := containerInspect(c.TaskView, c.service)
+	if p := s.firstProcess(r.Context(), c); p != nil {
+		// The kernel counts from its start, so the fraction differs between two requests.
+		out.State.Pid, out.State.StartedAt = int(p.GetPid()), timeOf(p.GetStartedAt()).Truncate(time.Second).Format(time.RFC3339Nano)
+	}
+	return response{body: out}, nil
 }
 
-// containerInspect describes a container by the template of its task. What only its node knows is missing, such
-// as the process id and the settings of the image.
+// processWait limits how long a description of a container waits for its node. After it, the description has no process id.
+const processWait = time.Second
+
+// firstProcess returns the process with which a running container has started, or nil. The server's own node
+// shows it to every role. For other nodes, the role must permit the list of processes.
+func (s *Server) firstProcess(ctx context.Context, c taskContainer) *controlv1.ProcessInfo {
+	if runs(c.TaskView) == 0 || c.GetUnknownSince() != 0 {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, processWait)
+	defer stop()
+	var all []*controlv1.ProcessInfo
+	if own, _ := s.inventory(); own != nil && bytes.Equal(s.own.Info().GetNode(), c.GetTask().GetNode()) {
+		all, _ = own.ProcessIDs(ctx, c.GetTask().GetId()) // fails if the container has just ended
+	} else if s.permits(rpcv1.Need_NEED_EXEC) {
+		all, _ = managerSource{s}.processes(ctx, c) // also fails if the node does not answer
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	inside := func(p *controlv1.ProcessInfo) int { // a child can have the same time
+		return slices.IndexFunc(all, func(q *controlv1.ProcessInfo) bool { return q.GetPid() == p.GetParent() })
+	}
+	return slices.MinFunc(all, func(p, q *controlv1.ProcessInfo) int {
+		if older := cmp.Compare(p.GetStartedAt(), q.GetStartedAt()); older != 0 {
+			return older
+		}
+		return cmp.Compare(inside(p), inside(q))
+	})
+}
+
+// securityOptions returns the options of security that differ from Docker's defaults.
+func securityOptions(t *modelv1.TaskTemplate) []string {
+	if t != nil && (t.GetContainer().GetNoNewPrivileges() || !clusterspec.AllowsNewPrivileges(t.GetDefaults())) {
+		return []string{"no-new-privileges"}
+	}
+	return nil
+}
+
+// containerInspect describes a container by the template of its task. The settings of the image are missing.
 func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) container.InspectResponse {
 	t := dockerTask(v, svc)
 	spec := t.Spec.ContainerSpec
@@ -39,10 +92,11 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 			NetworkMode: networkMode(t), RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyDisabled}, // the managers replace tasks
 			CapAdd: spec.CapabilityAdd, CapDrop: spec.CapabilityDrop, ReadonlyRootfs: spec.ReadOnly, Init: spec.Init, PortBindings: network.PortMap{},
 			Sysctls: spec.Sysctls, Mounts: spec.Mounts, GroupAdd: spec.Groups, OomScoreAdj: int(spec.OomScoreAdj), Resources: containerResources(t.Spec),
+			SecurityOpt: securityOptions(templateOf(v.GetTask(), svc)),
 		},
 		Config: &container.Config{
 			Hostname: spec.Hostname, User: spec.User, Tty: spec.TTY, Env: spec.Env, Cmd: spec.Args, Entrypoint: spec.Command, Healthcheck: spec.Healthcheck,
-			Image: spec.Image, WorkingDir: spec.Dir, Labels: containerLabels(v, spec), StopSignal: spec.StopSignal,
+			Image: spec.Image, WorkingDir: spec.Dir, Labels: containerLabels(v, spec.Labels), StopSignal: spec.StopSignal,
 		},
 		NetworkSettings: &container.NetworkSettings{Ports: network.PortMap{}, Networks: endpointsOf(t)},
 	}
@@ -91,80 +145,4 @@ func inspectState(t *modelv1.Task) *container.State {
 		out.StartedAt, out.FinishedAt = timeOf(t.GetCreatedAt()).Format(time.RFC3339Nano), out.StartedAt
 	}
 	return out
-}
-
-// containerStats sends what a container uses every second, or only once. Clients compute the use of processors
-// from two samples, so a single answer contains both unless the client asks for one.
-func (s *Server) containerStats(w http.ResponseWriter, r *http.Request) {
-	v, _, err := s.container(r.Context(), r.PathValue("id"))
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	stream, err := s.api.WatchStats(r.Context(), &controlv1.WatchStatsRequest{Refs: []string{idText(v.GetTask().GetId())}})
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	once := r.URL.Query().Has("stream") && !isSet(r, "stream")
-	wait := once && !isSet(r, "one-shot")
-	enc, flusher := json.NewEncoder(w), http.NewResponseController(w)
-	var before *controlv1.TaskUsage
-	for sent := false; ; {
-		now, err := nextUsage(stream.Recv)
-		if err != nil {
-			if !sent {
-				writeError(w, err)
-			}
-			return
-		}
-		if wait && before == nil {
-			before = now
-			continue
-		}
-		if !sent {
-			w.Header().Set("Content-Type", "application/json")
-		}
-		sent = true
-		if enc.Encode(dockerStats(v, before, now)) != nil || flusher.Flush() != nil || once {
-			return
-		}
-		before = now
-	}
-}
-
-// nextUsage returns the next sample of a single task, or an error if there will be none.
-func nextUsage(receive func() (*controlv1.WatchStatsResponse, error)) (*controlv1.TaskUsage, error) {
-	for {
-		m, err := receive()
-		if err != nil {
-			return nil, err
-		}
-		if len(m.GetTasks()) > 0 {
-			return m.GetTasks()[0], nil
-		}
-		for node, reason := range m.GetTargets().GetFailures() {
-			return nil, rpc.Errorf(errdefs.ErrUnavailable, "node %s does not answer: %s", rpc.OneLine(node, 100), rpc.OneLine(reason, 500))
-		}
-		if m.GetTargets() != nil && len(m.GetTargets().GetTasks()) == 0 {
-			return nil, rpc.Errorf(errdefs.ErrNotFound, "the container has exited")
-		}
-	}
-}
-
-func dockerStats(v *controlv1.TaskView, before, now *controlv1.TaskUsage) container.StatsResponse {
-	return container.StatsResponse{
-		ID: idText(v.GetTask().GetId()), Name: "/" + containerName(v), OSType: "linux", Read: time.Now().UTC(),
-		CPUStats: cpuStats(now), PreCPUStats: cpuStats(before),
-		MemoryStats: container.MemoryStats{Usage: now.GetMemory(), Limit: now.GetMemoryLimit()},
-		PidsStats:   container.PidsStats{Current: now.GetProcesses()},
-		Networks:    map[string]container.NetworkStats{"eth0": {RxBytes: now.GetReceived(), TxBytes: now.GetSent()}},
-		BlkioStats:  container.BlkioStats{IoServiceBytesRecursive: []container.BlkioStatEntry{{Op: "read", Value: now.GetRead()}, {Op: "write", Value: now.GetWritten()}}},
-	}
-}
-
-// cpuStats returns the use of processors. Clients divide it by the time of all processors, and multiply by their
-// number. The time of one processor gives the same result.
-func cpuStats(u *controlv1.TaskUsage) container.CPUStats {
-	return container.CPUStats{CPUUsage: container.CPUUsage{TotalUsage: u.GetCpu()}, SystemUsage: uint64(max(0, u.GetAt())), OnlineCPUs: 1}
 }

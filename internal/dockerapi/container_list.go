@@ -27,10 +27,7 @@ import (
 )
 
 // hasContainer reports whether a task has a container, or had one that has exited.
-func hasContainer(t *modelv1.Task) bool {
-	status := t.GetStatus()
-	return status.GetState() == taskstate.Starting || status.GetState() == taskstate.Running || status != nil && status.ExitCode != nil
-}
+func hasContainer(t *modelv1.Task) bool { return taskstate.HasContainer(t.GetStatus()) }
 
 // containerName returns "service.slot.task", as in Docker Swarm.
 func containerName(v *controlv1.TaskView) string {
@@ -51,22 +48,17 @@ func (s *Server) listContainers(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, rpc.Errorf(errdefs.ErrInvalidArgument, "limit %q: want a number", rpc.OneLine(r.URL.Query().Get("limit"), 40))
 	}
-	services, err := s.servicesOf(r.Context(), nil)
-	if err != nil {
-		return response{}, err
-	}
-	tasks, err := s.tasks(r.Context(), s.listedNodes())
+	all, err := s.source().containers(r.Context())
 	if err != nil {
 		return response{}, err
 	}
 	ended := isSet(r, "all") || limit > 0 || len(f["status"])+len(f["exited"]) > 0
 	out := []container.Summary{}
-	for _, v := range tasks {
-		svc := services[idText(v.GetTask().GetService())]
-		if svc == nil || !hasContainer(v.GetTask()) || !ended && taskstate.Terminal(v.GetTask().GetStatus().GetState()) {
+	for _, v := range all {
+		if !ended && taskstate.Terminal(v.GetTask().GetStatus().GetState()) {
 			continue
 		}
-		if c := containerSummary(v, svc); f.matchContainer(c, names, v.GetTask().GetStatus()) && f.matchImage(familiarImage(v.GetImage())) {
+		if c := containerSummary(v.TaskView, v.service); f.matchContainer(c, names, v.GetTask().GetStatus()) && f.matchImage(familiarImage(v.GetImage())) {
 			out = append(out, c)
 		}
 	}
@@ -75,14 +67,6 @@ func (s *Server) listContainers(r *http.Request) (response, error) {
 		out = out[:min(limit, len(out))]
 	}
 	return response{body: out}, nil
-}
-
-// listedNodes returns a filter for the tasks whose containers the server lists.
-func (s *Server) listedNodes() *controlv1.Filter {
-	if s.ownNode {
-		return &controlv1.Filter{Nodes: []string{"self"}}
-	}
-	return &controlv1.Filter{}
 }
 
 func (f filters) matchContainer(c container.Summary, names filter.Names, status *modelv1.TaskStatus) bool {
@@ -122,39 +106,44 @@ func (f filters) matchImage(image string) bool {
 	})
 }
 
-// container returns the task of a container and its service. Clients name a container by its id, the beginning
-// of its id or its name. "service.slot" names the newest container of the slot, a running one first.
-func (s *Server) container(ctx context.Context, ref string) (*controlv1.TaskView, *controlv1.ServiceView, error) {
-	missing := rpc.Errorf(errdefs.ErrNotFound, "No such container: %s", rpc.OneLine(ref, 100))
+// findContainer returns a container. Clients name it by its id, the beginning of its id or its name. "service.slot"
+// names the newest container of the slot, a running one first.
+func findContainer(ctx context.Context, src source, ref string) (taskContainer, error) {
 	name := strings.TrimPrefix(ref, "/")
-	service, _, named := strings.Cut(name, ".")
-	if !named {
-		v, svc, err := s.task(ctx, name)
-		if errdefs.IsNotFound(err) || err == nil && !hasContainer(v.GetTask()) {
-			err = missing
-		}
-		return v, svc, err
+	prefix, service := name, ""
+	if before, _, named := strings.Cut(name, "."); named {
+		prefix, service = "", before
 	}
-	resp, err := s.api.GetService(ctx, &controlv1.GetServiceRequest{Ref: service})
-	if errdefs.IsNotFound(err) {
-		err = missing
+	missing := rpc.Errorf(errdefs.ErrNotFound, "No such container: %s", rpc.OneLine(ref, 100))
+	if prefix == "" && service == "" {
+		return taskContainer{}, missing
 	}
+	found, err := src.candidates(ctx, prefix, service)
 	if err != nil {
-		return nil, nil, err
+		return taskContainer{}, err
 	}
-	tasks, err := s.tasks(ctx, &controlv1.Filter{Services: []string{idText(resp.GetService().GetService().GetId())}})
-	if err != nil {
-		return nil, nil, err
+	if service != "" {
+		found = slices.DeleteFunc(found, func(c taskContainer) bool { return taskName(c.TaskView) != name && containerName(c.TaskView) != name })
+	} else if len(found) > 1 {
+		return taskContainer{}, rpc.Errorf(errdefs.ErrInvalidArgument, "container %s is ambiguous (%d matches found)", rpc.OneLine(ref, 60), len(found))
 	}
-	tasks = slices.DeleteFunc(tasks, func(v *controlv1.TaskView) bool {
-		return !hasContainer(v.GetTask()) || taskName(v) != name && containerName(v) != name
-	})
-	if len(tasks) == 0 {
-		return nil, nil, missing
+	if len(found) == 0 {
+		return taskContainer{}, missing
 	}
-	return slices.MaxFunc(tasks, func(a, b *controlv1.TaskView) int {
-		return cmp.Or(cmp.Compare(runs(a), runs(b)), cmp.Compare(a.GetTask().GetCreatedIndex(), b.GetTask().GetCreatedIndex()))
-	}), resp.GetService(), nil
+	return slices.MaxFunc(found, func(a, b taskContainer) int {
+		return cmp.Or(cmp.Compare(runs(a.TaskView), runs(b.TaskView)), cmp.Compare(a.GetTask().GetCreatedIndex(), b.GetTask().GetCreatedIndex()))
+	}), nil
+}
+
+// containerToEnter returns a container in which a client wants to run a program or copy files. Only the managers permit
+// that, because they record it in the audit trail.
+func (s *Server) containerToEnter(ctx context.Context, ref string) (*controlv1.TaskView, error) {
+	if s.onWorker() {
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "this node is a worker: its socket serves no exec and no cp"),
+			"use the socket of a manager, or ctl exec and ctl cp")
+	}
+	c, err := findContainer(ctx, managerSource{s}, ref)
+	return c.TaskView, err
 }
 
 // runs returns 1 for a task that has not ended, and 0 for any other.
@@ -168,17 +157,17 @@ func runs(v *controlv1.TaskView) int {
 // refuseContainer refuses to change a container. Clients that wait for the end of a container expect to hear
 // that it does not exist. Terraform removes the containers of a removed service, which the nodes do anyway.
 func (s *Server) refuseContainer(r *http.Request) (response, error) {
-	v, svc, err := s.container(r.Context(), r.PathValue("id"))
+	v, err := findContainer(r.Context(), s.source(), r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}
-	if svc.GetService().GetRemoving() {
+	if v.service.GetService().GetRemoving() {
 		return response{}, rpc.Errorf(errdefs.ErrNotFound, "No such container: %s", rpc.OneLine(r.PathValue("id"), 100))
 	}
 	hint := "docker service update " + v.GetServiceName() + " changes all its containers"
 	switch action := r.PathValue("action"); {
 	case action == "kill" && r.URL.Query().Get("signal") != "":
-		hint = "docker exec " + taskName(v) + " kill -s SIGNAL 1"
+		hint = "docker exec " + taskName(v.TaskView) + " kill -s SIGNAL 1"
 	case action == "kill", action == "restart":
 		hint = "docker service update --force " + v.GetServiceName()
 	case action == "stop", r.Method == http.MethodDelete:
@@ -192,7 +181,7 @@ func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 	spec := t.Spec.ContainerSpec
 	out := container.Summary{
 		ID: t.ID, Names: []string{"/" + containerName(v)}, Image: spec.Image, Command: strings.Join(slices.Concat(spec.Command, spec.Args), " "),
-		Created: t.CreatedAt.Unix(), Ports: []container.PortSummary{}, Labels: containerLabels(v, spec),
+		Created: t.CreatedAt.Unix(), Ports: []container.PortSummary{}, Labels: containerLabels(v, spec.Labels),
 		NetworkSettings: &container.NetworkSettingsSummary{Networks: endpointsOf(t)}, Mounts: mountPoints(spec.Mounts),
 	}
 	out.State, out.Status = containerState(v.GetTask().GetStatus(), time.Now())
@@ -212,13 +201,13 @@ func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 const swarmLabel = "com.docker.swarm."
 
 // containerLabels returns the labels of a container and those by which scripts find the containers of a service.
-func containerLabels(v *controlv1.TaskView, spec *swarm.ContainerSpec) map[string]string {
+func containerLabels(v *controlv1.TaskView, own map[string]string) map[string]string {
 	t := v.GetTask()
 	labels := map[string]string{
 		swarmLabel + "task": "", swarmLabel + "task.id": idText(t.GetId()), swarmLabel + "task.name": containerName(v), swarmLabel + "node.id": idText(t.GetNode()),
 		swarmLabel + "service.id": idText(t.GetService()), swarmLabel + "service.name": v.GetServiceName(),
 	}
-	maps.Copy(labels, spec.Labels)
+	maps.Copy(labels, own)
 	return labels
 }
 

@@ -25,30 +25,16 @@ func (s *Server) watchEvents(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	stream, err := s.api.WatchEvents(r.Context(), req)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	if _, err = stream.Recv(); err != nil { // the first message has no events
-		writeError(w, err)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(http.StatusOK)
-	enc, flusher := json.NewEncoder(w), http.NewResponseController(w)
-	for {
-		_ = flusher.Flush() // fails if the client has disconnected, which ends the stream
-		m, err := stream.Recv()
-		if err != nil {
-			return // the client sees the end of the stream
-		}
-		for _, v := range m.GetEvents() {
-			if e, known := dockerEvent(m.GetAt(), v); known && f.matchEvent(e) {
-				_ = enc.Encode(withOldFields(e)) // as above
+	answer, enc := streamedAnswer{w: w, contentType: "application/json"}, json.NewEncoder(w)
+	answer.end(s.source().watchEvents(r.Context(), req, func(batch []events.Message) error {
+		answer.begin()
+		for _, e := range batch {
+			if f.matchEvent(e) {
+				_ = enc.Encode(withOldFields(e)) // fails if the client has disconnected, as flush does
 			}
 		}
-	}
+		return answer.flush()
+	}))
 }
 
 func readEventsRequest(r *http.Request) (filters, *controlv1.WatchEventsRequest, error) {
@@ -81,6 +67,9 @@ func readTime(r *http.Request, name string) (int64, error) {
 	}
 	return 0, rpc.Errorf(errdefs.ErrInvalidArgument, "%s %q: want seconds since 1970", name, rpc.OneLine(text, 40))
 }
+
+// containerScope is the scope of the events of containers.
+const containerScope = "local"
 
 // eventTypes are the types of events that clients know and the swarm has.
 var eventTypes = []events.Type{
@@ -130,7 +119,7 @@ func containerEvent(out events.Message, v *controlv1.Event) (events.Message, boo
 	if node := v.GetAttributes()["nodeid"]; node != "" { // a task without a slot, as in taskName
 		name = v.GetAttributes()["service"] + "." + node + "." + out.Actor.ID
 	}
-	out.Type, out.Scope = events.ContainerEventType, "local"
+	out.Type, out.Scope = events.ContainerEventType, containerScope
 	out.Actor.Attributes = map[string]string{
 		"name": name, "node": v.GetAttributes()["node"], swarmLabel + "task.id": out.Actor.ID, swarmLabel + "task.name": name,
 		swarmLabel + "service.name": v.GetAttributes()["service"],

@@ -89,7 +89,7 @@ func (e *executions) find(id string) (*execution, error) {
 
 // createExec records a program for a container. It starts with the next request.
 func (s *Server) createExec(r *http.Request) (response, error) {
-	v, _, err := s.container(r.Context(), r.PathValue("id"))
+	v, err := s.containerToEnter(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}

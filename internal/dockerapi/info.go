@@ -2,6 +2,7 @@ package dockerapi
 
 import (
 	"cmp"
+	"context"
 	"net/http"
 	"runtime"
 	"time"
@@ -14,6 +15,7 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
 // product is the name by which clients know the server.
@@ -37,12 +39,17 @@ func (s *Server) version(*http.Request) (response, error) {
 
 // info returns the swarm, and the manager that answers. A node whose manager cannot answer describes itself, with the reason.
 func (s *Server) info(r *http.Request) (response, error) {
-	if s.local == nil {
+	own, err := s.ownInfo(r.Context())
+	inventory, isWorker := s.inventory()
+	switch {
+	case err != nil:
+		return response{}, err
+	case own == nil:
 		return s.managerInfo(r)
-	}
-	own, err := s.local.Info(r.Context(), &localv1.InfoRequest{})
-	if err != nil || own.GetState() != localv1.State_STATE_ACTIVE || own.GetRole() != modelv1.Role_ROLE_MANAGER {
-		return response{body: nodeInfo(own)}, err
+	case inventory != nil && (isWorker || !s.permits(rpcv1.Need_NEED_VIEW)):
+		return infoWithContainers(own, inventory, isWorker)
+	case own.GetState() != localv1.State_STATE_ACTIVE || own.GetRole() != modelv1.Role_ROLE_MANAGER:
+		return response{body: nodeInfo(own)}, nil
 	}
 	resp, err := s.managerInfo(r)
 	if err == nil || statusOf(err) != http.StatusServiceUnavailable {
@@ -51,6 +58,30 @@ func (s *Server) info(r *http.Request) (response, error) {
 	info := nodeInfo(own)
 	info.Swarm.Error = err.Error()
 	return response{body: info}, nil
+}
+
+// ownInfo returns the state of the node on which the server runs, or nil if it runs on none.
+func (s *Server) ownInfo(ctx context.Context) (*localv1.InfoResponse, error) {
+	switch {
+	case s.own != nil:
+		return s.own.Info(), nil
+	case s.local != nil:
+		return s.local.Info(ctx, &localv1.InfoRequest{})
+	}
+	return nil, nil
+}
+
+// infoWithContainers describes a node and counts its containers. It has nothing about the swarm that the role discovery may not see.
+func infoWithContainers(own *localv1.InfoResponse, inventory Inventory, isWorker bool) (response, error) {
+	all, err := inventory.Tasks()
+	info := nodeInfo(own)
+	info.Swarm.ControlAvailable = !isWorker
+	info.Containers, info.ContainersRunning = len(all), 0
+	for _, v := range all {
+		info.ContainersRunning += runs(v)
+	}
+	info.ContainersStopped = info.Containers - info.ContainersRunning
+	return response{body: info}, err
 }
 
 func (s *Server) managerInfo(r *http.Request) (response, error) {

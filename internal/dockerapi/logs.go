@@ -1,6 +1,7 @@
 package dockerapi
 
 import (
+	"context"
 	"encoding/binary"
 	"io"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // maxLine limits the memory for the parts of a line, and maxParts that for those of all tasks. A line that exceeds
@@ -30,7 +32,7 @@ func (s *Server) serviceLogs(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	s.sendLogs(w, r, r.PathValue("id"), v.GetTemplate().GetContainer().GetTty())
+	s.sendLogs(w, r, r.PathValue("id"), v.GetTemplate(), s.readServiceLogs)
 }
 
 func (s *Server) taskLogs(w http.ResponseWriter, r *http.Request) {
@@ -39,16 +41,31 @@ func (s *Server) taskLogs(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	s.sendLogs(w, r, idText(v.GetTask().GetId()), templateOf(v.GetTask(), svc).GetContainer().GetTty())
+	s.sendLogs(w, r, idText(v.GetTask().GetId()), templateOf(v.GetTask(), svc), s.readServiceLogs)
 }
 
 func (s *Server) containerLogs(w http.ResponseWriter, r *http.Request) {
-	v, svc, err := s.container(r.Context(), r.PathValue("id"))
+	src := s.source()
+	c, err := findContainer(r.Context(), src, r.PathValue("id"))
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	s.sendLogs(w, r, idText(v.GetTask().GetId()), templateOf(v.GetTask(), svc).GetContainer().GetTty())
+	s.sendLogs(w, r, c.id(), c.template(), func(ctx context.Context, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error {
+		return src.readLogs(ctx, c, req, send)
+	})
+}
+
+// A logReader passes the output that req names to send.
+type logReader func(ctx context.Context, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error
+
+// readServiceLogs is the logReader that calls the managers.
+func (s *Server) readServiceLogs(ctx context.Context, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error {
+	stream, err := s.api.ReadServiceLogs(ctx, req)
+	if err != nil {
+		return err
+	}
+	return receiveAll(stream, send)
 }
 
 // streamType returns the content type of output. That of a terminal has no frames.
@@ -59,31 +76,21 @@ func streamType(terminal bool) string {
 	return "application/vnd.docker.multiplexed-stream"
 }
 
-// sendLogs sends the output of tasks. With a terminal, lines are sent without frames.
-func (s *Server) sendLogs(w http.ResponseWriter, r *http.Request, ref string, terminal bool) {
+// sendLogs sends the output of tasks with a template. If that has a terminal, lines are sent without frames.
+func (s *Server) sendLogs(w http.ResponseWriter, r *http.Request, ref string, template *modelv1.TaskTemplate, read logReader) {
 	req, err := readLogsRequest(r, ref)
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	stream, err := s.api.ReadServiceLogs(r.Context(), req)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	m, err := stream.Recv()
-	if err != nil && err != io.EOF { //nolint:errorlint // gRPC returns it as it is
-		writeError(w, err)
-		return
-	}
-	w.Header().Set("Content-Type", streamType(terminal))
-	w.WriteHeader(http.StatusOK)
+	terminal := template.GetContainer().GetTty()
 	out := &logWriter{
 		w: w, raw: terminal, stdout: isSet(r, "stdout"), stderr: isSet(r, "stderr"), timestamps: isSet(r, "timestamps"), details: isSet(r, "details"),
 		tasks: map[string]*controlv1.LogTask{}, parts: map[logSource][]byte{},
 	}
-	flusher := http.NewResponseController(w)
-	for ; err == nil; m, err = stream.Recv() {
+	answer := streamedAnswer{w: w, contentType: streamType(terminal)}
+	answer.end(read(r.Context(), req, func(m *controlv1.ReadServiceLogsResponse) error {
+		answer.begin()
 		for _, t := range m.GetTasks() {
 			out.tasks[string(t.GetId())] = t
 		}
@@ -93,8 +100,8 @@ func (s *Server) sendLogs(w http.ResponseWriter, r *http.Request, ref string, te
 		for _, text := range m.GetWarnings() { // the protocol has no place for them
 			s.log.LogAttrs(r.Context(), slog.LevelWarn, "log lines are missing", slog.String("ref", ref), slog.String("reason", text))
 		}
-		_ = flusher.Flush() // fails if the client has disconnected, which ends the stream
-	}
+		return answer.flush()
+	}))
 }
 
 func readLogsRequest(r *http.Request, ref string) (*controlv1.ReadServiceLogsRequest, error) {

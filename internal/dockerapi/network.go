@@ -44,7 +44,7 @@ func (s *Server) listNetworks(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	all, err := s.networks(r.Context())
+	all, err := s.source().networks(r.Context())
 	if err != nil {
 		return response{}, err
 	}
@@ -78,33 +78,32 @@ func (s *Server) getNetwork(r *http.Request) (response, error) {
 		n, _ := predefined(ref)
 		return response{body: network.Inspect{Network: n, Containers: map[string]network.EndpointResource{}}}, nil
 	}
-	resp, err := s.api.GetNetwork(r.Context(), &controlv1.GetNetworkRequest{Ref: ref})
+	src := s.source()
+	n, err := src.network(r.Context(), ref)
 	if isolated, ok := predefined(ref); ok && errdefs.IsNotFound(err) {
 		return response{body: network.Inspect{Network: isolated, Containers: map[string]network.EndpointResource{}}}, nil
 	}
 	if err != nil {
 		return response{}, err
 	}
-	if resp.GetNetwork().GetRemoving() {
+	if n.GetRemoving() {
 		return response{}, notFound("network", ref)
 	}
-	out := network.Inspect{Network: dockerNetwork(resp.GetNetwork())}
-	if out.Containers, err = s.containersIn(r.Context(), resp.GetNetwork()); err == nil && isSet(r, "verbose") {
-		out.Services, err = s.servicesIn(r.Context(), resp.GetNetwork())
+	out := network.Inspect{Network: dockerNetwork(n)}
+	if out.Containers, err = containersIn(r.Context(), src, n); err == nil && isSet(r, "verbose") {
+		out.Services, err = s.servicesIn(r.Context(), n)
 	}
 	return response{body: out}, err
 }
 
 // containersIn returns the containers with an address in a network by id: those of the nodes whose containers the server
 // lists.
-func (s *Server) containersIn(ctx context.Context, n *modelv1.Network) (map[string]network.EndpointResource, error) {
-	where := s.listedNodes()
-	where.Networks = []string{idText(n.GetId())}
-	tasks, err := s.tasks(ctx, where)
+func containersIn(ctx context.Context, src source, n *modelv1.Network) (map[string]network.EndpointResource, error) {
+	tasks, err := src.tasksIn(ctx, n)
 	out := map[string]network.EndpointResource{}
 	for _, v := range tasks {
 		for _, a := range v.GetTask().GetAttachments() {
-			if !slices.Equal(a.GetNetwork(), n.GetId()) || !hasContainer(v.GetTask()) {
+			if !slices.Equal(a.GetNetwork(), n.GetId()) || !hasContainer(v.GetTask()) || len(a.GetAddress()) == 0 {
 				continue
 			}
 			id, address := idText(v.GetTask().GetId()), addressIn(a, []*controlv1.NetworkSummary{{Subnets: n.GetSubnets()}})

@@ -1,8 +1,9 @@
 // Package dockerapi serves Docker's Engine API for a swarm, so that the docker command and other
 // clients of Docker can use it.
 //
-// It translates the requests into calls of the control API, and the answers back. It decides nothing:
-// the managers check each request and the permissions of the caller. It stores nothing but the exit codes of
+// It translates the requests into calls of the control API, and the answers back. The managers check
+// each request and the permissions of the caller. In the daemon of a worker, an [Inventory] does so for the requests
+// that read the node's containers. The package stores nothing but the exit codes of
 // programs in containers. Whoever opens the listener decides who may connect to it.
 //
 // Invariant: a request with a setting of Docker that the swarm does not have is refused by the name of the
@@ -54,8 +55,9 @@ type Config struct {
 	// Role is the role of that user. Zero means all permissions. The server uses it only to avoid calls
 	// that the managers would refuse.
 	Role modelv1.UserRole
-	// OwnNode limits the list of containers to those of the manager that answers, as a Docker daemon does.
-	OwnNode bool
+	// Node is set if the server runs in the daemon of a node. It then lists only the containers of that node, as a Docker
+	// daemon does.
+	Node Node
 	// CheckLogin asks a registry whether it accepts credentials. Its errors do not quote them. If nil,
 	// "docker login" accepts all credentials.
 	CheckLogin func(ctx context.Context, auth *modelv1.RegistryAuth) error
@@ -68,7 +70,7 @@ type Server struct {
 	api        controlv1.ControlClient
 	local      localv1.LocalClient
 	role       modelv1.UserRole
-	ownNode    bool
+	own        Node
 	checkLogin func(ctx context.Context, auth *modelv1.RegistryAuth) error
 	log        *slog.Logger
 	execs      executions
@@ -77,7 +79,7 @@ type Server struct {
 
 // New returns a server. Call Serve to start it.
 func New(cfg Config) *Server {
-	return &Server{api: cfg.Control, local: cfg.Local, role: cfg.Role, ownNode: cfg.OwnNode, checkLogin: cfg.CheckLogin, log: cfg.Log, bodies: make(chan struct{}, maxBodies)}
+	return &Server{api: cfg.Control, local: cfg.Local, role: cfg.Role, own: cfg.Node, checkLogin: cfg.CheckLogin, log: cfg.Log, bodies: make(chan struct{}, maxBodies)}
 }
 
 // permits reports whether the user has a permission.
@@ -127,7 +129,7 @@ func (s *Server) Handler() http.Handler {
 // routes returns the handlers of all requests.
 func (s *Server) routes() map[string]http.Handler {
 	all := map[string]http.Handler{
-		"GET /_ping":                   http.HandlerFunc(ping),
+		"GET /_ping":                   http.HandlerFunc(s.ping),
 		"GET /events":                  http.HandlerFunc(s.watchEvents),
 		"GET /services/{id}/logs":      http.HandlerFunc(s.serviceLogs),
 		"GET /tasks/{id}/logs":         http.HandlerFunc(s.taskLogs),
@@ -266,10 +268,13 @@ func checkVersion(major, minor string) error {
 func apiVersion(minor int) string { return "1." + strconv.Itoa(minor) }
 
 // ping answers without a call, because clients send it before each request.
-func ping(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) ping(w http.ResponseWriter, _ *http.Request) {
 	h := w.Header()
 	h.Set("Docker-Experimental", "false")
 	h.Set("Swarm", "active/manager")
+	if s.onWorker() {
+		h.Set("Swarm", "active/worker")
+	}
 	h.Set("Cache-Control", "no-cache, no-store, must-revalidate")
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	_, _ = io.WriteString(w, "OK") // fails if the client has disconnected
@@ -306,4 +311,32 @@ func writeJSON(w http.ResponseWriter, status int, body any) {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	_ = enc.Encode(body) // fails if the client has disconnected
+}
+
+// A streamedAnswer is an answer of many parts. Until the first part, an error can replace it.
+type streamedAnswer struct {
+	w           http.ResponseWriter
+	contentType string
+	begun       bool
+}
+
+// begin writes the header, unless that has happened.
+func (a *streamedAnswer) begin() {
+	if !a.begun {
+		a.begun = true
+		a.w.Header().Set("Content-Type", a.contentType)
+		a.w.WriteHeader(http.StatusOK)
+	}
+}
+
+// flush sends what was written. It fails if the client has disconnected.
+func (a *streamedAnswer) flush() error { return http.NewResponseController(a.w).Flush() }
+
+// end ends the answer. After the first part, a client sees an error only as the end of the stream.
+func (a *streamedAnswer) end(err error) {
+	if err != nil && !a.begun {
+		writeError(a.w, err)
+		return
+	}
+	a.begin()
 }

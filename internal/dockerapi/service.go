@@ -220,6 +220,7 @@ func (s *Server) readUpdate(r *http.Request, req *controlv1.UpdateServiceRequest
 	if err != nil {
 		return nil, err
 	}
+	keepReplicas(want.spec, sent.Mode, now.GetService().GetSpec())
 	cluster, err := s.checkManagers(r.Context(), "service update")
 	if err != nil {
 		return nil, err

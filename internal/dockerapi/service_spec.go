@@ -111,7 +111,7 @@ func (s serviceSpec) toDocker() swarm.ServiceSpec {
 	return out
 }
 
-// setMode sets the mode. A number that is missing is 1, also in an update, as in Docker.
+// setMode sets the mode. A number that is missing is 1, but see keepReplicas.
 func setMode(s *modelv1.ServiceSpec, m swarm.ServiceMode) {
 	switch {
 	case m.Global != nil:

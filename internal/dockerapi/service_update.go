@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -29,6 +30,14 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	req.NetworksRm, req.NetworksAdd = networkChanges(v, want.networks)
 	ignoreNoNewPrivileges(req, v.GetTemplate())
 	return nil
+}
+
+// keepReplicas keeps the number of replicas if an update has none, as "docker stack deploy" sends a service without one.
+// Docker sets it to 1, and so undoes each "service scale".
+func keepReplicas(want *modelv1.ServiceSpec, sent swarm.ServiceMode, stored *modelv1.ServiceSpec) {
+	if r := want.GetReplicated(); r != nil && stored.GetReplicated() != nil && (sent.Replicated == nil || sent.Replicated.Replicas == nil) {
+		r.Replicas = stored.GetReplicated().GetReplicas()
+	}
 }
 
 // mergeChanges applies the differences between shown and want to stored.

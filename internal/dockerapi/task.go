@@ -176,11 +176,11 @@ func dockerTask(v *controlv1.TaskView, svc *controlv1.ServiceView) swarm.Task {
 		out.JobIteration = &swarm.Version{Index: t.GetRun()}
 	}
 	for _, a := range t.GetAttachments() {
+		attachment := swarm.NetworkAttachment{Network: attachedNetwork(a.GetNetwork(), svc.GetNetworks())}
 		if address := addressIn(a, svc.GetNetworks()); address.IsValid() {
-			out.NetworksAttachments = append(out.NetworksAttachments, swarm.NetworkAttachment{
-				Network: attachedNetwork(a.GetNetwork(), svc.GetNetworks()), Addresses: []netip.Prefix{address},
-			})
+			attachment.Addresses = []netip.Prefix{address}
 		}
+		out.NetworksAttachments = append(out.NetworksAttachments, attachment)
 	}
 	if len(t.GetAttachments()) == 0 {
 		out.NetworksAttachments = hostAttachment(v.GetNodeAddress())

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skep-project/skep/internal/ps"
 	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // defaultColumns are the options of ps that clients get without options.
@@ -21,13 +20,14 @@ func (s *Server) listProcesses(r *http.Request) (response, error) {
 	if options := r.URL.Query().Get("ps_args"); options != "" && options != defaultColumns {
 		return response{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "top: options of ps: not served by this version"), "ctl top --format chooses the columns")
 	}
-	v, _, err := s.container(r.Context(), r.PathValue("id"))
+	src := s.source()
+	v, err := findContainer(r.Context(), src, r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}
-	resp, err := s.api.ListProcesses(r.Context(), &controlv1.ListProcessesRequest{Ref: idText(v.GetTask().GetId())})
+	processes, err := src.processes(r.Context(), v)
 	out, now := container.TopResponse{Titles: []string{"UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"}, Processes: [][]string{}}, time.Now()
-	for _, p := range resp.GetProcesses() {
+	for _, p := range processes {
 		c := ps.ColumnsOf(p, now)
 		out.Processes = append(out.Processes, []string{fmt.Sprint(c.UID), fmt.Sprint(c.PID), fmt.Sprint(c.PPID), fmt.Sprint(c.C), c.STime, c.TTY, c.Time, c.CMD})
 	}

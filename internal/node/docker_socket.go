@@ -9,10 +9,15 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/agent"
+	"github.com/skep-project/skep/agent/access"
+	"github.com/skep-project/skep/agent/inventory"
 	"github.com/skep-project/skep/internal/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -52,8 +57,8 @@ func (n *Node) logDockerFailure(ctx context.Context, d DockerSocket, err error) 
 		slog.String("path", d.Path), slog.Any("err", err))
 }
 
-// serveDocker serves Docker's API at a socket until ctx ends. The calls go through the node's own server,
-// which checks the role of the socket.
+// serveDocker serves Docker's API at a socket until ctx ends. Calls of the control API go through the node's own
+// server, which checks the role of the socket.
 func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 	calls, own, err := rpc.RoleSocket(d.Path, d.Role)
 	if err != nil {
@@ -61,11 +66,39 @@ func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 		return
 	}
 	defer calls.Close()
-	api := dockerapi.New(dockerapi.Config{Control: controlv1.NewControlClient(calls), Role: d.Role, OwnNode: true, Log: n.cfg.Log})
+	api := dockerapi.New(dockerapi.Config{Control: controlv1.NewControlClient(calls), Role: d.Role, Node: dockerNode{n, d.Role}, Log: n.cfg.Log})
 	g, serving := errgroup.WithContext(ctx)
 	g.Go(func() error { return n.server.ServeUnix(own) })
 	g.Go(func() error { return errors.Join(api.Serve(serving, d.Listener), own.Close()) })
 	if err := g.Wait(); err != nil {
 		n.logDockerFailure(ctx, d.DockerSocket, err)
 	}
+}
+
+// dockerNode is this node for the callers of a socket with Docker's API.
+type dockerNode struct {
+	node *Node
+	role modelv1.UserRole
+}
+
+func (d dockerNode) Info() *localv1.InfoResponse { return d.node.info() }
+
+func (d dockerNode) Inventory() (v dockerapi.Inventory, isManager bool) {
+	_, life, _ := d.node.get()
+	if life == nil {
+		return nil, false
+	}
+	isManager = life.isManager() && life.hasLog() // after a demotion, the certificate changes later than the role
+	return inventory.Inventory{Agent: inventoryAgent{life.agent, life.access(), life}, Role: d.role}, isManager
+}
+
+// inventoryAgent combines the parts of the agent that know its containers.
+type inventoryAgent struct {
+	*agent.Agent
+	*access.Server
+	member *member
+}
+
+func (a inventoryAgent) ReadLogs(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
+	return a.member.readOutput(ctx, req, send)
 }

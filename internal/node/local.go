@@ -37,21 +37,26 @@ func (l *local) Info(ctx context.Context, _ *localv1.InfoRequest) (*localv1.Info
 	if err := requireLocal(ctx); err != nil {
 		return nil, err
 	}
-	phase, life, fault := l.node.get()
+	return l.node.info(), nil
+}
+
+// info returns the state of this daemon.
+func (n *Node) info() *localv1.InfoResponse {
+	phase, life, fault := n.get()
 	out := &localv1.InfoResponse{
-		State: phase, Hostname: l.node.cfg.Hostname, Version: version.Version, StateDir: l.node.cfg.StateDir,
-		Fips: l.node.cfg.FIPS, FipsModule: l.node.cfg.FIPSModule, LeftoverContainers: l.node.leftoverCount(),
+		State: phase, Hostname: n.cfg.Hostname, Version: version.Version, StateDir: n.cfg.StateDir,
+		Fips: n.cfg.FIPS, FipsModule: n.cfg.FIPSModule, LeftoverContainers: n.leftoverCount(),
 	}
 	if fault != nil {
 		out.Error = fault.Error()
 	}
-	l.node.describeLock(out)
+	n.describeLock(out)
 	if life != nil {
 		life.describe(out)
 	} else {
-		l.node.describeWait(out)
+		n.describeWait(out)
 	}
-	return out, nil
+	return out
 }
 
 // Init creates a cluster. With ForceNewCluster it creates one from this manager's copy of

@@ -33,10 +33,7 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 
 // streamHandlers returns the handlers for the streams that managers open to this node.
 func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
-	server := &access.Server{
-		Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node,
-		Retries: func() map[id.ID]string { return l.agent.Retries() }, IsStarting: func(task id.ID) bool { return l.agent.IsStarting(task) },
-	}
+	server := l.access()
 	return map[dispatchv1.StreamKind]streams.Handler{
 		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(l.checkNetwork),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(l.node.volumes.List),
@@ -51,6 +48,14 @@ func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS:     streams.Answer(server.Pulls),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_FROM:      accessHandler(server.CopyFrom),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_TO:        accessHandler(server.CopyTo),
+	}
+}
+
+// access returns the server with which users look into the containers of this node.
+func (l *member) access() *access.Server {
+	return &access.Server{
+		Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node,
+		Retries: func() map[id.ID]string { return l.agent.Retries() }, IsStarting: func(task id.ID) bool { return l.agent.IsStarting(task) },
 	}
 }
 

@@ -4,12 +4,17 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
 // roleBuffer is the size of the buffers between the two ends of a connection in this process.
@@ -57,8 +62,21 @@ type roleConn struct {
 }
 
 // authoriseSocket checks the role of a caller on a socket. The socket for ctl has none and permits everything.
-func authoriseSocket(c *call) error {
-	role, p := c.caller.UserRole, c.method.policy
+func authoriseSocket(c *call) error { return checkSocketPolicy(c.caller.UserRole, c.method.policy) }
+
+// CheckSocketRole returns the error with which a server refuses a method, by its full gRPC name, on a socket with a role.
+// It is for a daemon that answers such a request without the call.
+func CheckSocketRole(role modelv1.UserRole, method string) error {
+	name := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
+	if err != nil || !IsRole(role) {
+		return Errorf(errdefs.ErrPermissionDenied, "method %s has no policy for the role %v", method, role)
+	}
+	policy, _ := proto.GetExtension(found.Options(), rpcv1.E_Policy).(*rpcv1.Policy) // without one, no role has the need
+	return checkSocketPolicy(role, policy)
+}
+
+func checkSocketPolicy(role modelv1.UserRole, p *rpcv1.Policy) error {
 	switch {
 	case role == modelv1.UserRole_USER_ROLE_UNSPECIFIED:
 		return nil

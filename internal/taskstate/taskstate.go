@@ -70,6 +70,11 @@ func Join(a, b *modelv1.TaskStatus) *modelv1.TaskStatus {
 	return b
 }
 
+// HasContainer reports whether a task has a container, or had one that has exited.
+func HasContainer(status *modelv1.TaskStatus) bool {
+	return status.GetState() == Starting || status.GetState() == Running || status != nil && status.ExitCode != nil
+}
+
 // UnknownSince returns the time (Unix nanoseconds of log time) since which the state of a
 // task is unknown, because its node is lost. It returns 0 if the state is known. The
 // state of a task that has ended stays known.

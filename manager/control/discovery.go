@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -41,19 +42,8 @@ func discoveredService(v *controlv1.ServiceView) *controlv1.ServiceView {
 			VirtualAddresses: s.GetVirtualAddresses(), Job: s.GetJob(),
 			Spec: &modelv1.ServiceSpec{Name: spec.GetName(), Labels: spec.GetLabels(), Mode: spec.GetMode(), EndpointMode: spec.GetEndpointMode(), Ports: spec.GetPorts()},
 		},
-		Template: discoveredTemplate(v.GetTemplate()), PreviousTemplate: discoveredTemplate(v.GetPreviousTemplate()), Networks: v.GetNetworks(),
-		Running: v.GetRunning(), Desired: v.GetDesired(), Completed: v.GetCompleted(), Completions: v.GetCompletions(), NextRun: v.GetNextRun(),
-	}
-}
-
-func discoveredTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
-	if t == nil {
-		return nil
-	}
-	return &modelv1.TaskTemplate{
-		Container: &modelv1.ContainerSpec{Image: t.GetContainer().GetImage(), Labels: t.GetContainer().GetLabels()},
-		Networks:  t.GetNetworks(), HostPorts: t.GetHostPorts(),
-		Defaults: t.GetDefaults(), // without it, clients would show the restrictions of version 0
+		Template: clusterspec.DiscoveredTemplate(v.GetTemplate()), PreviousTemplate: clusterspec.DiscoveredTemplate(v.GetPreviousTemplate()),
+		Networks: v.GetNetworks(), Running: v.GetRunning(), Desired: v.GetDesired(), Completed: v.GetCompleted(), Completions: v.GetCompletions(), NextRun: v.GetNextRun(),
 	}
 }
 

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -194,29 +191,9 @@ func logTask(snap *store.Snapshot, task id.ID) *controlv1.LogTask {
 	if t := snap.Task(task); t != nil {
 		out.Service, out.Slot, out.Node = t.Service.Bytes(), t.Slot, t.Node.Bytes()
 		out.ServiceName, out.NodeName = snap.Service(t.Service).GetSpec().GetName(), nodeName(snap.Node(t.Node))
-		out.Attributes = logAttributes(snap, t)
+		out.Attributes = exec.LogDetails(specOf(snap, t))
 	}
 	return out
-}
-
-// logAttributes returns the tag and the labels that the log driver of a task selects, in Docker's format.
-func logAttributes(snap *store.Snapshot, t *store.Task) string {
-	spec, template := snap.Service(t.Service).GetSpec(), snap.Revision(t.Service, t.Revision).GetTemplate()
-	tag, labels, err := exec.LogAttributes(exec.Spec{
-		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
-		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: snap.Node(t.Node).GetDescription().GetHostname(),
-	})
-	if err != nil {
-		return "" // a label of the service that the tag needs was removed after the task had started
-	}
-	if tag != "" {
-		labels["tag"] = tag
-	}
-	var parts []string
-	for _, name := range slices.Sorted(maps.Keys(labels)) {
-		parts = append(parts, url.QueryEscape(name)+"="+url.QueryEscape(labels[name]))
-	}
-	return strings.Join(parts, ",")
 }
 
 func (r *logStream) warn(text string) error {

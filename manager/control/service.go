@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -28,8 +29,8 @@ func serviceView(snap *store.Snapshot, v *modelv1.Service, lost int) *controlv1.
 	count := snap.ServiceCount(x)
 	view := &controlv1.ServiceView{
 		Service:          withoutAuths(v),
-		Template:         withoutPasswords(snap.Revision(x, v.GetTarget()).GetTemplate()),
-		PreviousTemplate: withoutPasswords(snap.Revision(x, v.GetPrevious()).GetTemplate()),
+		Template:         exec.VisibleTemplate(snap.Revision(x, v.GetTarget()).GetTemplate()),
+		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, v.GetPrevious()).GetTemplate()),
 		Desired:          v.GetSpec().GetReplicated().GetReplicas(),
 		Running:          uint64(count.Running - lost), //nolint:gosec // lost is at most count.Running
 	}
@@ -248,10 +249,17 @@ func editable(snap *store.Snapshot, x id.ID, msg *controlv1.UpdateServiceRequest
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s is being removed", msg.GetRef())
 	case msg.GetVersion() == 0 && !msg.GetRollback():
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: the version that the change is based on is missing", msg.GetRef())
-	case msg.GetVersion() != 0 && msg.GetVersion() != have:
+	case msg.GetVersion() != 0 && !hasSettingsOf(v, msg.GetVersion()):
 		return nil, outOfSequence("service "+msg.GetRef(), have, msg.GetVersion())
 	}
 	return v, nil
+}
+
+// hasSettingsOf reports whether a service has the settings that it had at a version. The runs of a job change its version,
+// and no client can avoid them.
+func hasSettingsOf(v *modelv1.Service, version uint64) bool {
+	have := v.GetMeta().GetVersion()
+	return version == have || v.GetEditedAfter() != 0 && v.GetEditedAfter() < version && version < have
 }
 
 // editService applies msg to v, a copy of the service.

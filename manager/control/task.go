@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -71,6 +72,8 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		v.StateSince = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
+		} else if msg.GetTemplates() {
+			v.Template = exec.VisibleTaskTemplate(specOf(snap, t))
 		}
 		if !p.addItem(t.ID.Bytes(), v) {
 			break
@@ -124,5 +127,15 @@ func forEachUnique[K comparable, V any](keys []K, of func(K) iter.Seq[V], yield 
 				return
 			}
 		}
+	}
+}
+
+// specOf returns the values that the agent of a task has for placeholders.
+func specOf(snap *store.Snapshot, t *store.Task) exec.Spec {
+	spec, host := snap.Service(t.Service).GetSpec(), snap.Node(t.Node).GetDescription()
+	return exec.Spec{
+		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: snap.Revision(t.Service, t.Revision).GetTemplate(),
+		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(),
+		NodeHostname: host.GetHostname(), NodeOS: host.GetOs(), NodeArchitecture: host.GetArchitecture(),
 	}
 }

@@ -2,28 +2,10 @@ package control
 
 import (
 	"maps"
-	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// withoutPasswords returns a template as users may see it: without the passwords of its volumes, and without
-// the fields that only managers set.
-func withoutPasswords(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
-	if !slices.ContainsFunc(t.GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return m.GetCheckOptions() || m.GetWaitForPin() || exec.HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
-	}) {
-		return t
-	}
-	t = proto.CloneOf(t)
-	for _, m := range t.GetContainer().GetMounts() {
-		m.VolumeOptions, m.CheckOptions, m.WaitForPin = exec.VisibleVolumeOptions(m.GetVolumeOptions()), false, false
-	}
-	return t
-}
 
 // restorePasswords completes a template that a client has read without the passwords, and changed. known
 // are the templates that it may have read, the newest first. The caller must own next.

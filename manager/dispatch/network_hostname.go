@@ -21,8 +21,8 @@ func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTempl
 	spec := snap.Service(t.Service).GetSpec()
 	name := exec.Hostname(exec.Spec{
 		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
-		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: node.hostname,
-	}, node.system, node.architecture)
+		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: node.hostname, NodeOS: node.system, NodeArchitecture: node.architecture,
+	})
 	if !resolvable.MatchString(name) {
 		return ""
 	}

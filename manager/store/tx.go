@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	"google.golang.org/protobuf/proto"
@@ -117,13 +118,16 @@ func (tx *Tx) PutMember(m *modelv1.Member) error {
 	return tx.write(KindMember, key, &logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: m}})
 }
 
-// PutService writes a service. It must be new or made from the object that tx read.
+// PutService writes a service, and sets edited_after of a job. It must be new or made from the object that tx read.
 func (tx *Tx) PutService(v *modelv1.Service) error {
 	if err := tx.checkBase(KindService, v.GetId(), v.GetMeta()); err != nil {
 		return err
 	}
 	v = proto.CloneOf(v)
 	v.Meta = nil
+	if isJob := v.GetSpec().GetReplicatedJob() != nil || v.GetSpec().GetGlobalJob() != nil; isJob && tx.FeatureLevel() >= featurelevel.Third {
+		v.EditedAfter = tx.base.Index()
+	}
 	return tx.write(KindService, v.GetId(), &logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 }
 

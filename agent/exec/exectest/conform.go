@@ -147,8 +147,8 @@ func lifecycle(t *testing.T, r *conformanceRun) {
 		t.Fatal("a prepared container is not listed")
 	}
 	wantListed(t, l, false, false)
-	if l.ID != c.ContainerID() || l.Service != s.Service || l.CreatedIndex != s.CreatedIndex {
-		t.Errorf("listed %+v, want id %s service %s index %d", l, c.ContainerID(), s.Service, s.CreatedIndex)
+	if l.ID != c.ContainerID() || l.Service != s.Service || l.CreatedIndex != s.CreatedIndex || l.CreatedAt.IsZero() {
+		t.Errorf("listed %+v, want id %s service %s index %d and the time of its creation", l, c.ContainerID(), s.Service, s.CreatedIndex)
 	}
 	must(t, "start", c.Start(r.ctx))
 	if l, _ = r.listed(t, s.Task); l.Exit != nil {

@@ -14,6 +14,7 @@ type container struct {
 	network *Network
 	started bool
 	running bool
+	created time.Time
 	since   time.Time        // the time of the start
 	health  exec.HealthState // as SaveHealth stored it
 	lost    bool             // it ran, and its exit is unknown
@@ -48,7 +49,7 @@ func (c *container) end(exit exec.Exit) bool {
 func (c *container) listed() exec.Container {
 	l := exec.Container{
 		Task: c.spec.Task, Service: c.spec.Service, ID: containerID(c.spec),
-		CreatedIndex: c.spec.CreatedIndex, Started: c.started, Running: c.running,
+		CreatedIndex: c.spec.CreatedIndex, CreatedAt: c.created, Started: c.started, Running: c.running,
 		AwaitsHealth: c.check() != nil && !c.health.Healthy,
 	}
 	if c.exit != nil {
@@ -109,7 +110,9 @@ func (c *controller) Prepare(ctx context.Context) error {
 	}
 	delete(c.host.remnants, c.spec.Task)
 	if c.host.containers[c.spec.Task] == nil {
-		c.host.containers[c.spec.Task] = &container{spec: c.spec, network: c.host.network, update: make(chan struct{}), processes: make(map[string]*process)}
+		c.host.containers[c.spec.Task] = &container{
+			spec: c.spec, network: c.host.network, created: time.Now(), update: make(chan struct{}), processes: make(map[string]*process),
+		}
 	}
 	return nil
 }

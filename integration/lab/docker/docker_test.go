@@ -41,19 +41,30 @@ const (
 	viewerSocket    = "/run/skep/docker/viewer.sock"
 )
 
+// restartWithSockets restarts the daemon of a host with these sockets.
+func (s stage) restartWithSockets(host string) {
+	s.Helper()
+	if err := s.Hosts[host].StopDaemon(s.Ctx); err != nil {
+		s.Fatal(err)
+	}
+	s.startWithSockets(host)
+}
+
+func (s stage) startWithSockets(host string) {
+	s.Helper()
+	if err := s.Hosts[host].StartDaemon(s.Ctx, "--docker-socket", discoverySocket+",role=discovery", "--docker-socket", viewerSocket+",role=viewer"); err != nil {
+		s.Fatal(err)
+	}
+}
+
 func TestClientsOfDockersAPI(t *testing.T) {
 	program, err := exec.LookPath(cmp.Or(os.Getenv("SKEP_DOCKER"), "docker"))
 	if err != nil {
 		t.Skip("there is no docker command")
 	}
 	s := stage{fixture.NewSwarm(t, "m1", "w1"), program}
-	m1 := s.Hosts["m1"]
-	if err := m1.StopDaemon(s.Ctx); err != nil {
-		t.Fatal(err)
-	}
-	if err := m1.StartDaemon(s.Ctx, "--docker-socket", discoverySocket+",role=discovery", "--docker-socket", viewerSocket+",role=viewer"); err != nil {
-		t.Fatal(err)
-	}
+	s.restartWithSockets("m1")
+	s.restartWithSockets("w1")
 	s.Until("m1", "ctl node ls", "Leader")
 	s.Must("m1", `nohup ctl context serve --docker unix:///run/docker.sock >/tmp/serve 2>&1 </dev/null &`)
 	s.Until("m1", s.client()+"node ls", "m1")
@@ -66,7 +77,8 @@ func TestClientsOfDockersAPI(t *testing.T) {
 		run  func(stage)
 	}{
 		{"objects", objects}, {"services", services}, {"containers", containers}, {"files", files}, {"programs", programs}, {"discovery", discovery},
-		{"viewer", viewer}, {"newest", newest}, {"stacks", stacks}, {"swarm", swarm}, {"events", events}, {"removal", removal},
+		{"viewer", viewer}, {"newest", newest}, {"stacks", stacks}, {"swarm", swarm}, {"events", events},
+		{"inspect", inspect}, {"worker", worker}, {"removal", removal},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.run(stage{s.In(t), program}) })
 	}

@@ -5283,7 +5283,10 @@ type TaskView struct {
 	NodeAddress string `protobuf:"bytes,7,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
 	// Replaces TaskStatus.at for the age of the state, if log time has jumped ahead since then. Only
 	// ListTasks sets it. 0: TaskStatus.at applies.
-	StateSince    int64 `protobuf:"varint,8,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
+	StateSince int64 `protobuf:"varint,8,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
+	// Template of the task, with the values that its node has for the placeholders. Absent: not requested, or the
+	// caller has the role discovery.
+	Template      *v1.TaskTemplate `protobuf:"bytes,9,opt,name=template,proto3" json:"template,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5374,12 +5377,21 @@ func (x *TaskView) GetStateSince() int64 {
 	return 0
 }
 
+func (x *TaskView) GetTemplate() *v1.TaskTemplate {
+	if x != nil {
+		return x.Template
+	}
+	return nil
+}
+
 type ListTasksRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *Filter                `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
 	Page   *Page                  `protobuf:"bytes,10,opt,name=page,proto3" json:"page,omitempty"`
 	// Also returns the progress of image pulls, which the manager gets from the nodes.
-	Pulls         bool `protobuf:"varint,11,opt,name=pulls,proto3" json:"pulls,omitempty"`
+	Pulls bool `protobuf:"varint,11,opt,name=pulls,proto3" json:"pulls,omitempty"`
+	// Also returns the template of each task.
+	Templates     bool `protobuf:"varint,12,opt,name=templates,proto3" json:"templates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5431,6 +5443,13 @@ func (x *ListTasksRequest) GetPage() *Page {
 func (x *ListTasksRequest) GetPulls() bool {
 	if x != nil {
 		return x.Pulls
+	}
+	return false
+}
+
+func (x *ListTasksRequest) GetTemplates() bool {
+	if x != nil {
+		return x.Templates
 	}
 	return false
 }
@@ -8487,7 +8506,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
-	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xa3\x02\n" +
+	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xdc\x02\n" +
 	"\bTaskView\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.skep.model.v1.TaskR\x04task\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1b\n" +
@@ -8497,12 +8516,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04pull\x18\x06 \x01(\v2\x1b.skep.model.v1.PullProgressR\x04pull\x12!\n" +
 	"\fnode_address\x18\a \x01(\tR\vnodeAddress\x12\x1f\n" +
 	"\vstate_since\x18\b \x01(\x03R\n" +
-	"stateSince\"\x84\x01\n" +
+	"stateSince\x127\n" +
+	"\btemplate\x18\t \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\"\xa2\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +
 	" \x01(\v2\x15.skep.control.v1.PageR\x04page\x12\x14\n" +
-	"\x05pulls\x18\v \x01(\bR\x05pulls\"s\n" +
+	"\x05pulls\x18\v \x01(\bR\x05pulls\x12\x1c\n" +
+	"\ttemplates\x18\f \x01(\bR\ttemplates\"s\n" +
 	"\x11ListTasksResponse\x12/\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x19.skep.control.v1.TaskViewR\x05tasks\x12\x10\n" +
 	"\x03now\x18\x02 \x01(\x03R\x03now\x12\x1b\n" +
@@ -9153,178 +9174,179 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	151, // 81: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	158, // 82: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
 	159, // 83: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	29,  // 84: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 85: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	84,  // 86: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	44,  // 87: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	84,  // 88: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	90,  // 89: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	92,  // 90: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	131, // 91: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	160, // 92: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	161, // 93: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	162, // 94: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	93,  // 95: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	28,  // 96: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	160, // 97: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	160, // 98: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	93,  // 99: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	93,  // 100: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	161, // 101: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	142, // 102: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	132, // 103: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	163, // 104: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 105: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	163, // 106: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	163, // 107: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	125, // 108: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	127, // 109: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	128, // 110: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	13,  // 111: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 112: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 113: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 114: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 115: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 116: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 117: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 118: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 119: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 120: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	41,  // 121: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	46,  // 122: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	48,  // 123: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	50,  // 124: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	52,  // 125: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	164, // 126: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	165, // 127: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	54,  // 128: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	56,  // 129: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	58,  // 130: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	60,  // 131: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	62,  // 132: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	64,  // 133: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	66,  // 134: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	68,  // 135: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	166, // 136: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	70,  // 137: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	167, // 138: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 139: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	168, // 140: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	169, // 141: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	170, // 142: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	171, // 143: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	72,  // 144: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	74,  // 145: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	76,  // 146: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	78,  // 147: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	172, // 148: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	80,  // 149: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	82,  // 150: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	85,  // 151: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	173, // 152: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	174, // 153: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	175, // 154: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	176, // 155: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	177, // 156: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	87,  // 157: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	178, // 158: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	94,  // 159: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	96,  // 160: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	98,  // 161: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	100, // 162: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	102, // 163: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	104, // 164: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	106, // 165: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	108, // 166: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	110, // 167: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	112, // 168: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	114, // 169: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	116, // 170: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	118, // 171: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	89,  // 172: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	120, // 173: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	122, // 174: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	124, // 175: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 176: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 177: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 178: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 179: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 180: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 181: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 182: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 183: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 184: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 185: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 186: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 187: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 188: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 189: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 190: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	43,  // 191: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	47,  // 192: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	49,  // 193: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	51,  // 194: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	53,  // 195: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	179, // 196: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	180, // 197: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	55,  // 198: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	57,  // 199: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	59,  // 200: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	61,  // 201: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	63,  // 202: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	65,  // 203: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	67,  // 204: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	69,  // 205: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	181, // 206: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	71,  // 207: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	182, // 208: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 209: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	183, // 210: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	184, // 211: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	185, // 212: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	186, // 213: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	73,  // 214: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	75,  // 215: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	77,  // 216: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	79,  // 217: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	187, // 218: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	81,  // 219: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	83,  // 220: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	86,  // 221: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	188, // 222: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	189, // 223: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	190, // 224: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	191, // 225: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	192, // 226: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	88,  // 227: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	193, // 228: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	95,  // 229: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	97,  // 230: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	99,  // 231: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	101, // 232: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	103, // 233: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	105, // 234: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	107, // 235: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	109, // 236: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	111, // 237: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	113, // 238: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	115, // 239: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	117, // 240: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	119, // 241: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	91,  // 242: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	121, // 243: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	123, // 244: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	126, // 245: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 246: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 247: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 248: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 249: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 250: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	181, // [181:251] is the sub-list for method output_type
-	111, // [111:181] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	150, // 84: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	29,  // 85: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 86: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	84,  // 87: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	44,  // 88: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	84,  // 89: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	90,  // 90: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	92,  // 91: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	131, // 92: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	160, // 93: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	161, // 94: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	162, // 95: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	93,  // 96: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	28,  // 97: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	160, // 98: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	160, // 99: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	93,  // 100: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	93,  // 101: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	161, // 102: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	142, // 103: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	132, // 104: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	163, // 105: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	28,  // 106: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	163, // 107: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	163, // 108: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	125, // 109: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	127, // 110: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	128, // 111: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	13,  // 112: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 113: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 114: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 115: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 116: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 117: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 118: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 119: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 120: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 121: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	41,  // 122: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	46,  // 123: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	48,  // 124: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	50,  // 125: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	52,  // 126: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	164, // 127: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	165, // 128: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	54,  // 129: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	56,  // 130: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	58,  // 131: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	60,  // 132: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	62,  // 133: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	64,  // 134: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	66,  // 135: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	68,  // 136: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	166, // 137: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	70,  // 138: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	167, // 139: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 140: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	168, // 141: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	169, // 142: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	170, // 143: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	171, // 144: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	72,  // 145: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	74,  // 146: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	76,  // 147: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	78,  // 148: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	172, // 149: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	80,  // 150: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	82,  // 151: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	85,  // 152: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	173, // 153: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	174, // 154: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	175, // 155: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	176, // 156: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	177, // 157: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	87,  // 158: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	178, // 159: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	94,  // 160: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	96,  // 161: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	98,  // 162: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	100, // 163: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	102, // 164: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	104, // 165: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	106, // 166: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	108, // 167: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	110, // 168: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	112, // 169: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	114, // 170: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	116, // 171: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	118, // 172: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	89,  // 173: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	120, // 174: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	122, // 175: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	124, // 176: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 177: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 178: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 179: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 180: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 181: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	14,  // 182: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 183: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 184: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 185: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 186: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 187: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 188: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 189: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 190: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 191: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	43,  // 192: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	47,  // 193: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	49,  // 194: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	51,  // 195: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	53,  // 196: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	179, // 197: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	180, // 198: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	55,  // 199: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	57,  // 200: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	59,  // 201: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	61,  // 202: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	63,  // 203: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	65,  // 204: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	67,  // 205: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	69,  // 206: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	181, // 207: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	71,  // 208: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	182, // 209: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 210: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	183, // 211: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	184, // 212: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	185, // 213: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	186, // 214: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	73,  // 215: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	75,  // 216: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	77,  // 217: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	79,  // 218: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	187, // 219: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	81,  // 220: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	83,  // 221: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	86,  // 222: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	188, // 223: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	189, // 224: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	190, // 225: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	191, // 226: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	192, // 227: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	88,  // 228: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	193, // 229: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	95,  // 230: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	97,  // 231: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	99,  // 232: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	101, // 233: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	103, // 234: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	105, // 235: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	107, // 236: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	109, // 237: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	111, // 238: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	113, // 239: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	115, // 240: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	117, // 241: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	119, // 242: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	91,  // 243: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	121, // 244: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	123, // 245: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	126, // 246: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 247: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 248: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 249: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 250: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 251: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	182, // [182:252] is the sub-list for method output_type
+	112, // [112:182] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }

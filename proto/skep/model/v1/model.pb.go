@@ -5219,8 +5219,11 @@ type Service struct {
 	// for "docker.io/library/nginx:latest". At most 16 KiB of JSON, which only the server of that API reads. It has no
 	// effect on tasks. Stored from feature level 3 on.
 	DockerSpelling []byte `protobuf:"bytes,40,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only for a job: since the versions after this one, only the reconcile loop has written the service, to record its
+	// runs. An update may be based on any of them. 0: only on the current version. Stored from feature level 3 on.
+	EditedAfter   uint64 `protobuf:"varint,41,opt,name=edited_after,json=editedAfter,proto3" json:"edited_after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
@@ -5370,6 +5373,13 @@ func (x *Service) GetDockerSpelling() []byte {
 		return x.DockerSpelling
 	}
 	return nil
+}
+
+func (x *Service) GetEditedAfter() uint64 {
+	if x != nil {
+		return x.EditedAfter
+	}
+	return 0
 }
 
 // RegistryAuth contains the credentials for one registry: a user name and password, or
@@ -8046,7 +8056,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xb8\x06\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xdb\x06\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -8065,7 +8075,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05moves\x18  \x03(\v2\x17.skep.model.v1.TaskMoveR\x05moves\x124\n" +
 	"\x16missing_volume_history\x18! \x01(\x04R\x14missingVolumeHistory\x12V\n" +
 	"\x10released_volumes\x18\" \x03(\v2+.skep.model.v1.Service.ReleasedVolumesEntryR\x0freleasedVolumes\x12'\n" +
-	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x1aB\n" +
+	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x12!\n" +
+	"\fedited_after\x18) \x01(\x04R\veditedAfter\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"\xb0\x01\n" +
