@@ -135,8 +135,11 @@ test check: ## everything CI runs (as root)
 		printf 'together%s\t%d\n' "$$([ $$failed = 0 ] || echo ' (FAILED)')" $$((SECONDS - began)) >>$(RESULTS)/phases; \
 		$(GO) run ./integration/cmd/testtable $(RESULTS); exit $$failed
 
+# The checks that run no tests. "make changed" runs them too, on all sources.
+SOURCE_CHECKS := lint proto-lint proto-current mod-current
+
 # Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority.
-CODE_PHASES    := lint proto-lint proto-current mod-current unit-code fuzz-short sim virtualtime released
+CODE_PHASES    := $(SOURCE_CHECKS) unit-code fuzz-short sim virtualtime released
 MACHINE_PHASES := lab-test cli security soak-short bench-short unit-machine
 # The managers of this suite have to be fast enough for its writers, so it runs alone.
 LAST_PHASE     := quorum
@@ -152,9 +155,9 @@ phases: build runtime $(GOTESTSUM)
 # BASE is the commit with which "make changed" compares.
 BASE ?= main
 
-changed: $(GOTESTSUM) ## lint all, and test the packages that differ from BASE (main) and those that depend on them
+changed: $(GOTESTSUM) ## check all sources, and test the packages that differ from BASE (main) and those that depend on them
 	@rm -rf $(RESULTS); packages=$$(tools/changed.sh $(BASE)); [ -n "$$packages" ] || { echo "nothing differs from $(BASE); BASE=COMMIT compares with another commit"; exit; }; \
-		$(MAKE) --no-print-directory --keep-going lint test-packages PACKAGES="$$(sed 's|^github.com/skep-project/skep/||' <<<"$$packages" | tr '\n' ' ')" && failed=0 || failed=$$?; \
+		$(MAKE) --no-print-directory --keep-going $(SOURCE_CHECKS) test-packages PACKAGES="$$(sed 's|^github.com/skep-project/skep/||' <<<"$$packages" | tr '\n' ' ')" && failed=0 || failed=$$?; \
 		$(GO) run ./integration/cmd/testtable $(RESULTS); exit $$failed
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses

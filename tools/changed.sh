@@ -4,7 +4,7 @@
 # no file differs.
 set -euo pipefail
 
-base=$(git merge-base HEAD "$1")
+base=$(git merge-base HEAD "$1") || { echo "compare with $1: no common commit; name another with \"make changed BASE=origin/main\"" >&2; exit 1; }
 files=$(git -c core.quotePath=false diff --name-only --no-renames "$base" && git -c core.quotePath=false ls-files --others --exclude-standard)
 [ -n "$files" ] || exit 0
 if grep -qxE 'go\.(mod|sum)' <<<"$files"; then

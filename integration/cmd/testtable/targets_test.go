@@ -51,6 +51,21 @@ func TestTestsOfTheRuntimeFindContainerdInAFreshClone(t *testing.T) {
 	}
 }
 
+func TestChangedRunsEveryCheckOfTheSources(t *testing.T) {
+	// Make runs lines with $(MAKE) even in a dry run, so the test reads the recipe from make's database.
+	_, recipe, _ := strings.Cut(recipes(t, "--print-data-base", "help"), "\nchanged:")
+	recipe, _, _ = strings.Cut(recipe, "\n\n")
+	if !strings.Contains(recipe, " $(SOURCE_CHECKS) ") {
+		t.Errorf("make changed leaves out checks of the sources:\n%s", recipe)
+	}
+	got := recipes(t, "--eval=.SECONDEXPANSION:", "--eval=sources: $$(SOURCE_CHECKS)", "sources")
+	for _, check := range []string{"/golangci-lint run ", "/buf lint", "tools/proto-current.sh ", " mod tidy -diff "} {
+		if !strings.Contains(got, check) {
+			t.Errorf("the checks of the sources do not run %q", check)
+		}
+	}
+}
+
 func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
 	script, err := filepath.Abs(root + "/tools/changed.sh")
 	if err != nil {
