@@ -28,6 +28,8 @@ CFSSL   := $(call pinned,cfssl)
 GOTESTSUM := $(call pinned,gotestsum)/gotestsum
 # nfpm has a main package here, so its source is part of the hash.
 NFPM    := $(CACHE)/nfpm-$(shell cat tools/nfpm/go.mod tools/nfpm/go.sum tools/nfpm/main.go | sha256sum | cut -c1-16)/nfpm
+# The runtime as an archive for the one file.
+BUNDLE  := $(RUNTIME)/bundle-$(shell sha256sum <tools/release/main.go | cut -c1-16).zip
 # Programs that use Docker's API, and the docker command.
 CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/dockerclients/go.sum tools/dockerclients/*/*.go | sha256sum | cut -c1-16)
 DOCKER  := $(or $(shell command -v docker),$(CACHE)/docker/docker)
@@ -57,13 +59,20 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 # analyzers of "go vet", which "go test" would otherwise run again.
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w
 
-.PHONY: all build static deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
+.PHONY: all build static one-file install deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
 	mod-current unit unit-code unit-machine race sim virtualtime cli released security lab lab-test quorum lab-long docs man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
 build static: ## build bin/ctl, one static binary
 	$(STATIC) -o bin/ctl ./cmd/ctl
+
+one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains containerd, its shim and runc
+	@mkdir -p bin/one-file && rm -f bin/one-file/ctl
+	cat bin/ctl $(BUNDLE) >bin/one-file/ctl && chmod 0755 bin/one-file/ctl
+
+install: one-file ## install it on this machine and start its daemon (as root)
+	bin/one-file/ctl install
 
 # --- dependencies -------------------------------------------------
 
@@ -88,6 +97,13 @@ $(RUNTIME)/.done:
 	CGO_ENABLED=1 $(GO) build -C tools/runtime -trimpath -ldflags '-s -w' -tags seccomp -o $(RUNTIME)/ \
 		github.com/opencontainers/runc
 	@touch $@
+
+# Its runc is static, because the one file runs on any distribution.
+$(BUNDLE): $(RUNTIME)/.done
+	@echo "building a static runc and packing the runtime (once; about a minute)"
+	CGO_ENABLED=1 $(GO) build -C tools/runtime -trimpath -tags seccomp,netgo,osusergo -o $(RUNTIME)/static/ \
+		-ldflags '-s -w -linkmode external -extldflags "-static -Wl,--build-id=none"' github.com/opencontainers/runc
+	CGO_ENABLED=0 $(GO) run -C tools/release . $@ $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc
 
 $(LINT):
 	@echo "building golangci-lint (once; about two minutes)"
@@ -165,7 +181,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/registry internal/dockerapi internal/durable internal/node internal/rpc internal/subprocess internal/tarcopy manager/consensus
 
 # The programs that tests on lab hosts need.
-LAB_PROGRAMS := build runtime $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
+LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
 
 # test-packages tests PACKAGES, which are directories: those of a suite as the target of the suite does.
 below   = $(filter $(1:%=%/%) $(1),$(PACKAGES))
@@ -230,7 +246,7 @@ security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)
 
 # The environment in which these tests find LAB_PROGRAMS.
-LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_NFPM=$(NFPM) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS)
+LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS)
 
 # These suites take longest, so they begin first.
 LONGEST := membership walkthrough networks upgrade
@@ -250,12 +266,12 @@ lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENT
 
 VM := $(CACHE)/vm
 
-vm-test: deb ## the Debian package on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
+vm-test: deb one-file ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
 	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh-keygen=openssh-client
 	@mkdir -p $(VM) && $(GO) build -o $(VM)/registry ./integration/vm/registry
-	integration/vm/image.sh $(VM) "$$(ls -t bin/skep_*.deb | head -n 1)"
+	integration/vm/image.sh $(VM) "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
-		{ ./test.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
+		{ ./test.sh 1 && ./one-file.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
 
 # --- other targets ---------------------------------------------------
 
@@ -274,6 +290,7 @@ deb: build runtime $(NFPM) ## build the Debian package into bin/, reproducibly
 	@packaging/deb.sh bin $(NFPM) bin
 
 deb-lint: deb ## check the newest package with lintian
+	@tools/packages.sh lintian=lintian
 	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
 
 demo: ## run the walkthrough on lab hosts and show each command (as root)

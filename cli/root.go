@@ -27,6 +27,7 @@ import (
 	"github.com/skep-project/skep/cli/exec"
 	"github.com/skep-project/skep/cli/explain"
 	"github.com/skep-project/skep/cli/image"
+	"github.com/skep-project/skep/cli/install"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/cli/network"
@@ -89,6 +90,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 		HideHelp:    true, // every command has its own help flag, because the library modifies its shared one
 		HideVersion: true,
 		Commands: []*cli.Command{swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s), exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s), daemon.Command(s), daemon.DNSServerCommand(s), daemon.TunnelCommand(s), daemon.LogWriterCommand(s),
+			install.Command(s, func() *cli.App { return newApp(s) }), install.UninstallCommand(s),
 			completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) })},
 		Reader:                    s.In,
 		Writer:                    s.Out,

@@ -2,6 +2,8 @@ package man
 
 import (
 	"runtime/debug"
+	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -21,7 +23,7 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 			if c.Args().Len() != 1 {
 				return iostreams.UsageError("man: want one directory, got %d", c.Args().Len())
 			}
-			pages, err := Pages(app(), Source{Version: version.Version, Date: buildDate(s)})
+			pages, err := Pages(app(), ThisBuild(s))
 			if err != nil {
 				return err
 			}
@@ -30,8 +32,13 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 	}
 }
 
-// buildDate returns the date of the commit that ctl was built from, or today if the build
-// does not record it.
+// ThisBuild returns the origin of the pages of this program.
+func ThisBuild(s *iostreams.Streams) Source {
+	return Source{Version: version.Version, Date: buildDate(s)}
+}
+
+// buildDate returns the date of the commit that ctl was built from. If the build does not record it, the date is that of
+// SOURCE_DATE_EPOCH, so that a package has the same bytes on each day, or else today.
 func buildDate(s *iostreams.Streams) string {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, setting := range info.Settings {
@@ -40,5 +47,9 @@ func buildDate(s *iostreams.Streams) string {
 			}
 		}
 	}
-	return s.Now().UTC().Format("2006-01-02")
+	date := s.Now()
+	if seconds, err := strconv.ParseInt(s.Getenv("SOURCE_DATE_EPOCH"), 10, 64); err == nil {
+		date = time.Unix(seconds, 0)
+	}
+	return date.UTC().Format(time.DateOnly)
 }

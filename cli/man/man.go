@@ -75,10 +75,15 @@ func Pages(app *cli.App, from Source) ([]Page, error) {
 	return pages, write(root, nil)
 }
 
+// PathIn returns the path at which man searches for the page below dir.
+func (p Page) PathIn(dir string) string {
+	return filepath.Join(dir, fmt.Sprintf("man%d", p.Section), p.File())
+}
+
 // Write writes the pages into dir, at the paths where man searches: man1/ctl.1.
 func Write(dir string, pages []Page) error {
 	for _, p := range pages {
-		at := filepath.Join(dir, fmt.Sprintf("man%d", p.Section), p.File())
+		at := p.PathIn(dir)
 		if err := os.MkdirAll(filepath.Dir(at), 0o755); err != nil {
 			return err
 		}

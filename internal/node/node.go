@@ -30,6 +30,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/containerd/supervisor"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/ca"
@@ -273,7 +274,7 @@ func (n *Node) listenUnix() (net.Listener, error) {
 func (n *Node) superviseContainerd(ctx context.Context) error {
 	sup, err := supervisor.New(supervisor.Config{
 		StateDir: filepath.Join(n.cfg.StateDir, "containerd"), RunDir: n.containerdRun(),
-		HostsDir: n.cfg.HostsDir, CgroupPath: n.privateCgroup(), Log: n.cfg.Log,
+		BundleDirs: bundle.Parents(n.cfg.StateDir), HostsDir: n.cfg.HostsDir, CgroupPath: n.privateCgroup(), Log: n.cfg.Log,
 	})
 	if err != nil {
 		return err

@@ -1,10 +1,25 @@
-// Package version contains the version of this binary, which the linker sets, and the
-// highest feature level that it supports.
+// Package version contains the version of this binary, and the highest feature level that it supports.
 package version
 
-// Version is the version of this binary. The Makefile sets it to the output of git
-// describe; other builds have "dev".
-var Version = "dev"
+import "runtime/debug"
+
+// Version is the version of this binary. The Makefile lets the linker set it to the output of git describe. Other builds have
+// the version of the module, which Go takes from the tag or the commit, or "dev".
+var Version string
+
+func init() {
+	if Version == "" {
+		info, _ := debug.ReadBuildInfo()
+		Version = ofBuild(info)
+	}
+}
+
+func ofBuild(info *debug.BuildInfo) string {
+	if info == nil || info.Main.Version == "" || info.Main.Version == "(devel)" {
+		return "dev"
+	}
+	return info.Main.Version
+}
 
 // FeatureLevel is the highest feature level that this binary supports (see
 // manager/featurelevel). A release increases it by one if it writes data that older

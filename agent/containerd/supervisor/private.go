@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/containerd"
+	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/detached"
 )
 
@@ -36,6 +37,9 @@ type Config struct {
 	// BinDir is searched for containerd, containerd-shim-runc-v2 and runc before PATH.
 	// Empty means the directory of this program.
 	BinDir string
+	// BundleDirs are the places for the runtime that this program contains, see [bundle.Parents]. If it contains one, BinDir and
+	// PATH do not count. Empty means that the supervisor does not look for one.
+	BundleDirs []string
 	// HostsDir is containerd's directory of hosts.toml files. Empty means
 	// /etc/containerd/certs.d.
 	HostsDir string
@@ -81,13 +85,13 @@ type Supervisor struct {
 	ready chan struct{} // closed at containerd's first answer
 }
 
-// New checks the configuration and finds the binaries. It starts nothing.
+// New checks the configuration and finds or unpacks the binaries. It starts nothing.
 func New(cfg Config) (*Supervisor, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("private containerd: %w", err)
 	}
-	t, err := findTools(cfg.BinDir)
+	t, err := chooseTools(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("private containerd: %w", err)
 	}
@@ -110,6 +114,9 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		return fmt.Errorf("private containerd: %w", err)
 	}
 	defer unlock()
+	if err := bundle.RemoveUnused(s.cfg.BundleDirs, filepath.Dir(s.tools.containerd)); err != nil {
+		s.cfg.Log.WarnContext(ctx, "removing the container runtimes of former versions failed, will retry at the next start", slog.Any("err", err))
+	}
 	detached.Repeat(ctx, s.superviseOnce, func(err error, pause time.Duration) {
 		s.cfg.Log.ErrorContext(ctx, "containerd ended, will restart it",
 			slog.Any("err", err), slog.Duration("in", pause), slog.String("output", s.outputFile()))

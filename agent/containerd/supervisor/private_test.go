@@ -179,7 +179,7 @@ func TestMissingBinariesAreReported(t *testing.T) {
 	if err == nil {
 		t.Fatal("New without binaries returned no error")
 	}
-	for _, want := range []string{"containerd: neither in", "containerd-shim-runc-v2: neither", "runc: neither", "make deps", "--containerd"} {
+	for _, want := range []string{"containerd: neither in", "containerd-shim-runc-v2: neither", "runc: neither", "make install", "--containerd"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("error %q lacks %q", err, want)
 		}

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skep-project/skep/agent/containerd/bundle"
 )
 
 // tools are the programs that the supervisor needs.
@@ -18,6 +20,24 @@ type tools struct {
 	containerd string
 	// path is containerd's search path, which contains the shim and runc.
 	path string
+	// bundled is true for the runtime inside this program.
+	bundled bool
+}
+
+// bundledMajor is the major number of the version of the containerd in tools/runtime. On a slow machine, its first start
+// just to ask for it takes longer than the limit for that.
+const bundledMajor = 2
+
+// chooseTools returns the runtime inside this program if there is one.
+func chooseTools(cfg Config) (tools, error) {
+	if len(cfg.BundleDirs) == 0 {
+		return findTools(cfg.BinDir)
+	}
+	dir, err := bundle.Unpack(bundle.Self, cfg.BundleDirs)
+	if errors.Is(err, bundle.ErrNone) {
+		return findTools(cfg.BinDir)
+	}
+	return tools{containerd: filepath.Join(dir, "containerd"), path: dir + string(os.PathListSeparator) + os.Getenv("PATH"), bundled: true}, err
 }
 
 // findTools looks for the programs in dir and then in PATH.
@@ -39,7 +59,7 @@ func findTools(dir string) (tools, error) {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return tools{}, fmt.Errorf("%w\nbuild the missing programs with \"make deps\", or use a running containerd with --containerd", err)
+		return tools{}, fmt.Errorf("%w\n\"make install\" installs a ctl that contains them; or use a running containerd with --containerd", err)
 	}
 	t.path = strings.Join(append(dirs, os.Getenv("PATH")), string(os.PathListSeparator))
 	return t, nil
@@ -59,6 +79,9 @@ func findTool(dir, name string) (string, error) {
 
 // major asks containerd for the major number of its version.
 func (t tools) major(ctx context.Context) (int, error) {
+	if t.bundled {
+		return bundledMajor, nil
+	}
 	ctx, stop := context.WithTimeout(ctx, 10*time.Second)
 	defer stop()
 	out, err := exec.CommandContext(ctx, t.containerd, "--version").Output()

@@ -37,21 +37,28 @@ func command(ctx context.Context, env []string, argv ...string) (string, error) 
 // fastCompression makes packaging three times as fast, for slightly larger packages.
 const fastCompression = "COMPRESSION=gzip:1"
 
-// packages builds the package of the tested programs twice, in different environments,
-// and once with a later version.
-func packages(t *testing.T) (first, again, second string) {
+// tools returns the directory of the tested programs, and the program that packs them.
+func tools(t *testing.T) (bin, nfpm string) {
 	t.Helper()
-	nfpm := os.Getenv("SKEP_NFPM")
+	nfpm = os.Getenv("SKEP_NFPM")
 	if nfpm == "" {
 		nfpm = filepath.Join(t.TempDir(), "nfpm")
 		if _, err := command(t.Context(), nil, "go", "build", "-C", root+"/tools/nfpm", "-trimpath", "-o", nfpm, "."); err != nil {
 			t.Fatal(err)
 		}
 	}
-	bin := filepath.Dir(os.Getenv("SKEP_BIN"))
+	bin = filepath.Dir(os.Getenv("SKEP_BIN"))
 	if bin == "." {
 		bin = root + "/bin"
 	}
+	return bin, nfpm
+}
+
+// packages builds the package of the tested programs twice, in different environments,
+// and once with a later version.
+func packages(t *testing.T) (first, again, second string) {
+	t.Helper()
+	bin, nfpm := tools(t)
 	g, ctx := errgroup.WithContext(t.Context())
 	pack := func(into *string, from string, env ...string) {
 		out := t.TempDir()

@@ -25,11 +25,8 @@ func TestThePackageFromInstallToPurge(t *testing.T) {
 	first, again, second := packages(t)
 	checkIdentical(t, first, again)
 	s := fixture.NewHostsWithoutPower(t, "d1")
-	prepareHost(s, map[string]string{"first": first, "second": second})
-	for _, story := range []struct {
-		name string
-		run  func(*fixture.Stage)
-	}{
+	prepareHost(s, map[string]string{"first.deb": first, "second.deb": second})
+	inOrder(s, []step{
 		{"installing starts nothing", install},
 		{"programs, manual pages and completions work", checkPrograms},
 		{"the unit starts a swarm", startSwarm},
@@ -38,12 +35,18 @@ func TestThePackageFromInstallToPurge(t *testing.T) {
 		{"installing again restores the node", reinstall},
 		{"purging leaves nothing", purge},
 		{"purging keeps containers of another containerd", purgeBesideContainers},
-	} {
-		if !t.Run(story.name, func(t *testing.T) {
-			part := *s
-			part.T = t
-			story.run(&part)
-		}) {
+	})
+}
+
+// A step is a subtest that needs the host as the one before has left it.
+type step struct {
+	name string
+	run  func(*fixture.Stage)
+}
+
+func inOrder(s *fixture.Stage, steps []step) {
+	for _, step := range steps {
+		if !s.T.Run(step.name, func(t *testing.T) { step.run(s.In(t)) }) {
 			return
 		}
 	}
@@ -64,12 +67,12 @@ func checkIdentical(t *testing.T, first, again string) {
 	}
 }
 
-// prepareHost boots d1 with the packages in /run/skep-lab/host/NAME.deb.
-func prepareHost(s *fixture.Stage, debs map[string]string) {
+// prepareHost boots d1 with files in /run/skep-lab/host, by their names there.
+func prepareHost(s *fixture.Stage, files map[string]string) {
 	s.Helper()
 	h := s.Hosts["d1"]
-	for name, from := range debs {
-		if _, err := command(s.Ctx, nil, "cp", from, filepath.Join(h.Dir(), name+".deb")); err != nil {
+	for name, from := range files {
+		if _, err := command(s.Ctx, nil, "cp", from, filepath.Join(h.Dir(), name)); err != nil {
 			s.Fatal(err)
 		}
 	}

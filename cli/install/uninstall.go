@@ -1,0 +1,144 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/agent/containerd/bundle"
+	"github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/packaging"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// UninstallCommand returns "ctl uninstall".
+func UninstallCommand(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:  "uninstall",
+		Usage: `stop the daemon and the containers of this host, and remove what "ctl install" has installed`,
+		Description: "The swarm replaces the tasks on other nodes. Without --purge, the node stays in " + stateDir +
+			` and returns with the next "ctl install". A manager must leave the swarm or be demoted first.`,
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "purge", Usage: "also delete the node: its keys, volumes, images and logs, and " + settings}},
+		Action: func(c *cli.Context) error {
+			if err := checkHost(c); err != nil {
+				return err
+			}
+			return uninstall(c.Context, s, c.Bool("purge"))
+		},
+	}
+}
+
+func uninstall(ctx context.Context, s *iostreams.Streams, purge bool) error {
+	held, err := lock()
+	if err != nil {
+		return fmt.Errorf("uninstall: %w", err)
+	}
+	defer held.Close() //nolint:errcheck // the lock also ends with the process
+	if !exists(listFile) && (!purge || !exists(stateDir)) {
+		return errors.New(`uninstall: "ctl install" has installed nothing on this host`)
+	}
+	if info, _ := askDaemon(ctx); info.GetRole() == modelv1.Role_ROLE_MANAGER { // a daemon that does not run is no part of the quorum
+		return iostreams.WithHint(errors.New("uninstall: this node is a manager, and the swarm may need it"),
+			`demote it first with "ctl node demote `+info.GetHostname()+`"; the last manager ends the swarm with "ctl swarm leave --force"`)
+	}
+	err = stopNode(ctx, s)
+	if err == nil && purge {
+		err = deleteNode()
+	}
+	if err == nil {
+		err = removeInstallation(ctx, s)
+	}
+	switch {
+	case err != nil:
+		return iostreams.WithHint(fmt.Errorf("uninstall: %w", err), "remove the cause and repeat the command")
+	case purge:
+		return s.Println(`Uninstalled, and the node is deleted. A swarm lists it until "ctl node rm".`)
+	}
+	return s.Println("Uninstalled. The node stays in %s.", stateDir)
+}
+
+// stopNode ends all processes of the node, and keeps the daemon from starting with the host.
+func stopNode(ctx context.Context, s *iostreams.Streams) error {
+	if exists(unit) {
+		if err := systemctl(ctx, "disable", unitName); err != nil {
+			return err
+		}
+	}
+	s.Info("stopping the daemon and its containers")
+	stop := exec.CommandContext(ctx, "/bin/sh", "-s", "remove")
+	stop.Stdin, stop.Stderr, stop.Env = strings.NewReader(packaging.StopScript), s.Err, append(os.Environ(), "SKEP_PROGRAM="+program)
+	if err := stop.Run(); err != nil {
+		return fmt.Errorf("stop the daemon and its containers: %w", err)
+	}
+	if _, err := askDaemon(ctx); err == nil {
+		return errors.New("a daemon of another program still runs on this host")
+	}
+	return nil
+}
+
+// deleteNode deletes the state, the logs and the settings. It deletes nothing while another file system is mounted below them.
+func deleteNode() error {
+	dirs := []string{stateDir, conn.DefaultRunDir, logs.DefaultDir}
+	mounts, err := os.ReadFile("/proc/self/mounts")
+	if err != nil {
+		return err
+	}
+	for _, dir := range dirs {
+		if at := mountBelow(string(mounts), dir); at != "" {
+			return fmt.Errorf("a file system is mounted at %s, whose files would be deleted", at)
+		}
+	}
+	errs := []error{removeFile(settings)}
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		if !errors.Is(err, fs.ErrNotExist) {
+			errs = append(errs, err)
+		}
+		for _, e := range entries {
+			errs = append(errs, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+		_ = os.Remove(dir) // it can be the mount point of a disk
+	}
+	_ = os.Remove("/run/containerd/runc/skep") // runc's state; not empty if containers run in another containerd
+	return errors.Join(errs...)
+}
+
+// mountBelow returns a mount point below dir from the text of /proc/self/mounts, or "".
+func mountBelow(mounts, dir string) string {
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	for line := range strings.Lines(mounts) {
+		if fields := strings.Fields(line); len(fields) > 1 && strings.HasPrefix(fields[1], strings.ReplaceAll(dir, " ", `\040`)+"/") {
+			return fields[1]
+		}
+	}
+	return ""
+}
+
+// removeInstallation removes the files, the list last.
+func removeInstallation(ctx context.Context, s *iostreams.Streams) error {
+	host := installation{list: listFile, warn: s.Warn}
+	listed, err := host.entries()
+	if err != nil {
+		return err
+	}
+	parents := bundle.Parents(stateDir)
+	if err := errors.Join(bundle.RemoveUnused(parents, ""), removeFile(previous), host.removeFiles(listed)); err != nil {
+		return err
+	}
+	err = errors.Join(removeFile(listFile), systemctl(ctx, "daemon-reload"))
+	for _, dir := range append(parents, libDir) {
+		_ = os.Remove(dir) // fails if an operator has files there
+	}
+	return err
+}

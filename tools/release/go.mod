@@ -1,0 +1,3 @@
+module github.com/skep-project/skep/tools/release
+
+go 1.26.8
