@@ -31,7 +31,8 @@ code=() tests=(./internal/arch) # which checks all sources, documents and the Ma
 while read -r file; do
 	case $file in
 	tools/runtime/*) code+=(./agent/containerd) ;;
-	tools/nfpm/* | packaging/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
+	tools/nfpm/* | tools/release/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
+	packaging/*) tests+=(./integration/lab/deb) ;;& # also a package like any other
 	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
 	tools/cfssl/*) tests+=(./integration/cli) ;;
 	Makefile | tools/changed.sh) tests+=(./integration/cmd/testtable) ;;

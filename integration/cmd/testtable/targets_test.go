@@ -79,6 +79,10 @@ func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
 		"integration/cli/a_test.go": {Data: []byte("package cli\n")},
 		"integration/cli/testdata/daemon/a.txtar": {Data: []byte("guide scripted.md\n")},
 		"reader/a_test.go":                        {Data: []byte("package reader // reads read.md\n")},
+		"packaging/a.go":                          {Data: []byte("package packaging\n")},
+		"installer/a_test.go":                     {Data: []byte("package installer\nimport _ \"m/packaging\"\n")},
+		"integration/lab/deb/a_test.go":           {Data: []byte("package deb\n")},
+		"tools/release/go.mod":                    {Data: []byte("module release\n")},
 		"reader/testdata/a":                       {},
 		"tools/cfssl/go.mod":                      {Data: []byte("module cfssl\n")},
 	}); err != nil {
@@ -88,11 +92,13 @@ func TestAChangedFileSelectsTheTestsThatReadIt(t *testing.T) {
 	output(t, repository, "git", "add", ".")
 	output(t, repository, "git", "-c", "user.name=a", "-c", "user.email=a@example.org", "commit", "-m", "first")
 	for file, want := range map[string]string{
-		"read.md":            "m/cli m/internal/arch m/reader",
-		"scripted.md":        "m/cli m/integration/cli m/internal/arch",
-		"unread.md":          "m/cli m/internal/arch",
-		"reader/testdata/é":  "m/internal/arch m/reader",
-		"tools/cfssl/go.sum": "m/integration/cli m/internal/arch",
+		"read.md":             "m/cli m/internal/arch m/reader",
+		"scripted.md":         "m/cli m/integration/cli m/internal/arch",
+		"unread.md":           "m/cli m/internal/arch",
+		"reader/testdata/é":   "m/internal/arch m/reader",
+		"packaging/a.service": "m/installer m/integration/lab/deb m/internal/arch m/packaging",
+		"tools/release/a.go":  "m/integration/lab/deb m/internal/arch",
+		"tools/cfssl/go.sum":  "m/integration/cli m/internal/arch",
 	} {
 		if err := os.WriteFile(filepath.Join(repository, file), nil, 0o600); err != nil {
 			t.Fatal(err)
