@@ -9,8 +9,16 @@ func DiscoveredTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 		return nil
 	}
 	return &modelv1.TaskTemplate{
-		Container: &modelv1.ContainerSpec{Image: t.GetContainer().GetImage(), Labels: t.GetContainer().GetLabels()},
+		Container: &modelv1.ContainerSpec{Image: t.GetContainer().GetImage(), Labels: t.GetContainer().GetLabels(), Health: checkType(t.GetContainer().GetHealth())},
 		Networks:  t.GetNetworks(), HostPorts: t.GetHostPorts(),
 		Defaults: t.GetDefaults(), // without it, clients would show the restrictions of version 0
 	}
+}
+
+// checkType returns a health check without its command. The type shows whether the state of a task is also its health.
+func checkType(h *modelv1.HealthCheck) *modelv1.HealthCheck {
+	if len(h.GetTest()) == 0 {
+		return nil
+	}
+	return &modelv1.HealthCheck{Test: []string{h.GetTest()[0]}}
 }
