@@ -32,6 +32,7 @@ NFPM    := $(CACHE)/nfpm-$(shell cat tools/nfpm/go.mod tools/nfpm/go.sum tools/n
 BUNDLE  := $(RUNTIME)/bundle-$(shell sha256sum <tools/release/main.go | cut -c1-16).zip
 # Programs that use Docker's API, and the docker command.
 CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/dockerclients/go.sum tools/dockerclients/*/*.go | sha256sum | cut -c1-16)
+DOCKERODE := $(CACHE)/dockerode-$(shell sha256sum <tools/dockerclients/dockerode/package-lock.json | cut -c1-16)
 DOCKER  := $(or $(shell command -v docker),$(CACHE)/docker/docker)
 
 VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
@@ -136,6 +137,12 @@ $(CLIENTS)/%:
 	@echo "building the client $* of Docker's API (once; prometheus half a minute, traefik about three)"
 	@mkdir -p $(@D)
 	CGO_ENABLED=0 $(GO) build -C tools/dockerclients/$* -trimpath -o $@ .
+
+$(DOCKERODE)/.done:
+	@tools/packages.sh npm=npm
+	@mkdir -p $(@D) && cp tools/dockerclients/dockerode/package*.json $(@D)
+	cd $(@D) && npm ci --ignore-scripts --omit=optional --no-audit --no-fund
+	@touch $@
 
 $(CACHE)/docker/docker:
 	tools/docker.sh $@
@@ -259,8 +266,8 @@ lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 -timeout 20m ./integration/lab/quorum)
 
-lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik ## the tests of container networks, of exclusive services, of the docker command, of real programs, of logs and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
-	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs && \
+lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
+	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
