@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -15,11 +16,15 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
-// ReadLogs sends the output of a task. It ignores the references in req.
+// ReadLogs sends the output of a task. It ignores the references in req. Like the managers, it refuses a task that stores no output.
 func (v Inventory) ReadLogs(ctx context.Context, task []byte, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error {
 	c, err := v.container(controlv1.Control_ReadServiceLogs_FullMethodName, task)
 	if err != nil {
 		return err
+	}
+	if name := c.Spec.ServiceName; c.Spec.Template.GetLogDriver().GetName() == "none" { // the reader would wait for a log for ever
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s has the log driver none, which discards the output of its tasks", name),
+			`"ctl service update --log-driver local `+name+`" stores the output of new tasks`)
 	}
 	tasks := []*controlv1.LogTask{{Id: task, Service: c.Spec.Service.Bytes(), Node: c.Spec.Node.Bytes(), Attributes: exec.LogDetails(c.Spec)}}
 	own := &localv1.ReadLogsRequest{Tasks: []*localv1.LogPosition{{Task: task}}, Since: req.GetSince(), Until: req.GetUntil(), Tail: req.Tail, Follow: req.GetFollow()}

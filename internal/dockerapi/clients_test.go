@@ -60,6 +60,13 @@ func TestNetworksBesideTheTemplateAreServed(t *testing.T) {
 	c.refused(c.send("POST", "/services/create", strings.Replace(service, `"front"`, `"front","DriverOpts":{"a":"b"}`, 1), nil), 501, "DriverOpts.a: not served")
 }
 
+func TestSettingsThatNetworksShareAreRefusedByName(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers())
+	c.refused(c.send("POST", "/networks/create", `{"Name":"a","ConfigOnly":true}`, nil), 501, "ConfigOnly")
+	c.refused(c.send("POST", "/networks/create", `{"Name":"a","ConfigFrom":{"Network":"b"}}`, nil), 501, "ConfigFrom")
+}
+
 func TestAnObjectThatIsBeingRemovedIsNotFound(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers()

@@ -3,6 +3,8 @@ package dockerapi
 import (
 	"context"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
@@ -96,6 +98,8 @@ func (m managerSource) watchUsage(ctx context.Context, c taskContainer, send fun
 }
 
 func (m managerSource) watchEvents(ctx context.Context, req *controlv1.WatchEventsRequest, send func([]events.Message) error) error {
+	own := ownContainers{}
+	own.read(m.Server)
 	stream, err := m.api.WatchEvents(ctx, req)
 	if err != nil {
 		return err
@@ -107,8 +111,43 @@ func (m managerSource) watchEvents(ctx context.Context, req *controlv1.WatchEven
 				batch = append(batch, e)
 			}
 		}
+		if slices.ContainsFunc(batch, func(e events.Message) bool { return e.Type == events.ContainerEventType && own[e.Actor.ID] == nil }) {
+			own.read(m.Server)
+		}
+		own.describe(batch)
 		return send(batch)
 	})
+}
+
+// ownContainers holds the attributes of the containers of the server's node by id, for one stream of events. The events of the
+// managers have no labels and no image. An entry ends with the event destroy, which can follow the removal of the container.
+type ownContainers map[string]map[string]string
+
+// read adds the containers that the node has now.
+func (o ownContainers) read(s *Server) {
+	own, _ := s.inventory()
+	if own == nil {
+		return
+	}
+	tasks, _ := own.Tasks() // while the agent does not run, events have only the attributes of the managers
+	for _, v := range tasks {
+		if id := idText(v.GetTask().GetId()); o[id] == nil {
+			o[id] = eventAttributes(v)
+		}
+	}
+}
+
+// describe adds the missing attributes to the events of the known containers.
+func (o ownContainers) describe(batch []events.Message) {
+	for i, e := range batch {
+		if all := maps.Clone(o[e.Actor.ID]); all != nil {
+			maps.Copy(all, e.Actor.Attributes)
+			batch[i].Actor.Attributes = all
+		}
+		if e.Action == events.ActionDestroy {
+			delete(o, e.Actor.ID)
+		}
+	}
 }
 
 // receiveAll passes the messages of a stream to use, until the stream ends or use fails.

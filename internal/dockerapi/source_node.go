@@ -90,10 +90,9 @@ func (n nodeSource) watchEvents(ctx context.Context, req *controlv1.WatchEventsR
 	})
 }
 
-// nodeEvent translates an event of the inventory. As in Docker, it has the labels of the container.
+// nodeEvent translates an event of the inventory.
 func nodeEvent(at int64, action string, v *controlv1.TaskView) events.Message {
-	attributes := containerLabels(v, v.GetTemplate().GetContainer().GetLabels())
-	attributes["name"], attributes["image"], attributes["node"] = containerName(v), familiarImage(v.GetImage()), v.GetNodeName()
+	attributes := eventAttributes(v)
 	out := events.Message{
 		Type: events.ContainerEventType, Scope: containerScope, Time: at / int64(time.Second), TimeNano: at,
 		Actor: events.Actor{ID: idText(v.GetTask().GetId()), Attributes: attributes},
@@ -107,6 +106,13 @@ func nodeEvent(at int64, action string, v *controlv1.TaskView) events.Message {
 		out.Action, attributes["exitCode"] = events.ActionDie, strconv.Itoa(int(v.GetTask().GetStatus().GetExitCode()))
 	}
 	return out
+}
+
+// eventAttributes returns the attributes of the events of a container in the inventory. As in Docker, they contain its labels.
+func eventAttributes(v *controlv1.TaskView) map[string]string {
+	attributes := containerLabels(v, v.GetTemplate().GetContainer().GetLabels())
+	attributes["name"], attributes["image"], attributes["node"] = containerName(v), familiarImage(v.GetImage()), v.GetNodeName()
+	return attributes
 }
 
 func (n nodeSource) networks(context.Context) ([]*modelv1.Network, error) {

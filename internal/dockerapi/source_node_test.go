@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -161,6 +162,63 @@ func TestAWorkerSendsLogsAndUsage(t *testing.T) {
 		t.Errorf("stats: %+v", usage)
 	}
 	c.refused(c.send("GET", "/containers/web.2/stats", "", nil), 404, "the container has exited")
+}
+
+// TestAWorkerRefusesTheLogsOfAContainerThatHasNone: a collector that follows them would keep its connection for ever, because no
+// log ends.
+func TestAWorkerRefusesTheLogsOfAContainerThatHasNone(t *testing.T) {
+	t.Parallel()
+	n := newFakeNode()
+	n.containers[0].Spec.Template.LogDriver = &modelv1.LogDriver{Name: "none"}
+	c := n.atSocket(t, modelv1.UserRole_USER_ROLE_VIEWER)
+	for _, path := range []string{"/containers/web.1/logs?stdout=1", "/containers/web.2/logs?stdout=1&follow=1"} {
+		c.refused(c.send("GET", path, "", nil), 400, "service web has the log driver none")
+	}
+}
+
+// TestEventsAtAManagerHaveTheLabelsOfItsOwnContainers: a collector sends the same request on every node.
+func TestEventsAtAManagerHaveTheLabelsOfItsOwnContainers(t *testing.T) {
+	t.Parallel()
+	n, s := newFakeNode(), clitest.ThreeManagers()
+	n.role, n.socket = modelv1.Role_ROLE_MANAGER, modelv1.UserRole_USER_ROLE_VIEWER
+	event := func(task id.ID, action string) *controlv1.WatchEventsResponse {
+		return &controlv1.WatchEventsResponse{Index: 2, Events: []*controlv1.Event{
+			{Type: "task", Action: action, Id: task.Bytes(), Name: "web.1", Attributes: map[string]string{"service": "web", "node": "m1"}},
+		}}
+	}
+	started, removed := n.containers[0], n.containers[1]
+	s.EventMessages = []*controlv1.WatchEventsResponse{{Index: 1}, event(id.New(), "running"), event(started.Spec.Task, "running"), event(removed.Spec.Task, "destroy")}
+	changing := &changingNode{fakeNode: n, before: []worker.Container{removed}}
+	n.containers = []worker.Container{started}
+	c := newClient(t, s, func(cfg *dockerapi.Config) { cfg.Node, cfg.Role = changing, n.socket })
+	var got []string
+	for dec := json.NewDecoder(c.send("GET", "/events?filters="+escape(`{"label":["team=shop"]}`), "", nil).Body); dec.More(); {
+		var e events.Message
+		if err := dec.Decode(&e); err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, fmt.Sprint(e.Action, " ", e.Actor.Attributes["image"], " on ", e.Actor.Attributes["node"]))
+	}
+	if want := []string{"start nginx:latest on m1", "destroy nginx:latest on m1"}; !slices.Equal(got, want) {
+		t.Errorf("got the events %q, want %q", got, want)
+	}
+}
+
+// A changingNode has other containers in its first answer.
+type changingNode struct {
+	*fakeNode
+	before []worker.Container
+}
+
+func (n *changingNode) Inventory() (dockerapi.Inventory, bool) {
+	return inventory.Inventory{Agent: n, Role: n.socket}, true
+}
+
+func (n *changingNode) Containers() (all []worker.Container, networks []*dispatchv1.Network, err error) {
+	if all, n.before = n.before, nil; all != nil {
+		return all, nil, nil
+	}
+	return n.fakeNode.Containers()
 }
 
 func TestAWorkerSendsTheEventsOfItsContainers(t *testing.T) {
