@@ -31,8 +31,9 @@ const (
 type Client struct {
 	connect func() (*Conn, error)
 
-	mu   sync.Mutex // guards idle; held for memory only
-	idle []idleConn
+	mu     sync.Mutex // guards the fields below; held for memory only
+	idle   []idleConn
+	pinned map[string]*Client // the clients of Managers, by host
 }
 
 type idleConn struct {
@@ -67,6 +68,9 @@ func (k *Client) Close() {
 		c.Close()
 	}
 	k.idle = nil
+	for _, one := range k.pinned {
+		one.Close()
+	}
 }
 
 // Invoke makes a unary call. A call without a deadline gets AnswerTimeout.

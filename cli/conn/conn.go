@@ -36,6 +36,7 @@ type Conn struct {
 	cc             *grpc.ClientConn
 	attempt        *attempt // has made cc; nil for a socket
 	stopWatch      func()   // ends watchSilence for the last stream of Watch; may be nil
+	pinned         bool     // the caller has chosen the only host among several, and reports its errors itself
 	contact        bool     // false if the current host is a manager without contact to the quorum
 	unsure         bool     // the current change may have been made: switch only to hosts that see the same caller
 	warnedStale    bool     // the warning about stale answers was printed

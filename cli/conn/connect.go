@@ -368,6 +368,9 @@ func (a *attempt) unreachable(why string, err error) error {
 
 // allFailedError returns the error for hosts that all failed, with the reason of each.
 func (c *Conn) allFailedError(errs []error) error {
+	if c.pinned {
+		return errs[0]
+	}
 	if c.remote.UserContext == nil {
 		return iostreams.UnreachableError(hintFor(errs), "%s", errors.Join(errs...).Error())
 	}

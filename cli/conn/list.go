@@ -10,11 +10,11 @@ import (
 // The functions below read lists in pages, because a long list does not fit into one
 // message. A manager of commit 5b875d3 ignores the page and returns the whole list.
 
-// paged is a response that contains one page of a list.
-type paged interface{ GetNextPage() []byte }
+// Paged is a response that contains one page of a list.
+type Paged interface{ GetNextPage() []byte }
 
-// pages calls read for each page and add for each response. It returns the last response.
-func pages[A paged](read func(*controlv1.Page) (A, error), add func(A)) (A, error) {
+// Pages calls read for each page and add for each response. It returns the last response.
+func Pages[A Paged](read func(*controlv1.Page) (A, error), add func(A)) (A, error) {
 	page := &controlv1.Page{}
 	for {
 		a, err := read(page)
@@ -32,7 +32,7 @@ func pages[A paged](read func(*controlv1.Page) (A, error), add func(A)) (A, erro
 // ListNodes returns the nodes that match the filter, and the clock of the manager that
 // answered.
 func ListNodes(ctx context.Context, c *Conn, filter *controlv1.Filter) (nodes []*controlv1.NodeView, clock int64, err error) {
-	last, err := pages(func(page *controlv1.Page) (*controlv1.ListNodesResponse, error) {
+	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListNodesResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListNodes, &controlv1.ListNodesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListNodesResponse) { nodes = append(nodes, a.GetNodes()...) })
 	return nodes, last.GetClock(), err
@@ -40,7 +40,7 @@ func ListNodes(ctx context.Context, c *Conn, filter *controlv1.Filter) (nodes []
 
 // ListServices returns the services that match the filter.
 func ListServices(ctx context.Context, c *Conn, filter *controlv1.Filter) (services []*controlv1.ServiceView, err error) {
-	_, err = pages(func(page *controlv1.Page) (*controlv1.ListServicesResponse, error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListServicesResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListServices, &controlv1.ListServicesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListServicesResponse) { services = append(services, a.GetServices()...) })
 	return services, err
@@ -48,7 +48,7 @@ func ListServices(ctx context.Context, c *Conn, filter *controlv1.Filter) (servi
 
 // ListNetworks returns the networks that match the filter.
 func ListNetworks(ctx context.Context, c *Conn, filter *controlv1.Filter) (networks []*modelv1.Network, err error) {
-	_, err = pages(func(page *controlv1.Page) (*controlv1.ListNetworksResponse, error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListNetworksResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListNetworks, &controlv1.ListNetworksRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListNetworksResponse) { networks = append(networks, a.GetNetworks()...) })
 	return networks, err
@@ -57,7 +57,7 @@ func ListNetworks(ctx context.Context, c *Conn, filter *controlv1.Filter) (netwo
 // ListSecrets returns the secrets that match the filter, without their data, and the services that use
 // them.
 func ListSecrets(ctx context.Context, c *Conn, filter *controlv1.Filter) (secrets []*modelv1.File, users []*controlv1.FileUser, err error) {
-	_, err = pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListSecrets, &controlv1.ListSecretsRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListSecretsResponse) {
 		secrets, users = append(secrets, a.GetSecrets()...), append(users, a.GetUsers()...)
@@ -68,7 +68,7 @@ func ListSecrets(ctx context.Context, c *Conn, filter *controlv1.Filter) (secret
 // ListConfigs returns the configs that match the filter, without their data, and the services that use
 // them.
 func ListConfigs(ctx context.Context, c *Conn, filter *controlv1.Filter) (configs []*modelv1.File, users []*controlv1.FileUser, err error) {
-	_, err = pages(func(page *controlv1.Page) (*controlv1.ListConfigsResponse, error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListConfigsResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListConfigs, &controlv1.ListConfigsRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListConfigsResponse) {
 		configs, users = append(configs, a.GetConfigs()...), append(users, a.GetUsers()...)
@@ -79,7 +79,7 @@ func ListConfigs(ctx context.Context, c *Conn, filter *controlv1.Filter) (config
 // ListVolumes returns the volumes that match the filter, and a warning for each node that has not
 // answered.
 func ListVolumes(ctx context.Context, c *Conn, filter *controlv1.Filter, sizes bool) (volumes []*controlv1.VolumeView, warnings []string, err error) {
-	_, err = pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListVolumes, &controlv1.ListVolumesRequest{Filter: filter, Page: page, Sizes: sizes})
 	}, func(a *controlv1.ListVolumesResponse) {
 		volumes, warnings = append(volumes, a.GetVolumes()...), append(warnings, a.GetWarnings()...)
@@ -90,7 +90,7 @@ func ListVolumes(ctx context.Context, c *Conn, filter *controlv1.Filter, sizes b
 // ListTasks returns the tasks that match the filter, and the log time of the answer. With pulls,
 // the tasks have the progress of their image pulls.
 func ListTasks(ctx context.Context, c *Conn, filter *controlv1.Filter, pulls bool) (tasks []*controlv1.TaskView, now int64, err error) {
-	last, err := pages(func(page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
+	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListTasks, &controlv1.ListTasksRequest{Filter: filter, Page: page, Pulls: pulls})
 	}, func(a *controlv1.ListTasksResponse) { tasks = append(tasks, a.GetTasks()...) })
 	return tasks, last.GetNow(), err
@@ -98,7 +98,7 @@ func ListTasks(ctx context.Context, c *Conn, filter *controlv1.Filter, pulls boo
 
 // ListUsers returns all users, and the log time of the answer.
 func ListUsers(ctx context.Context, c *Conn) (users []*modelv1.User, now int64, err error) {
-	last, err := pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
+	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListUsers, &controlv1.ListUsersRequest{Page: page})
 	}, func(a *controlv1.ListUsersResponse) { users = append(users, a.GetUsers()...) })
 	return users, last.GetNow(), err
@@ -106,7 +106,7 @@ func ListUsers(ctx context.Context, c *Conn) (users []*modelv1.User, now int64, 
 
 // ListTokens returns all join tokens, and the log time of the answer.
 func ListTokens(ctx context.Context, c *Conn) (tokens []*modelv1.JoinToken, now int64, err error) {
-	last, err := pages(func(page *controlv1.Page) (*controlv1.ListTokensResponse, error) {
+	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListTokensResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListTokens, &controlv1.ListTokensRequest{Page: page})
 	}, func(a *controlv1.ListTokensResponse) { tokens = append(tokens, a.GetTokens()...) })
 	return tokens, last.GetNow(), err
