@@ -28,7 +28,7 @@ func TestExplainPrintsCausesWithTheirCommands(t *testing.T) {
 	}
 	check(t, clitest.Run(t, s, "explain", "web", "--format", "json"), 0,
 		`{"Object":"service web","Findings":[{"Cause":"web.1: no suitable node among 2 (1 is down, 1 is drained)","Evidence":["dev01 is down","dev02 is drained"],"Command":"ctl node update --availability active dev02"},`)
-	check(t, clitest.Run(t, s, "explain"), 2, "", "ctl: explain: want one service, task or node, got 0 arguments\n")
+	check(t, clitest.Run(t, s, "explain", "web", "db"), 2, "", "ctl: explain: want at most one service, task or node, got 2 arguments\n")
 
 	s = clitest.ThreeManagers()
 	s.Explanation = &controlv1.ExplainResponse{Object: "node dev01"}

@@ -49,6 +49,9 @@ func (s *Swarm) LastAuditRequest() *controlv1.ReadAuditRequest {
 // requested one, one record a message, and ignores the other filters. An error in Fail
 // replaces the last message.
 func (s *Swarm) ReadAudit(q *controlv1.ReadAuditRequest, stream grpc.ServerStreamingServer[controlv1.ReadAuditResponse]) error {
+	if s.Trail == nil {
+		return nil
+	}
 	s.mu.Lock()
 	s.auditRequest = q
 	fail := s.recordCall("ReadAudit")

@@ -1,7 +1,7 @@
 // Package explain implements "ctl explain", which shows why a service, task or node is not as it should be.
 //
-// It owns the output. The managers find the reasons, except those for which they cannot answer: a locked
-// manager, a lost quorum, and a host without a connection to them.
+// It owns the output. The lines about the whole swarm are those of package cli/ui/summary. The managers find the reasons,
+// except those for which they cannot answer: a locked manager, a lost quorum, and a host without a connection to them.
 package explain
 
 import (
@@ -25,30 +25,38 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
 		Usage:     "show why a service, task or node is not as it should be",
-		ArgsUsage: "SERVICE|TASK|NODE",
-		Description: "TASK is SERVICE.SLOT, such as web.1, or the id of a task. The likeliest cause comes first, with what led to it and the next command. " +
+		ArgsUsage: "[SERVICE|TASK|NODE]",
+		Description: "Without an argument, the command says in two lines how the whole swarm is, as the page of \"ctl ui\" does. " +
+			"TASK is SERVICE.SLOT, such as web.1, or the id of a task. The likeliest cause comes first, with what led to it and the next command. " +
 			"Without a quorum, a manager answers from its last state. If a service and a node have the same name, use the id of the node.",
 		Flags: []cli.Flag{formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},
 		Before: func(c *cli.Context) error {
-			if n := c.NArg(); n != 1 {
-				return iostreams.WithHint(iostreams.UsageError("explain: want one service, task or node, got %d arguments", n), `"ctl explain web"`)
+			if n := c.NArg(); n > 1 {
+				return iostreams.WithHint(iostreams.UsageError("explain: want at most one service, task or node, got %d arguments", n), `"ctl explain web"`)
 			}
 			return nil
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			resp, err := ask(ctx, api, c.Args().First())
-			if err != nil {
-				return objects.ExplainOldManager(err, `"explain"`)
+			if !c.Args().Present() {
+				return explainSwarm(ctx, c, api)
 			}
-			if ahead := resp.GetLogTimeAhead(); ahead != 0 {
-				resp.Findings = append(resp.Findings, logTime(ahead))
-			}
-			if format := c.String("format"); format != "" {
-				return formatter.One(s.Out, format, newExplanation(resp))
-			}
-			return print(s, resp)
+			return explainObject(ctx, c, api, c.Args().First())
 		}),
 	}
+}
+
+func explainObject(ctx context.Context, c *cli.Context, api *conn.Conn, ref string) error {
+	resp, err := ask(ctx, api, ref)
+	if err != nil {
+		return objects.ExplainOldManager(err, `"explain"`)
+	}
+	if ahead := resp.GetLogTimeAhead(); ahead != 0 {
+		resp.Findings = append(resp.Findings, logTime(ahead))
+	}
+	if format := c.String("format"); format != "" {
+		return formatter.One(api.Streams().Out, format, newExplanation(resp))
+	}
+	return print(api.Streams(), resp)
 }
 
 // ask asks a manager. If the manager of this host is locked, or its daemon has a fault and reaches no manager, the
@@ -109,6 +117,8 @@ func logTime(ahead int64) *controlv1.Finding {
 type explanation struct {
 	Object   string
 	Findings []finding
+	// Summary contains the two lines about the whole swarm.
+	Summary []string `json:",omitempty"`
 }
 
 type finding struct {

@@ -1,0 +1,86 @@
+package action
+
+import (
+	"context"
+	"slices"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
+)
+
+var (
+	drain = availability("Drain", "drain", "drain", modelv1.Availability_AVAILABILITY_DRAIN, drainEffects)
+	pause = availability("Pause", "pause", "pause", modelv1.Availability_AVAILABILITY_PAUSE, func(n *state.Node) []Effect {
+		return []Effect{{Fact, n.Name + " keeps its tasks, and gets no new ones until you activate it."}}
+	})
+	activate = availability("Activate", "activate", "active", modelv1.Availability_AVAILABILITY_ACTIVE, func(n *state.Node) []Effect {
+		return []Effect{{Moves, n.Name + " gets new tasks, and one of each global service."}, {Fact, "Tasks on other nodes stay there until you balance them."}}
+	})
+)
+
+// availability returns the action that sets the availability of a node. value is that of the flag.
+func availability(label, name, value string, to modelv1.Availability, effects func(*state.Node) []Effect) *Action {
+	return &Action{
+		Name: name, Label: label, Need: rpcv1.Need_NEED_ADMIN,
+		applies: func(t Target) bool { return t.Node.Availability() != to },
+		Plan: fixed(func(t Target) Plan {
+			n := t.Node
+			return Plan{
+				Question: label + " " + n.Name + "?", Verb: label + " " + n.Name, Effects: effects(n),
+				Command: "ctl node update --availability " + value + " " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(),
+			}
+		}),
+		Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+			resp, err := api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{
+				RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum(),
+			})
+			return resp.GetWarnings(), err
+		},
+	}
+}
+
+func drainEffects(n *state.Node) (effects []Effect) {
+	var global, pinned []string
+	moving := 0
+	for _, t := range n.Slots {
+		switch {
+		case t.Service.IsGlobal():
+			global = append(global, t.Service.Name)
+		case len(t.Task.GetTask().GetVolumes()) > 0:
+			pinned = append(pinned, t.Name())
+		default:
+			moving++
+		}
+	}
+	if moving > 0 {
+		effects = append(effects, Effect{Moves, summary.Count(moving, "task") + summary.Verb(moving, " stops here and starts on another node", " stop here and start on other nodes") + ", if there is room."})
+	}
+	if len(pinned) > 0 {
+		effects = append(effects, Effect{Risk, summary.List(pinned) + summary.Verb(len(pinned), " stops and waits: its volume is", " stop and wait: their volumes are") + " pinned to this node."})
+	}
+	if global = slices.Compact(global); len(global) > 0 {
+		effects = append(effects, Effect{Fact, summary.List(global) + summary.Verb(len(global), " stops", " stop") + " on " + n.Name + "."})
+	}
+	return append(effects, Effect{Fact, n.Name + " gets no tasks until you activate it."})
+}
+
+// removeNode is offered only for workers: a manager must be demoted first, which changes the quorum.
+var removeNode = &Action{
+	Name: "remove", Label: "Remove", Need: rpcv1.Need_NEED_ADMIN, Dangerous: true,
+	applies: func(t Target) bool { return t.Node.Presence == state.Down && t.Node.GetManager() == nil },
+	Plan: fixed(func(t Target) Plan {
+		n := t.Node
+		return Plan{Question: "Remove " + n.Name + " from the swarm?", Verb: "Remove " + n.Name, Command: "ctl node rm " + n.Ref, Effects: []Effect{
+			{Fact, "Do this only if " + n.Name + " will not come back. When its host starts again, it returns by itself."},
+			{Risk, "After the removal, it needs a join token to return."},
+		}}
+	}),
+	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		resp, err := api.RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId())})
+		return resp.GetWarnings(), err
+	},
+}

@@ -1,0 +1,157 @@
+package action
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
+)
+
+var scale = &Action{
+	Name: "scale", Label: "Scale", Need: rpcv1.Need_NEED_OPERATE,
+	applies: func(t Target) bool { return stays(t) && t.Service.Spec().GetReplicated() != nil },
+	Plan: fixed(func(t Target) Plan {
+		v, replicas := t.Service, t.Service.Spec().GetReplicated().GetReplicas()
+		return Plan{
+			Question: "Scale " + v.Name, Verb: "Scale", Command: fmt.Sprintf("ctl service scale %s=%d", v.Name, replicas),
+			Version: version(v), Number: replicas, NumberLabel: "Tasks",
+			Effects: []Effect{{Fact, summary.Service(v)}, {Fact, "The tasks that stay are not restarted."}},
+		}
+	}),
+	Do: update(func(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
+		req.Spec, err = spec.Scale(v.Spec(), f.Number)
+		return err
+	}),
+}
+
+var restart = &Action{
+	Name: "restart", Label: "Restart", Need: rpcv1.Need_NEED_OPERATE, applies: stays,
+	Plan: fixed(func(t Target) Plan {
+		v := t.Service
+		p := Plan{Question: "Restart " + v.Name + "?", Verb: "Restart", Command: "ctl service update --force " + v.Name, Version: version(v)}
+		p.Number = v.GetTemplate().GetForce() + 1 // from the form, so that a double click sends the same request twice
+		if p.Effects = replacement(v.Wanted(), v.Spec().GetUpdate()); v.IsJob() {
+			p.Effects = []Effect{{Moves, "A new run starts."}}
+		}
+		return p
+	}),
+	Do: update(func(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) error {
+		req.Spec, req.Template = v.Spec(), &modelv1.TaskTemplate{}
+		proto.Merge(req.Template, v.GetTemplate())
+		req.Template.Force = f.Number
+		return nil
+	}),
+}
+
+var rollBack = &Action{
+	Name: "rollback", Label: "Roll back", Need: rpcv1.Need_NEED_OPERATE,
+	applies: func(t Target) bool { return stays(t) && t.Service.GetPreviousTemplate() != nil },
+	Plan: fixed(func(t Target) Plan {
+		v, to := t.Service, summary.Version(t.Service.GetPreviousTemplate().GetContainer().GetImage())
+		if to == summary.ServiceVersion(v) {
+			to = "its previous settings"
+		}
+		return Plan{
+			Question: fmt.Sprintf("Roll back %s to %s?", v.Name, to), Verb: "Roll back", Command: "ctl service rollback " + v.Name, Version: version(v),
+			Effects: replacement(v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback()),
+		}
+	}),
+	Do: update(func(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
+		req.Rollback = true
+		return nil
+	}),
+}
+
+var removeService = &Action{
+	Name: "remove", Label: "Remove", Need: rpcv1.Need_NEED_OPERATE, Dangerous: true, applies: stays,
+	Plan: fixed(func(t Target) Plan {
+		v := t.Service
+		return Plan{Question: "Remove " + v.Name + "?", Verb: "Remove " + v.Name, Command: "ctl service rm " + v.Name, Effects: []Effect{
+			{Risk, summary.Count(v.Up(), "task") + summary.Verb(v.Up(), " stops", " stop") + ", and the settings of the service are deleted. This cannot be undone."},
+			{Fact, "Its named volumes, secrets and configs stay."},
+		}}
+	}),
+	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		_, err := api.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: f.RequestID, Ref: t.Service.ID()})
+		return nil, err
+	},
+}
+
+// maxListedMoves limits the moves that the plan of a balance names. It counts the others.
+const maxListedMoves = 12
+
+var balance = &Action{
+	Name: "balance", Label: "Balance", Need: rpcv1.Need_NEED_OPERATE, applies: func(Target) bool { return true },
+	Plan: func(ctx context.Context, api controlv1.ControlClient, _ Target) (Plan, error) {
+		resp, err := api.BalanceServices(ctx, &controlv1.BalanceServicesRequest{RequestId: conn.RequestID(), DryRun: true})
+		return balancePlan(resp), err
+	},
+	Do: func(ctx context.Context, api controlv1.ControlClient, _ Target, f Form) ([]string, error) {
+		_, err := api.BalanceServices(ctx, &controlv1.BalanceServicesRequest{RequestId: f.RequestID, MaxMoves: max(1, f.Number)}) // no more than the user has seen
+		return nil, err
+	},
+}
+
+func balancePlan(resp *controlv1.BalanceServicesResponse) Plan {
+	moves := resp.GetMoves()
+	p := Plan{Question: "No task has a better place on another node.", Command: "ctl service balance", Number: uint64(len(moves))}
+	if len(moves) > 0 {
+		p.Verb = "Move " + summary.Count(len(moves), "task")
+		p.Question = p.Verb + summary.Verb(len(moves), " to a better place?", " to better places?")
+	}
+	for _, m := range moves[:min(len(moves), maxListedMoves)] {
+		p.Effects = append(p.Effects, Effect{Moves, fmt.Sprintf("%s.%d from %s to %s", m.GetServiceName(), m.GetSlot(), m.GetFromName(), m.GetToName())})
+	}
+	if more := len(moves) - maxListedMoves; more > 0 {
+		p.Effects = append(p.Effects, Effect{Moves, "and " + summary.Number(more) + " more"})
+	}
+	for _, v := range resp.GetSkipped()[:min(len(resp.GetSkipped()), maxListedMoves)] {
+		p.Effects = append(p.Effects, Effect{Fact, v.GetName() + " stays: " + v.GetReason() + "."})
+	}
+	return p
+}
+
+func stays(t Target) bool { return !t.Service.GetService().GetRemoving() }
+
+func version(v *state.Service) uint64 { return v.GetService().GetMeta().GetVersion() }
+
+// update returns the Do function of an action that changes a service. If the service is not the one of the form, the
+// managers refuse the version.
+func update(fill func(*state.Service, Form, *controlv1.UpdateServiceRequest) error) func(context.Context, controlv1.ControlClient, Target, Form) ([]string, error) {
+	return func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		current, err := api.GetService(ctx, &controlv1.GetServiceRequest{Ref: t.Service.ID()}) // the target can be older than the form
+		if err != nil {
+			return nil, err
+		}
+		req := &controlv1.UpdateServiceRequest{RequestId: f.RequestID, Ref: t.Service.ID(), Version: f.Version}
+		if err := fill(&state.Service{ServiceView: current.GetService()}, f, req); err != nil {
+			return nil, err
+		}
+		resp, err := api.UpdateService(ctx, req)
+		return resp.GetWarnings(), err
+	}
+}
+
+// replacement returns how a number of tasks is replaced.
+func replacement(tasks int, policy *modelv1.UpdateConfig) []Effect {
+	pace := Effect{Moves, summary.Count(tasks, "task") + summary.Verb(tasks, " is", " are") + " replaced."}
+	atOnce := int(policy.GetParallelism())
+	if atOnce > 0 && atOnce < tasks {
+		pace.Text = fmt.Sprintf("%s are replaced, %d at a time.", summary.Count(tasks, "task"), atOnce)
+	}
+	switch {
+	case policy.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST:
+		return []Effect{pace, {Fact, "Each new task starts before the old one stops."}}
+	case atOnce == 0 || atOnce >= tasks:
+		return []Effect{pace, {Risk, "They stop before the new ones start."}}
+	}
+	return []Effect{pace, {Fact, "Each task stops before the new one starts."}}
+}

@@ -1,0 +1,163 @@
+package server
+
+import (
+	"cmp"
+	"encoding/hex"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/uitest"
+	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// changes returns the changes since the last call.
+func (s *site) changes() (sent []proto.Message) {
+	s.swarm.Edit(func(s *uitest.Swarm) { sent, s.Changes = s.Changes, nil })
+	return sent
+}
+
+func TestEachActionSendsItsChangeWithTheIDAndVersionOfItsForm(t *testing.T) {
+	web, w01 := formatter.ID(uitest.ID("shop_web")), formatter.ID(uitest.ID("w01"))
+	was := uitest.Failing().Service("shop_web")
+	scaled, forced := proto.CloneOf(was.GetService().GetSpec()), proto.CloneOf(was.GetTemplate())
+	scaled.GetReplicated().Replicas, forced.Force = 15, 1
+	node := func(to modelv1.Availability) proto.Message {
+		return &controlv1.UpdateNodeRequest{Ref: w01, Version: 7, Availability: to.Enum()}
+	}
+	serve(t, uitest.Failing, func(s *site) {
+		for _, c := range []struct {
+			path, back string
+			typed      []string
+			want       proto.Message
+		}{
+			{"/services/shop_web/scale", "/services/shop_web", []string{"number", "15"}, &controlv1.UpdateServiceRequest{Ref: web, Version: 42, Spec: scaled}},
+			{"/services/shop_web/restart", "/services/shop_web", nil, &controlv1.UpdateServiceRequest{Ref: web, Version: 42, Spec: was.GetService().GetSpec(), Template: forced}},
+			{"/services/shop_web/rollback", "/services/shop_web", nil, &controlv1.UpdateServiceRequest{Ref: web, Version: 42, Rollback: true}},
+			{"/services/shop_web/remove", "/", []string{"name", "shop_web"}, &controlv1.RemoveServiceRequest{Ref: web}},
+			{"/nodes/w01/drain", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_DRAIN)},
+			{"/nodes/w01/pause", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_PAUSE)},
+			{"/nodes/w01/activate", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_ACTIVE)},
+			{"/nodes/w01/remove", "/", []string{"name", "w01"}, &controlv1.RemoveNodeRequest{Ref: w01}},
+			{"/balance", "/nodes", nil, &controlv1.BalanceServicesRequest{MaxMoves: 1}},
+		} {
+			form := s.fill(c.path, c.typed...)
+			id, _ := hex.DecodeString(form.Get("request"))
+			c.want.ProtoReflect().Set(c.want.ProtoReflect().Descriptor().Fields().ByName("request_id"), protoreflect.ValueOfBytes(id))
+			w := s.post(c.path, form)
+			if got := s.changes(); w.Code != http.StatusSeeOther || w.Header().Get("Location") != c.back || len(got) != 1 || !proto.Equal(got[0], c.want) {
+				t.Errorf("%s: got status %d, headers %v and %v; want a redirect to %s and %v", c.path, w.Code, w.Header(), got, c.back, c.want)
+			}
+		}
+	})
+}
+
+// The managers refuse a request id that comes again with another request.
+func TestADoubleClickSendsTheSameRequestTwice(t *testing.T) {
+	serve(t, uitest.Failing, func(s *site) {
+		for _, action := range []string{"scale", "restart", "rollback"} {
+			path := "/services/shop_web/" + action
+			form := s.fill(path)
+			s.post(path, form)
+			first := s.changes()[0].(*controlv1.UpdateServiceRequest)
+			s.swarm.Edit(func(s *uitest.Swarm) {
+				v := s.Service("shop_web")
+				v.Template = cmp.Or(first.GetTemplate(), v.GetTemplate())
+				v.Service.Meta.Version++
+			})
+			if s.post(path, form); !proto.Equal(s.changes()[0], first) {
+				t.Errorf("%s: the second request differs from the first", action)
+			}
+		}
+	})
+}
+
+func TestAWrongFormChangesNothing(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		for _, c := range []struct{ action, field, value, want string }{
+			{"remove", "name", "web", "the name that you typed is not shop_web"},
+			{"scale", "number", "-1", "is no whole number"},
+			{"scale", "number", "", "is no whole number"},
+			{"scale", "request", "00", "the form is incomplete"},
+			{"scale", "version", "", "the form is incomplete"},
+			{"scale", "other", strings.Repeat("x", maxForm), "too large"},
+		} {
+			path := "/services/shop_web/" + c.action
+			w := s.post(path, s.fill(path, c.field, c.value))
+			if sent := s.changes(); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), c.want) || len(sent) > 0 {
+				t.Errorf("%s with %s=%.20s: got status %d and the changes %v, want 400 and %q", c.action, c.field, c.value, w.Code, sent, c.want)
+			}
+		}
+	})
+}
+
+func TestAConflictSaysSoAndOffersTheNewVersion(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		const path = "/services/shop_web/restart"
+		form := s.fill(path)
+		s.swarm.Edit(func(s *uitest.Swarm) {
+			s.Service("shop_web").Service.Meta.Version, s.Refusal = 43, rpc.Errorf(errdefs.ErrConflict, "out of date")
+			s.Event(uitest.Ago(0), "service", "update", "shop_web", "")
+		})
+		time.Sleep(time.Second)
+		w := s.post(path, form)
+		if sent := s.changes()[0].(*controlv1.UpdateServiceRequest); sent.GetVersion() != 42 {
+			t.Errorf("got version %d, want that of the form", sent.GetVersion())
+		}
+		page := w.Body.String()
+		if w.Code != http.StatusConflict || !strings.Contains(page, "has changed since") || !strings.Contains(page, `value="43"`) || strings.Contains(page, form.Get("request")) {
+			t.Errorf("got status %d and\n%s\nwant a conflict, and a new form for version 43", w.Code, mainElement.FindString(page))
+		}
+	})
+}
+
+func TestARoleGetsOnlyItsActions(t *testing.T) {
+	buttons := regexp.MustCompile(`data-dialog>([\w ]+)<`)
+	for role, want := range map[modelv1.UserRole][]string{
+		modelv1.UserRole_USER_ROLE_VIEWER:   nil,
+		modelv1.UserRole_USER_ROLE_OPERATOR: {"Scale", "Restart", "Remove", "Balance"},
+		modelv1.UserRole_USER_ROLE_ADMIN:    {"Scale", "Restart", "Remove", "Drain", "Pause", "Balance"},
+	} {
+		serve(t, uitest.Healthy, func(s *site) {
+			forms := map[string]url.Values{"/services/shop_web/scale": nil, "/nodes/w01/drain": nil, "/balance": nil}
+			for path := range forms {
+				forms[path] = s.fill(path)
+			}
+			s.Viewer.Role = role
+			var got []string
+			for _, m := range buttons.FindAllStringSubmatch(s.get("/services/shop_web")+s.get("/nodes/w01")+s.get("/nodes"), -1) {
+				got = append(got, m[1])
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%v: got the buttons %q, want %q", role, got, want)
+			}
+			for path, form := range forms {
+				may := slices.Contains(want, formatter.Title(path[strings.LastIndex(path, "/")+1:]))
+				if code, sent := s.post(path, form).Code, s.changes(); (code != http.StatusForbidden) != may || (len(sent) > 0) != may {
+					t.Errorf("%v, %s: got status %d and the changes %v", role, path, code, sent)
+				}
+			}
+		})
+	}
+}
+
+func FuzzForm(f *testing.F) {
+	f.Add("request=000102030405060708090a0b0c0d0e0f&version=42&number=3")
+	f.Fuzz(func(t *testing.T, body string) {
+		values, _ := url.ParseQuery(body)
+		if form, err := parseForm(values); err == nil && len(form.RequestID) != 16 {
+			t.Errorf("%q gives %v", body, form)
+		}
+	})
+}

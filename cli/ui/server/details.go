@@ -1,0 +1,79 @@
+package server
+
+import (
+	"context"
+	"sync"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/logs"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/view"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// The functions in this file drop the errors of calls that the user has not asked for. The page is shown without their
+// answers, and it says by itself that a node or the quorum is lost.
+
+// lastOutputLines is the number of lines that are shown of a task that has failed.
+const lastOutputLines = 6
+
+func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	v := req.Swarm.Service(req.Ref)
+	if v == nil {
+		return d
+	}
+	var asking sync.WaitGroup
+	asking.Go(func() { d.Findings = explain(ctx, api, v.ID()) })
+	if failing := v.In(state.Failing); len(failing) > 0 {
+		reader := logs.NewReader([]string{formatter.ID(failing[0].Failure.GetTask().GetId())}, 0, lastOutputLines)
+		_, _ = reader.Read(ctx, api, func(lines []logs.Line) { d.LastOutput = append(d.LastOutput, lines...) })
+	}
+	asking.Wait()
+	return d
+}
+
+func nodeDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	n := req.Swarm.Node(req.Ref)
+	if n == nil {
+		return d
+	}
+	id := formatter.ID(n.GetNode().GetId())
+	var asking sync.WaitGroup
+	asking.Go(func() { d.Findings = explain(ctx, api, id) })
+	if n.Presence == state.Present {
+		d.Network, _ = api.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{Ref: id})
+	}
+	asking.Wait()
+	return d
+}
+
+func explain(ctx context.Context, api controlv1.ControlClient, ref string) []*controlv1.Finding {
+	resp, _ := api.Explain(ctx, &controlv1.ExplainRequest{Ref: ref})
+	return resp.GetFindings()
+}
+
+func networkDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	from, to := req.Swarm.Service(req.Query.Get("from")), req.Swarm.Service(req.Query.Get("to"))
+	if from != nil && to != nil {
+		d.Network, d.Err = api.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{From: from.Name, To: to.Name})
+	}
+	return d
+}
+
+func stackDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {
+	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
+		return api.ListSecrets(ctx, &controlv1.ListSecretsRequest{Page: page})
+	}, func(resp *controlv1.ListSecretsResponse) {
+		d.Files, d.Users = append(d.Files, resp.GetSecrets()...), append(d.Users, resp.GetUsers()...)
+	})
+	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListConfigsResponse, error) {
+		return api.ListConfigs(ctx, &controlv1.ListConfigsRequest{Page: page})
+	}, func(resp *controlv1.ListConfigsResponse) {
+		d.Files, d.Users = append(d.Files, resp.GetConfigs()...), append(d.Users, resp.GetUsers()...)
+	})
+	_, _ = conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+		return api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Page: page, Sizes: true})
+	}, func(resp *controlv1.ListVolumesResponse) { d.Volumes = append(d.Volumes, resp.GetVolumes()...) })
+	return d
+}

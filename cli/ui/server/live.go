@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/skep-project/skep/cli/ui/view"
+	"github.com/skep-project/skep/internal/wait"
+)
+
+const (
+	// patchPause is the shortest time between two patches.
+	patchPause = 250 * time.Millisecond
+	// quietTime is the longest silence of a stream. A comment then shows whether the browser is still there.
+	quietTime = 15 * time.Second
+	// detailsTime limits the calls of a route for an open tab.
+	detailsTime = 20 * time.Second
+)
+
+// live sends the changes of a page as server-sent events: "patch" has an element that replaces the one with its id,
+// "title" the title, and "lines" more log lines. "reload" asks for the whole page.
+func (s *Server) live(w http.ResponseWriter, r *http.Request, req view.Request, rt route) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, stop := context.WithCancel(r.Context())
+	defer stop()
+	out := newEventStream(w)
+	if id := req.Query.Get(readerParameter); id != "" && rt.scope != nil {
+		reader := s.readers.take(id)
+		if reader == nil {
+			_ = out.send("reload", "") // the stream ends in any case
+			return
+		}
+		running.Go(func() {
+			defer s.readers.put(id, reader)
+			s.followOutput(ctx, reader, rt.scope(req).Query, req, out)
+		})
+	}
+	var details atomic.Pointer[view.Details]
+	first, complete := s.quickDetails(ctx, rt, req) // as the page has asked, so that the first patch removes nothing
+	details.Store(&first)
+	if rt.details != nil {
+		running.Go(func() { s.keepDetails(ctx, rt, req, &details, complete) })
+	}
+	_ = s.patch(ctx, rt, req, &details, out) // the script connects again
+}
+
+// keepDetails repeats the calls of a route. If the last answers are not complete, it begins at once.
+func (s *Server) keepDetails(ctx context.Context, rt route, req view.Request, latest *atomic.Pointer[view.Details], complete bool) {
+	for ; !complete || wait.Sleep(ctx, rt.interval); complete = true {
+		var err error
+		if req.Swarm, err = s.Watcher.Next(ctx, nil); err != nil {
+			return
+		}
+		limited, stop := context.WithTimeout(ctx, detailsTime)
+		latest.Store(new(s.details(limited, rt, req)))
+		stop()
+	}
+}
+
+// patch sends what differs from the last rendering each time that the swarm changes.
+func (s *Server) patch(ctx context.Context, rt route, req view.Request, details *atomic.Pointer[view.Details], out *eventStream) error {
+	var last *view.Document
+	for {
+		req.Details = *details.Load()
+		p := rt.page(req)
+		doc, err := p.Render()
+		if err != nil {
+			return err
+		}
+		elements, ok := doc.Patch(last)
+		if !ok || req.Query.Has(missingParameter) != (p.Status == http.StatusNotFound) {
+			return out.send("reload", "")
+		}
+		if last == nil || last.Title != doc.Title {
+			err = out.send("title", doc.Title)
+		}
+		// Each element is an event, because a parser of HTML drops a row that follows an element of another kind.
+		if err = errors.Join(err, out.send("patch", elements...), out.keepAlive()); err != nil || !wait.Sleep(ctx, patchPause) {
+			return err
+		}
+		if req.Swarm, err = s.Watcher.Next(ctx, req.Swarm); err != nil {
+			return err
+		}
+		last = doc
+	}
+}
+
+// An eventStream writes server-sent events. It is safe for concurrent use.
+type eventStream struct {
+	mu   sync.Mutex // guards the fields below, also while it writes: events must not mix
+	w    http.ResponseWriter
+	last time.Time
+}
+
+func newEventStream(w http.ResponseWriter) *eventStream {
+	w.Header().Set("Content-Type", "text/event-stream")
+	return &eventStream{w: w}
+}
+
+// lineBreaks continues the field "data" after each line break, so that no text can begin another field.
+var lineBreaks = strings.NewReplacer("\n", "\ndata: ", "\r", "\ndata: ")
+
+// send sends an event for each of the data.
+func (e *eventStream) send(event string, data ...string) error {
+	if len(data) == 0 {
+		return nil
+	}
+	var b strings.Builder
+	for _, text := range data {
+		b.WriteString("event: " + event + "\ndata: " + lineBreaks.Replace(text) + "\n\n")
+	}
+	return e.write(b.String(), 0)
+}
+
+// keepAlive sends a comment if the stream has been silent for quietTime.
+func (e *eventStream) keepAlive() error { return e.write(":\n\n", quietTime) }
+
+// write sends a text, unless the last one is younger than silence.
+func (e *eventStream) write(text string, silence time.Duration) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if time.Since(e.last) < silence {
+		return nil
+	}
+	e.last = time.Now()
+	if _, err := io.WriteString(e.w, text); err != nil {
+		return err
+	}
+	return http.NewResponseController(e.w).Flush()
+}

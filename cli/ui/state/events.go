@@ -1,0 +1,127 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/skep-project/skep/manager/audit"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// EventAge is the age of the oldest event in a Swarm.
+const EventAge = 24 * time.Hour
+
+// maxEvents limits the events of tasks, and those of all other objects. Beyond it, the oldest of the kind are dropped.
+const maxEvents = 2000
+
+// An Event is a change in the swarm.
+type Event struct {
+	*controlv1.Event
+	// Index is that of the log entry, and At its time.
+	Index uint64
+	At    int64
+	// By is the user who asked for the change. It is known only to admins.
+	By string
+}
+
+// Is reports whether the event has the type and one of the actions.
+func (e Event) Is(kind string, actions ...string) bool {
+	return e.GetType() == kind && slices.Contains(actions, e.GetAction())
+}
+
+// Attribute returns a detail of the event, or "".
+func (e Event) Attribute(name string) string { return e.GetAttributes()[name] }
+
+// passing reports whether an event only shows that a task is on its way, or that it has ended as planned.
+func (e Event) passing() bool {
+	return e.GetType() == "task" && !e.Is("task", "running", "failed", "rejected", "pending")
+}
+
+// addEvents records the events of one log entry.
+func (f *facts) addEvents(events []Event) {
+	all := append(f.events, Where(events, func(e Event) bool { return !e.passing() })...) // beyond the end of each snapshot
+	oldest := f.now() - int64(EventAge)
+	if len(all) <= 3*maxEvents && (len(all) == 0 || all[0].At >= oldest) {
+		f.events = all
+		return
+	}
+	f.events = nil
+	kept := map[bool]int{}
+	for _, e := range slices.Backward(all) {
+		ofTask := e.GetType() == "task"
+		if kept[ofTask]++; kept[ofTask] <= maxEvents && e.At >= oldest {
+			f.events = append(f.events, e)
+		} else if !ofTask {
+			f.eventsSince = max(f.eventsSince, e.At)
+		}
+	}
+	slices.Reverse(f.events)
+}
+
+// readEvents calls add with the events of each log entry until the stream ends. gap is true if events before them are
+// missing. It updates req, so that another manager can continue.
+func readEvents(ctx context.Context, api controlv1.ControlClient, req *controlv1.WatchEventsRequest, add func(events []Event, gap bool)) error {
+	var entry []Event
+	return Receive(ctx, api.WatchEvents, req, func(m *controlv1.WatchEventsResponse) error {
+		for _, e := range m.GetEvents() {
+			entry = append(entry, Event{Event: e, Index: m.GetIndex(), At: m.GetAt()})
+		}
+		if m.GetLast() {
+			add(entry, m.GetReset_())
+			entry, req.Since, req.After = nil, 0, new(m.GetIndex())
+		}
+		return nil
+	})
+}
+
+// readPeople calls add with the users who changed services and nodes, by log index, until the stream ends. It updates
+// req, so that another manager can continue.
+func readPeople(ctx context.Context, api controlv1.ControlClient, req *controlv1.ReadAuditRequest, add func(map[uint64]string)) error {
+	return Receive(ctx, api.ReadAudit, req, func(m *controlv1.ReadAuditResponse) error {
+		people := map[uint64]string{}
+		for _, line := range m.GetLines() {
+			r, err := audit.Parse(line)
+			if err != nil {
+				return err
+			}
+			if name, isUser := strings.CutPrefix(r.Who, "user:"); isUser {
+				people[r.Index] = strings.Replace(name, "uid:0", "root", 1)
+			}
+		}
+		add(people)
+		req.After = max(req.GetAfter(), m.GetAt())
+		return nil
+	})
+}
+
+// addPeople records the callers of log entries. It keeps the newest maxEvents.
+func (f *facts) addPeople(people map[uint64]string) {
+	maps.Copy(people, f.people)
+	for _, index := range slices.Sorted(maps.Keys(people))[:max(0, len(people)-maxEvents)] {
+		delete(people, index)
+	}
+	f.people = people
+}
+
+// Receive opens a stream and calls handle for each message. It returns nil if the manager ends the stream.
+func Receive[Q, M any](ctx context.Context, open func(context.Context, Q, ...grpc.CallOption) (grpc.ServerStreamingClient[M], error), req Q, handle func(*M) error) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	stream, err := open(ctx, req)
+	for err == nil {
+		var m *M
+		if m, err = stream.Recv(); errors.Is(err, io.EOF) {
+			return nil
+		} else if err == nil {
+			err = handle(m)
+		}
+	}
+	return err
+}

@@ -1,0 +1,108 @@
+package state
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// For the calls in this file the manager asks nodes, so one host without power delays them by seconds. After an error
+// they return what they have: the swarm is shown without it.
+
+const (
+	// maxExplained limits the services that have findings or the progress of pulls.
+	maxExplained = 5
+	// explainTime limits a call of Explain, and a list with pulls.
+	explainTime = 5 * time.Second
+	// sampleTime is how long the stream of usage stays open. A node sends values at once, and then every second.
+	sampleTime = 1500 * time.Millisecond
+)
+
+// readFindings returns the findings of the first services with trouble, by their ids.
+func readFindings(ctx context.Context, api controlv1.ControlClient, s *Swarm) map[string][]*controlv1.Finding {
+	ctx, stop := context.WithTimeout(ctx, explainTime)
+	defer stop()
+	services := s.Troubled()
+	answers := make([]*controlv1.ExplainResponse, min(len(services), maxExplained))
+	var asking sync.WaitGroup
+	for i := range answers {
+		asking.Go(func() { answers[i], _ = api.Explain(ctx, &controlv1.ExplainRequest{Ref: services[i].ID()}) })
+	}
+	asking.Wait()
+	findings := map[string][]*controlv1.Finding{}
+	for i, a := range answers {
+		findings[string(services[i].GetService().GetId())] = a.GetFindings()
+	}
+	return findings
+}
+
+// readPulls returns the progress of image pulls, by task id.
+func readPulls(ctx context.Context, api controlv1.ControlClient, s *Swarm) map[string]*modelv1.PullProgress {
+	filter := &controlv1.Filter{}
+	for _, v := range s.Services {
+		pulling := Where(v.Slots, func(t *Slot) bool { return t.State() == taskstate.Preparing && t.Phase != Lost })
+		if len(pulling) == 0 || len(filter.Services) == maxExplained {
+			continue
+		}
+		filter.Services = append(filter.Services, v.ID())
+		for _, t := range pulling[:min(len(pulling), maxChanged)] {
+			filter.Ids = append(filter.Ids, formatter.ID(t.Task.GetTask().GetId()))
+		}
+	}
+	if len(filter.Services) == 0 {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, explainTime)
+	defer stop()
+	tasks, _ := listTasks(ctx, api, filter, true)
+	pulls := map[string]*modelv1.PullProgress{}
+	for _, t := range tasks {
+		pulls[string(t.GetTask().GetId())] = t.GetPull()
+	}
+	return pulls
+}
+
+// A meter turns the counters of tasks into their usage since the last sample.
+type meter struct {
+	last map[string]*controlv1.TaskUsage // by task id
+}
+
+// sample returns the usage of all tasks, by their ids. A stream that stayed open would cost the manager a message for
+// each node and second.
+func (m *meter) sample(ctx context.Context, api controlv1.ControlClient) map[string]Usage {
+	ctx, stop := context.WithTimeout(ctx, sampleTime)
+	defer stop()
+	oldest, newest := map[string]*controlv1.TaskUsage{}, map[string]*controlv1.TaskUsage{}
+	_ = Receive(ctx, api.WatchStats, &controlv1.WatchStatsRequest{}, func(resp *controlv1.WatchStatsResponse) error {
+		for _, u := range resp.GetTasks() {
+			id := string(u.GetTask())
+			if newest[id] = u; oldest[id] == nil {
+				oldest[id] = u
+			}
+		}
+		return nil
+	})
+	usage := make(map[string]Usage, len(newest))
+	for id, to := range newest {
+		from := oldest[id]
+		if before := m.last[id]; before != nil && before.GetAt() < from.GetAt() {
+			from = before
+		}
+		usage[id] = usageBetween(from, to)
+	}
+	m.last = newest
+	return usage
+}
+
+func usageBetween(from, to *controlv1.TaskUsage) Usage {
+	u := Usage{Memory: to.GetMemory()}
+	if to.GetAt() > from.GetAt() && to.GetCpu() >= from.GetCpu() {
+		u.CPUs = float64(to.GetCpu()-from.GetCpu()) / float64(to.GetAt()-from.GetAt())
+	}
+	return u
+}

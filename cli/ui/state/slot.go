@@ -1,0 +1,194 @@
+package state
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const (
+	// provenAfter is how long a task must run before its slot no longer fails. A program that crashes at each start
+	// also runs for a moment.
+	provenAfter = 10 * time.Second
+	// failureMemory is how long a failure counts for the next tasks of its slot.
+	failureMemory = 5 * time.Minute
+)
+
+// Phase is the state of a slot. The worst one has the lowest value.
+type Phase int
+
+// The values of Phase.
+const (
+	// Failing means that the task has failed, or that the last ones did and this one has not run for long.
+	Failing Phase = iota
+	// Lost means that the node of the task is absent.
+	Lost
+	// Waiting means that the managers have a reason to give the task no node.
+	Waiting
+	Starting
+	// Outdated means that the task runs another revision than the service should.
+	Outdated
+	Running
+	// Done means that the task has ended as it should.
+	Done
+)
+
+// A Slot is a place for one task of a service: a number, or a node of a global service.
+type Slot struct {
+	Service *Service
+	// Label is the number of the slot, or the name of its node.
+	Label string
+	// Task is the newest task that should run, or else the newest. Tasks contains all, the newest first.
+	Task  *controlv1.TaskView
+	Tasks []*controlv1.TaskView
+	// Node is that of Task. It is nil if there is none.
+	Node  *Node
+	Phase Phase
+	// Failure is the last task that failed, if the phase is Failing.
+	Failure *controlv1.TaskView
+	// Pull is the progress of the image pull, or nil.
+	Pull  *modelv1.PullProgress
+	Usage Usage
+}
+
+// Name returns "service.slot".
+func (t *Slot) Name() string { return t.Service.Name + "." + t.Label }
+
+// State returns the observed state of the current task.
+func (t *Slot) State() taskstate.State { return stateOf(t.Task) }
+
+func stateOf(t *controlv1.TaskView) taskstate.State { return t.GetTask().GetStatus().GetState() }
+
+// changedAt returns when a task got its state.
+func changedAt(t *controlv1.TaskView) int64 {
+	return cmp.Or(t.GetStateSince(), t.GetTask().GetStatus().GetAt(), t.GetTask().GetCreatedAt())
+}
+
+// ChangedAt returns when the current task got its state.
+func (t *Slot) ChangedAt() int64 { return changedAt(t.Task) }
+
+// holdsSlot reports whether a task is meant to run and has not ended.
+func holdsSlot(t *controlv1.TaskView) bool {
+	return t.GetTask().GetDesired() <= taskstate.Running && !taskstate.Terminal(stateOf(t))
+}
+
+// slots groups the tasks of a service.
+func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
+	type key struct {
+		number uint64
+		node   string
+	}
+	slices.SortFunc(tasks, func(a, b *controlv1.TaskView) int {
+		return cmp.Compare(b.GetTask().GetCreatedIndex(), a.GetTask().GetCreatedIndex())
+	})
+	byKey, run := map[key]*Slot{}, v.LastRun().GetNumber()
+	for _, view := range tasks {
+		task := view.GetTask()
+		if task.GetDesired() == taskstate.Remove || task.GetRun() != run {
+			continue
+		}
+		k, label := key{number: task.GetSlot()}, strconv.FormatUint(task.GetSlot(), 10)
+		if k.number == 0 {
+			k.node, label = string(task.GetNode()), cmp.Or(view.GetNodeName(), formatter.ShortID(task.GetNode()))
+		}
+		if byKey[k] == nil {
+			byKey[k] = &Slot{Service: v, Label: label}
+			slots = append(slots, byKey[k])
+		}
+		byKey[k].Tasks = append(byKey[k].Tasks, view)
+	}
+	for _, t := range slots {
+		t.Task = t.Tasks[max(0, slices.IndexFunc(t.Tasks, holdsSlot))]
+		t.Node = s.NodeByID(t.Task.GetTask().GetNode())
+		t.Phase = t.phase(s.AsOf)
+	}
+	slots = slices.DeleteFunc(slots, (*Slot).abandoned)
+	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })
+	return slots
+}
+
+// abandoned reports whether a slot only has the history of a node or a run that needs no task any more.
+func (t *Slot) abandoned() bool {
+	switch v := t.Service; {
+	case holdsSlot(t.Task), t.Phase == Done:
+		return false
+	case v.IsGlobal():
+		return t.Phase != Failing || t.Node == nil || t.Node.Absent() || t.Node.Drained()
+	case v.IsJob():
+		return t.Phase != Failing
+	}
+	return t.Service.Wanted() == 0
+}
+
+// phase judges the slot, and sets Failure.
+func (t *Slot) phase(now int64) Phase {
+	task, state := t.Task.GetTask(), t.State()
+	switch {
+	case t.failed(t.Task):
+		t.Failure = t.Task
+		return Failing
+	case state == taskstate.Complete:
+		return Done
+	case t.Node != nil && t.Node.Absent() && taskstate.UnknownSince(state, t.Node.Status()) != 0:
+		return Lost
+	case !holdsSlot(t.Task): // its successor comes when it has stopped
+		return Starting
+	case len(task.GetNode()) == 0 && task.GetReason() != "":
+		return Waiting
+	case t.failsAgain(now):
+		t.Failure = t.Tasks[1]
+		return Failing
+	case state != taskstate.Running:
+		return Starting
+	case task.GetRevision() != t.Service.GetService().GetTarget() && (t.Service.Updating() || t.Service.Paused()):
+		return Outdated
+	}
+	return Running
+}
+
+// failed reports whether a task of the slot has ended although it should not.
+func (t *Slot) failed(task *controlv1.TaskView) bool {
+	switch stateOf(task) {
+	case taskstate.Failed, taskstate.Rejected:
+		return true
+	case taskstate.Complete:
+		return !t.Service.IsJob() && cmp.Or(t.Service.Spec().GetRestart().GetCondition(), modelv1.RestartCondition_RESTART_CONDITION_ANY) == modelv1.RestartCondition_RESTART_CONDITION_ANY
+	}
+	return false
+}
+
+// failsAgain reports whether the two tasks before the current one have just failed with its revision.
+func (t *Slot) failsAgain(now int64) bool {
+	if len(t.Tasks) < 3 || t.State() == taskstate.Running && time.Duration(now-t.ChangedAt()) >= provenAfter {
+		return false
+	}
+	for i, earlier := range t.Tasks[1:3] {
+		ended, successor := changedAt(earlier), t.Tasks[i].GetTask()
+		replacedBefore := ended > successor.GetCreatedAt() // a host that returns reports its lost tasks as failed
+		if !t.failed(earlier) || replacedBefore || earlier.GetTask().GetRevision() != successor.GetRevision() || time.Duration(now-ended) > failureMemory {
+			return false
+		}
+	}
+	return true
+}
+
+// account adds the slot and its usage to its service and its node.
+func (t *Slot) account(f *facts) {
+	id := t.Task.GetTask().GetId()
+	switch {
+	case t.State() == taskstate.Preparing:
+		t.Pull = f.pulls[string(id)]
+	case t.State() == taskstate.Running && t.Phase != Lost:
+		t.Usage = f.usage[string(id)]
+	}
+	t.Service.Usage = t.Service.Usage.Plus(t.Usage)
+	if t.Node != nil && t.Phase != Done {
+		t.Node.Slots, t.Node.Usage = append(t.Node.Slots, t), t.Node.Usage.Plus(t.Usage)
+	}
+}

@@ -1,0 +1,188 @@
+// Package state reads a swarm from its managers and judges what is wrong with it. Read returns the swarm once, and a
+// Watcher keeps it current.
+//
+// It owns the choice of the manager, the pace of the calls, and the rules by which a node is silent or a slot fails.
+// It leaves sentences to package summary and HTML to package view.
+//
+// Invariants:
+//
+//   - A Swarm never changes after it is returned.
+//   - No read waits for the quorum, because the state matters most when the quorum is lost.
+package state
+
+import (
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/clusterspec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Contact states how current a Swarm is.
+type Contact int
+
+// The values of Contact.
+const (
+	// Live means that a manager with contact to the quorum has answered.
+	Live Contact = iota
+	// NoLeader means that only managers without that contact have answered.
+	NoLeader
+	// NoAnswer means that no manager has answered.
+	NoAnswer
+)
+
+// A Failure is the error of a manager that has not answered.
+type Failure struct {
+	Host string
+	Err  error
+}
+
+// A Swarm is the state of a swarm at one moment. Its times are log time in Unix nanoseconds.
+type Swarm struct {
+	Name    string
+	Contact Contact
+	// Failures has an entry for each manager that was asked in vain, unless Contact is Live.
+	Failures []Failure
+	// Now is the time of the last answer. AsOf is that of the state: earlier than Now without a leader. Both are 0
+	// if no manager has ever answered.
+	Now, AsOf int64
+	// Lease is the time after which the tasks of a silent node are replaced.
+	Lease time.Duration
+
+	// Nodes, Services and Stacks are sorted by name.
+	Nodes    []*Node
+	Services []*Service
+	Stacks   []*Stack
+	Networks []*modelv1.Network
+	// Events are those of the last day, oldest first. Events before EventsSince can be missing.
+	Events      []Event
+	EventsSince int64
+
+	nodes    map[string]*Node    // by id
+	services map[string]*Service // by name
+}
+
+// A Stack is a set of services that were deployed together.
+type Stack struct {
+	// Name is empty for the services that belong to no stack.
+	Name     string
+	Services []*Service
+}
+
+// Usage is what containers use.
+type Usage struct {
+	CPUs   float64
+	Memory uint64 // bytes
+}
+
+// Plus returns the sum of u and v.
+func (u Usage) Plus(v Usage) Usage { return Usage{u.CPUs + v.CPUs, u.Memory + v.Memory} }
+
+// facts are the newest answers of the managers. Writers replace slices and maps and never change them, so that a
+// copy of the struct is a snapshot.
+type facts struct {
+	contact  Contact
+	failures []Failure
+	silence  time.Duration // since the answering manager had contact with the quorum
+	clock    int64         // of the answering manager
+	nodes    []*controlv1.NodeView
+	lists
+	events      []Event
+	eventsSince int64
+	people      map[uint64]string                // callers by log index
+	usage       map[string]Usage                 // by task id
+	pulls       map[string]*modelv1.PullProgress // by task id
+	findings    map[string][]*controlv1.Finding  // by service id
+}
+
+// now returns the log time of the last answer.
+func (f *facts) now() int64 { return f.clock + f.logTimeAhead }
+
+// newSwarm judges the facts.
+func newSwarm(f *facts) *Swarm {
+	s := &Swarm{
+		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
+		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clone(f.events), EventsSince: f.eventsSince,
+		nodes: map[string]*Node{}, services: map[string]*Service{},
+	}
+	for i, e := range s.Events {
+		s.Events[i].By = f.people[e.Index]
+	}
+	s.addNodes(f)
+	s.addServices(f)
+	s.addStacks()
+	return s
+}
+
+func (s *Swarm) addStacks() {
+	byName := map[string]*Stack{}
+	for _, v := range s.Services {
+		if byName[v.Stack] == nil {
+			byName[v.Stack] = &Stack{Name: v.Stack}
+			s.Stacks = append(s.Stacks, byName[v.Stack])
+		}
+		byName[v.Stack].Services = append(byName[v.Stack].Services, v)
+	}
+	slices.SortFunc(s.Stacks, func(a, b *Stack) int { return formatter.CompareNatural(a.Name, b.Name) })
+}
+
+// Service returns the service with a name, or nil.
+func (s *Swarm) Service(name string) *Service { return s.services[name] }
+
+// Stack returns the stack with a name, or nil.
+func (s *Swarm) Stack(name string) *Stack {
+	return first(s.Stacks, func(k *Stack) bool { return k.Name == name })
+}
+
+// Node returns the node with a Node.Ref, or nil.
+func (s *Swarm) Node(ref string) *Node {
+	return first(s.Nodes, func(n *Node) bool { return n.Ref == ref })
+}
+
+// NodeByID returns the node with an id, or nil.
+func (s *Swarm) NodeByID(id []byte) *Node { return s.nodes[string(id)] }
+
+// Source returns the manager that has answered, or nil.
+func (s *Swarm) Source() *Node { return first(s.Nodes, func(n *Node) bool { return n.GetSelf() }) }
+
+// Leader returns the leader, or nil.
+func (s *Swarm) Leader() *Node {
+	return first(s.Nodes, func(n *Node) bool { return n.GetManager().GetLeader() && s.Contact == Live })
+}
+
+// Voters returns the managers that vote, and the witness.
+func (s *Swarm) Voters() []*Node {
+	return Where(s.Nodes, func(n *Node) bool { return n.GetManager().GetVoter() })
+}
+
+// Troubled returns the services that need an operator.
+func (s *Swarm) Troubled() []*Service {
+	return Where(s.Services, func(v *Service) bool { return v.Trouble != NoTrouble })
+}
+
+// Since returns the time from at to the last answer.
+func (s *Swarm) Since(at int64) time.Duration { return time.Duration(max(0, s.Now-at)) }
+
+// Where returns the elements of list for which ok is true.
+func Where[T any](list []T, ok func(T) bool) (found []T) {
+	for _, v := range list {
+		if ok(v) {
+			found = append(found, v)
+		}
+	}
+	return found
+}
+
+func first[T any](list []*T, ok func(*T) bool) *T {
+	if i := slices.IndexFunc(list, ok); i >= 0 {
+		return list[i]
+	}
+	return nil
+}
+
+// plainName matches the names that are the same in a URL and in a shell. A node chooses its own host name, and an
+// admin copies the commands that contain it.
+var plainName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)

@@ -1,0 +1,271 @@
+package summary
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/cli/ui/state"
+)
+
+// Kind is the kind of an Entry.
+type Kind int
+
+// The values of Kind.
+const (
+	// Note is any other event.
+	Note Kind = iota
+	// Edit is a change that a user has asked for.
+	Edit
+	// Success is the good end of a change or of a failure.
+	Success
+	// Run is the good end of a job's run.
+	Run
+	Warning
+	Failed
+)
+
+// An Entry is an event in words, or several equal ones.
+type Entry struct {
+	// Event is the last of them.
+	state.Event
+	Kind Kind
+	// Who is the object, and Text what happened to it: "scaled from 2 to 3".
+	Who, Text string
+	// Service is the name of the service that the entry is about, or "". Node is that of a node.
+	Service, Node string
+	// Aftermath contains the entries of tasks that followed a node's failure, the newest first.
+	Aftermath []Entry
+
+	count int
+}
+
+const (
+	// repeatTime is how soon an event of a task must repeat to be counted in the entry of the last one.
+	repeatTime = 10 * time.Minute
+	// aftermathTime is how long tasks that start belong to the failure of a node.
+	aftermathTime = time.Minute
+)
+
+// History returns the entries of events, the newest first.
+func History(events []state.Event) []Entry {
+	var entries []Entry
+	repeats, failure := map[string]int{}, -1 // indexes of entries
+	for _, e := range events {
+		entry, key := describe(e), e.Attribute("service")+" "+e.GetAction()+" "+e.GetReason()
+		at, repeated := repeats[key]
+		switch {
+		case entry.Text == "":
+		case e.GetType() != "task":
+			if entries = append(entries, entry); e.Is("node", "down") {
+				failure = len(entries) - 1
+			}
+		case entry.Kind == Success && failure >= 0 && time.Duration(e.At-entries[failure].At) < aftermathTime:
+			entries[failure].Aftermath = slices.Insert(entries[failure].Aftermath, 0, entry)
+		case repeated && time.Duration(e.At-entries[at].At) < repeatTime:
+			entries[at] = repeat(entries[at], entry)
+		default:
+			repeats[key], entries = len(entries), append(entries, entry)
+		}
+	}
+	slices.Reverse(entries)
+	slices.SortStableFunc(entries, func(a, b Entry) int { return cmp.Compare(b.At, a.At) })
+	return entries
+}
+
+// repeat returns one entry for the tasks of earlier and of next.
+func repeat(earlier, next Entry) Entry {
+	next.count = earlier.count + 1
+	if earlier.Who != next.Who {
+		next.Who = next.Service
+	}
+	switch next.Kind {
+	case Success:
+		next.Text = "started " + Count(next.count, "task")
+		if next.Who != next.Service {
+			next.Text = fmt.Sprintf("started %s times", Number(next.count))
+		}
+	case Failed:
+		next.Text = because(fmt.Sprintf("failed %s times", Number(next.count)), next.Event)
+	}
+	return next
+}
+
+// describe returns the entry of an event. Its text is empty if the event is not worth a line.
+func describe(e state.Event) Entry {
+	entry := Entry{Event: e, Who: e.GetName(), count: 1}
+	switch e.GetType() {
+	case "task":
+		entry.Service, entry.Node = e.Attribute("service"), e.Attribute("node")
+		entry.Kind, entry.Text = describeTask(e)
+	case "service":
+		entry.Service = e.GetName()
+		entry.Kind, entry.Text = describeService(e)
+	case "node":
+		entry.Node = e.GetName()
+		entry.Kind, entry.Text = describeNode(e)
+	default:
+		entry.Who = strings.TrimSpace(e.GetType() + " " + e.GetName())
+		entry.Kind, entry.Text = describeAny(e)
+	}
+	return entry
+}
+
+func describeTask(e state.Event) (Kind, string) {
+	switch e.GetAction() {
+	case "running":
+		return Success, "runs on " + e.Attribute("node")
+	case "pending":
+		return Warning, because("waits", e)
+	}
+	return Failed, because("failed on "+e.Attribute("node"), e)
+}
+
+func describeService(e state.Event) (Kind, string) {
+	switch action := e.GetAction(); action {
+	case "update":
+		return Edit, serviceEdit(e)
+	case "update-completed", "rollback-completed":
+		return Success, "finished its " + strings.TrimSuffix(action, "-completed")
+	case "update-paused", "rollback-paused":
+		return Failed, cmp.Or(e.GetReason(), "is paused")
+	case "rollback-started":
+		return Warning, because("is being rolled back", e)
+	case "run-completed":
+		return Run, "completed run " + e.Attribute("run")
+	case "run-failed", "run-timed-out":
+		return Failed, because("failed in run "+e.Attribute("run"), e)
+	case "run-skipped":
+		return Warning, because("skipped a run", e)
+	case "run-started":
+		return Note, "began run " + e.Attribute("run")
+	}
+	return describeAny(e)
+}
+
+func serviceEdit(e state.Event) string {
+	var parts []string
+	if to := e.Attribute("replicas.new"); to != "" {
+		parts = append(parts, "scaled from "+e.Attribute("replicas.old")+" to "+to)
+	}
+	switch {
+	case e.Attribute("image.new") != "":
+		parts = append(parts, "set to version "+Version(e.Attribute("image.new")))
+	case e.Attribute("revision.new") != "":
+		parts = append(parts, "set to replace its tasks")
+	}
+	return cmp.Or(strings.Join(parts, ", "), "changed")
+}
+
+func describeNode(e state.Event) (Kind, string) {
+	switch e.GetAction() {
+	case "down":
+		return Failed, because("is down", e)
+	case "unknown": // also each change of an agent's manager
+		return Note, ""
+	case "ready":
+		if e.Attribute("state.old") != "down" {
+			return Note, ""
+		}
+		return Success, "is back"
+	case "unreachable":
+		return Warning, "does not answer the leader"
+	case "reachable":
+		return Success, "answers the leader again"
+	case "leader":
+		return Note, "is the leader"
+	case "clock", "clone", "pending":
+		return Warning, cmp.Or(e.GetReason(), "waits for approval")
+	case "create":
+		return Note, "joined"
+	case "update":
+		if to := e.Attribute("availability.new"); to != "" {
+			return Edit, map[string]string{"active": "activated", "pause": "paused", "drain": "drained"}[to]
+		}
+	}
+	return describeAny(e)
+}
+
+// pastTenses contains the actions that users ask for.
+var pastTenses = map[string]string{
+	"create": "created", "update": "changed", "remove": "removed", "promote": "promoted", "demote": "demoted",
+	"accept": "accepted", "reject": "rejected", "revoke": "revoked",
+}
+
+func describeAny(e state.Event) (Kind, string) {
+	if e.GetAction() == "destroy" { // it follows "remove"
+		return Note, ""
+	}
+	if done, ok := pastTenses[e.GetAction()]; ok {
+		return Edit, because(done, e)
+	}
+	return Note, because(strings.ReplaceAll(e.GetAction(), "-", " "), e)
+}
+
+// because adds the reason of an event to a text.
+func because(text string, e state.Event) string {
+	if e.GetReason() == "" {
+		return text
+	}
+	return text + ": " + strings.TrimPrefix(e.GetReason(), "task: ")
+}
+
+// A NodeFailure is a time in which a node was down. Its event is the beginning.
+type NodeFailure struct {
+	state.Event
+	Name string
+	// BackAt is 0 if the node has not returned.
+	BackAt int64
+}
+
+// NodeFailures returns the failures of nodes in the events, the newest first.
+func NodeFailures(s *state.Swarm) (failures []NodeFailure) {
+	back := map[string]int64{} // the next return of each node
+	for _, e := range slices.Backward(s.Events) {
+		switch id := string(e.GetId()); {
+		case e.Is("node", "ready"):
+			back[id] = e.At
+		case e.Is("node", "down"):
+			failures = append(failures, NodeFailure{Event: e, Name: e.GetName(), BackAt: back[id]})
+		}
+	}
+	return failures
+}
+
+// Events returns the first two lines about the last day. entries are those of all events of s.
+func Events(s *state.Swarm, entries []Entry) Lines {
+	failures := NodeFailures(s)
+	edits := state.Where(entries, func(e Entry) bool { return e.Kind == Edit })
+	if len(failures) == 0 {
+		l := Lines{First: "No node has failed " + eventsSince(s) + ".", Second: "Nothing was changed."}
+		if len(edits) > 0 {
+			l.Second = fmt.Sprintf("%s, the last one at %s: %s", Count(len(edits), "change"), Minute(edits[0].At), period(edits[0].Who+" "+edits[0].Text))
+		}
+		return l
+	}
+	f := failures[0]
+	l := Lines{First: fmt.Sprintf("%s went down at %s.", f.Name, Minute(f.At))}
+	if n := s.NodeByID(f.GetId()); f.BackAt != 0 {
+		l.Second = "It was back after " + Age(time.Duration(f.BackAt-f.At)) + "."
+	} else if n != nil && n.Presence == state.Down {
+		l.Second = "It is still down. " + recovery(s.Recovery(n))
+	}
+	hourBefore := f.At - int64(time.Hour)
+	switch before := state.Where(edits, func(e Entry) bool { return e.At >= hourBefore && e.At < f.At }); {
+	case len(before) > 0:
+		l.Second = sentences(l.Second, fmt.Sprintf("The last change before it was at %s: %s", Minute(before[0].At), period(before[0].Who+" "+before[0].Text)))
+	case s.EventsSince <= hourBefore:
+		l.Second = sentences(l.Second, "Nothing was changed in the hour before.")
+	}
+	return l
+}
+
+// eventsSince returns the time that the events cover.
+func eventsSince(s *state.Swarm) string {
+	if s.Since(s.EventsSince) >= state.EventAge-time.Hour {
+		return "in the last 24 hours"
+	}
+	return "since " + Minute(s.EventsSince)
+}

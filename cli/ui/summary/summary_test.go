@@ -1,0 +1,134 @@
+package summary_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/cli/ui/uitest"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// shop returns the healthy shop after an edit.
+func shop(edit func(*uitest.Swarm)) func() *uitest.Swarm {
+	return func() *uitest.Swarm {
+		s := uitest.Healthy()
+		edit(s)
+		return s
+	}
+}
+
+func ago(seconds time.Duration) int64 { return uitest.Ago(seconds * time.Second) }
+
+// crashes lets a slot fail twice, and then run since some seconds.
+func crashes(runs time.Duration) func() *uitest.Swarm {
+	return shop(func(s *uitest.Swarm) {
+		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+10))
+		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+5))
+		s.Replace("shop_web", 1, "w01", taskstate.Running, ago(runs))
+	})
+}
+
+const (
+	running = "All services are running."
+	nothing = "Nothing is being changed."
+	lease   = "If it does not return within 10 s, its tasks start on other nodes."
+)
+
+var swarms = []struct {
+	name          string
+	swarm         func() *uitest.Swarm
+	first, second string
+}{
+	{"empty", uitest.States["empty"], "No services yet.", "Create one: ctl service create --name web nginx"},
+	{"healthy", uitest.Healthy, running, nothing},
+	{"no answer", uitest.NoAnswer, "No manager answers.", "tcp://m1:2377: connection refused. tcp://m2:2377: connection refused. tcp://m3:2377: connection refused."},
+	{"no leader", uitest.NoLeader, "The swarm has no leader.", "Running containers continue. Nothing can be changed and nothing is replaced until 2 of the 3 managers reach each other."},
+
+	{"a silent manager", uitest.Silent, "m1 does not answer.", lease},
+	{"a manager that a new leader has not reached yet", shop(func(s *uitest.Swarm) { s.Lose("m2", 100*time.Millisecond) }), running, nothing},
+	{"a manager that only its agent reaches", shop(func(s *uitest.Swarm) {
+		m := s.Node("m2").Manager
+		m.Reachability, m.UnreachableSince = controlv1.ManagerStatus_REACHABILITY_UNREACHABLE, ago(60)
+	}), "m2 does not answer.", "The other managers do not reach its manager, but its tasks run."},
+	{"an agent that changes its manager", shop(func(s *uitest.Swarm) { s.Lose("w01", 3*time.Second) }), running, nothing},
+	{"a silent worker", shop(func(s *uitest.Swarm) { s.Lose("w01", 4*time.Second) }), "w01 does not answer.", lease},
+	{"a recovery", uitest.Down, "m1 is down.", "3 of its 5 tasks are running again on other nodes. shop_orders-db.1 and shop_web.10 follow by themselves."},
+	{"a recovery without room", func() *uitest.Swarm {
+		s := uitest.Down()
+		s.Replace("shop_orders-db", 1, "", taskstate.Pending, ago(1)).Task.Reason = "no suitable node"
+		return s
+	}, "m1 is down.", "3 of its 5 tasks are running again on other nodes. shop_web.10 follows by itself. shop_orders-db.1 cannot start yet. 1 service needs attention."},
+	{"a complete recovery", func() *uitest.Swarm {
+		s := uitest.Down()
+		s.Task("shop_web", 10).Task.Status = &modelv1.TaskStatus{State: taskstate.Running, At: ago(1)}
+		s.Replace("shop_orders-db", 1, "w01", taskstate.Running, ago(0))
+		return s
+	}, "m1 is down.", "All its 5 tasks run on other nodes, after 12.0 s."},
+	{"a new loss beside an old one", shop(func(s *uitest.Swarm) { s.Lose("w01", time.Hour); s.Lose("w02", 5*time.Second) }), "w02 does not answer.", lease + " w01 is down."},
+	{"a drained node that is off", shop(func(s *uitest.Swarm) {
+		s.AddNode("old").Node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
+		s.Lose("old", time.Hour)
+	}), running, nothing + " The last node failure was that of old, at 13:31 UTC."},
+
+	{"a failing task", uitest.Failing, "shop_web fails on w06.", "shop_web.5: task: non-zero exit (78)."},
+	{"a crash loop while it runs", crashes(9), "shop_web fails on w01.", "shop_web.1: non-zero exit (78)."},
+	{"a crash loop that has ended", crashes(10), running, nothing},
+	{"tasks that were lost with their hosts", shop(func(s *uitest.Swarm) {
+		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(40)).Task.Status.At = ago(15)
+		s.Replace("shop_web", 1, "w02", taskstate.Failed, ago(20)).Task.Status.At = ago(1)
+		s.Replace("shop_web", 1, "w03", taskstate.Running, ago(5))
+	}), running, nothing},
+	{"a program that ends", shop(func(s *uitest.Swarm) { s.Replace("shop_web", 1, "w01", taskstate.Complete, ago(1)) }), "shop_web fails on w01.", "shop_web.1: its program has ended."},
+	{"a paused update", shop(func(s *uitest.Swarm) {
+		s.Service("shop_api").Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED}
+		s.Findings["shop_api"] = []*controlv1.Finding{{Cause: "shop_api: update paused after a failure"}}
+	}), "shop_api has a paused update.", "shop_api: update paused after a failure."},
+	{"a failed job", shop(func(s *uitest.Swarm) {
+		s.Service("shop_report").Service.Job.Runs[0].State = modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT
+		s.Findings["shop_report"] = []*controlv1.Finding{{Cause: "shop_report: run 212 has missed its deadline"}}
+	}), "shop_report has failed in its last run.", "shop_report: run 212 has missed its deadline."},
+	{"two troubles", uitest.Large, "2 of 400 services need attention.", "team7_worker.3: non-zero exit (78). team12_index.10: no suitable node among 240 (240 lack memory)."},
+
+	{"a service without a running task", shop(func(s *uitest.Swarm) { s.Replace("shop_orders-db", 1, "w01", taskstate.Preparing, ago(1)) }), "shop_orders-db is starting.", "1 task is starting."},
+	{"an update", shop(func(s *uitest.Swarm) {
+		s.Service("shop_api").Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING}
+	}), running, "shop_api is being updated."},
+	{"a clock", uitest.Clock, running, "The clock of w06 is 3.4 s ahead."},
+	{"a full disk and an old certificate", shop(func(s *uitest.Swarm) {
+		s.Node("w01").Node.Status.Conditions = []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE}}
+		s.Node("w02").Node.Current = &modelv1.Certificate{IssuedAt: ago(91), NotAfter: ago(-9)}
+	}), running, "w01 gets no new tasks: disk pressure. 1 more node has a fault."},
+}
+
+func TestTheFirstLineNamesTheWorstThing(t *testing.T) {
+	for _, c := range swarms {
+		synctest.Test(t, func(t *testing.T) {
+			s, err := state.Read(t.Context(), c.swarm().List)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := summary.Swarm(s); got.First != c.first || got.Second != c.second {
+				t.Errorf("%s: got\n%s\n%s\nwant\n%s\n%s", c.name, got.First, got.Second, c.first, c.second)
+			}
+		})
+	}
+}
+
+func TestValuesAreShort(t *testing.T) {
+	for _, c := range [][2]string{
+		{summary.Number(999), "999"}, {summary.Number(1234567), "1,234,567"}, {summary.Count(1, "task"), "1 task"},
+		{summary.List([]string{"a", "b", "c", "d"}), "a, b, c and d"}, {summary.List([]string{"a", "b", "c", "d", "e"}), "a, b, c and 2 more"},
+		{summary.Age(59 * time.Second), "50 s"}, {summary.Age(47 * time.Hour), "47 h"}, {summary.Age(15 * 24 * time.Hour), "2 weeks"},
+		{summary.Bytes(999_600_000), "1.0 GB"}, {summary.Bytes(420e6), "420 MB"},
+		{summary.Version("registry:5000/web:1.2@sha256:abc"), "1.2"}, {summary.Version("registry:5000/web@sha256:0123456789abcdef"), "0123456789ab"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %q, want %q", c[0], c[1])
+		}
+	}
+}

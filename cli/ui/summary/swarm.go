@@ -1,0 +1,252 @@
+// Package summary says in sentences how a swarm and its parts are. The web page and "ctl explain" both use it, so they
+// never differ.
+//
+// Its functions depend only on their arguments. Their results are plain text, which can contain what nodes and
+// containers wrote: the caller escapes it.
+package summary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/clusterspec"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Level states how urgently a swarm needs an operator.
+type Level int
+
+// The values of Level.
+const (
+	Fine Level = iota
+	// Attention means that a service has trouble.
+	Attention
+	// Alert means that a node or the quorum is lost.
+	Alert
+)
+
+// Lines are the first two lines about a swarm.
+type Lines struct {
+	Level Level
+	// First names the worst thing. Second says what happens by itself, and counts the rest.
+	First, Second string
+	// Node is the lost node that the lines are about, or nil.
+	Node *state.Node
+}
+
+// Swarm returns the first two lines about a swarm.
+func Swarm(s *state.Swarm) Lines {
+	missed, troubled := missedNodes(s), s.Troubled()
+	switch {
+	case s.Contact == state.NoAnswer:
+		return Lines{Level: Alert, First: "No manager answers.", Second: noAnswer(s.Failures)}
+	case s.Contact == state.NoLeader:
+		return Lines{Level: Alert, First: "The swarm has no leader.", Second: noLeader(len(s.Voters()))}
+	case len(missed) > 0:
+		return lostNodes(s, missed, len(troubled))
+	case len(troubled) > 0:
+		return troubledServices(s, troubled)
+	case len(s.Services) == 0:
+		return Lines{First: "No services yet.", Second: sentences(nodeFaults(s), "Create one: "+FirstCommand)}
+	}
+	return running(s)
+}
+
+// FirstCommand creates a first service.
+const FirstCommand = "ctl service create --name web nginx"
+
+// missedNodes returns the nodes that are absent against the will of their operators, the one that was lost last first.
+func missedNodes(s *state.Swarm) []*state.Node {
+	nodes := state.Where(s.Nodes, (*state.Node).Missed)
+	age := func(n *state.Node) time.Duration {
+		if at := n.Status().GetLostSince(); at != 0 {
+			return s.Since(at)
+		}
+		return 0
+	}
+	slices.SortStableFunc(nodes, func(a, b *state.Node) int { return int(age(a).Milliseconds() - age(b).Milliseconds()) })
+	return nodes
+}
+
+func noAnswer(failures []state.Failure) string {
+	reasons := Names(failures[:min(len(failures), maxListed)], func(f state.Failure) string {
+		if f.Host == "" {
+			return period(Failure(f))
+		}
+		return period(f.Host + ": " + Failure(f))
+	})
+	return sentences(reasons...)
+}
+
+// Failure returns why a manager has not answered.
+func Failure(f state.Failure) string {
+	if why, ok := conn.Unreachable(f.Err); ok {
+		return why
+	}
+	if errors.Is(f.Err, context.DeadlineExceeded) {
+		return "no answer in time"
+	}
+	return f.Err.Error()
+}
+
+func noLeader(voters int) string {
+	until := "a majority of the managers reach each other"
+	if voters > 1 {
+		until = fmt.Sprintf("%d of the %d managers reach each other", voters/2+1, voters)
+	}
+	return "Running containers continue. Nothing can be changed and nothing is replaced until " + until + "."
+}
+
+func lostNodes(s *state.Swarm, missed []*state.Node, troubled int) Lines {
+	n := missed[0]
+	alike := Names(state.Where(missed, func(o *state.Node) bool { return o.Presence == n.Presence }), NodeName)
+	l := Lines{Level: Alert, Node: n, First: List(alike) + " " + absence(n.Presence, len(alike)) + ".", Second: aftermath(s, n)}
+	if len(alike) > 1 {
+		l.Second = n.Name + " was lost last. " + l.Second
+	}
+	if others := state.Where(missed, func(o *state.Node) bool { return o.Presence != n.Presence }); len(others) > 0 {
+		l.Second += " " + List(Names(others, NodeName)) + " " + absence(others[0].Presence, len(others)) + "."
+	}
+	if troubled > 0 {
+		l.Second += " " + Count(troubled, "service") + Verb(troubled, " needs", " need") + " attention."
+	}
+	return l
+}
+
+// absence returns what is said about a number of absent nodes.
+func absence(p state.Presence, nodes int) string {
+	if p == state.Down {
+		return Verb(nodes, "is down", "are down")
+	}
+	return Verb(nodes, "does not answer", "do not answer")
+}
+
+// aftermath returns what becomes of the tasks of an absent node.
+func aftermath(s *state.Swarm, n *state.Node) string {
+	if n.Presence == state.Down {
+		return recovery(s.Recovery(n))
+	}
+	status, since := n.Status(), n.GetManager().GetUnreachableSince()
+	switch {
+	case status.GetState() == modelv1.NodeState_NODE_STATE_READY && s.Since(since) > s.Lease:
+		return "The other managers do not reach its manager, but its tasks run."
+	case status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING:
+		return fmt.Sprintf("Its daemon is restarting. If it does not return within %s, its tasks start on other nodes.", Age(clusterspec.RestartLease))
+	}
+	return fmt.Sprintf("If it does not return within %.0f s, its tasks start on other nodes.", s.Lease.Seconds())
+}
+
+func recovery(r *state.Recovery) string {
+	all, pending := len(r.Moves), r.Pending()
+	switch {
+	case all == 0:
+		return "No task has to be replaced."
+	case len(pending) > 0:
+		return fmt.Sprintf("%s of its %s %s running again on other nodes. %s", Number(all-len(pending)), Count(all, "task"), Verb(all-len(pending), "is", "are"), outlook(pending))
+	}
+	text := Verb(all, "Its task runs on another node", "All its "+Count(all, "task")+" run on other nodes")
+	if took := r.Took(); took > 0 {
+		text += ", after " + Seconds(took)
+	}
+	return text + "."
+}
+
+// outlook returns which of the slots will run by themselves.
+func outlook(pending []state.Move) string {
+	var coming, stuck []string
+	for _, m := range pending {
+		if m.Phase == state.Waiting || m.Phase == state.Failing {
+			stuck = append(stuck, m.Name())
+		} else {
+			coming = append(coming, m.Name())
+		}
+	}
+	text := ""
+	if len(coming) > 0 {
+		text = List(coming) + Verb(len(coming), " follows", " follow") + " by " + Verb(len(coming), "itself.", "themselves.")
+	}
+	if len(stuck) > 0 {
+		text += " " + List(stuck) + " cannot start yet."
+	}
+	return sentences(text)
+}
+
+func troubledServices(s *state.Swarm, troubled []*state.Service) Lines {
+	l := Lines{Level: Attention, First: troubled[0].Name + " " + Trouble(troubled[0]) + "."}
+	if len(troubled) > 1 {
+		l.First = fmt.Sprintf("%s of %s need attention.", Number(len(troubled)), Count(len(s.Services), "service"))
+	}
+	shown := troubled[:min(len(troubled), maxListed)]
+	l.Second = sentences(Names(shown, cause)...)
+	if more := len(troubled) - len(shown); more > 0 {
+		l.Second += " " + Number(more) + Verb(more, " more needs", " more need") + " attention."
+	}
+	return l
+}
+
+// cause returns the likeliest cause of a service's trouble.
+func cause(v *state.Service) string {
+	if len(v.Findings) > 0 {
+		return period(v.Findings[0].GetCause())
+	}
+	if slots := v.In(state.Failing, state.Waiting); len(slots) > 0 {
+		return period(slots[0].Name() + ": " + Slot(slots[0]))
+	}
+	return v.Name + " " + Trouble(v) + "."
+}
+
+// running returns the lines about a swarm without trouble.
+func running(s *state.Swarm) Lines {
+	l := Lines{First: "All services are running."}
+	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
+		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
+	}
+	if l.Second = sentences(nodeFaults(s), changes(s)); l.Second == "" {
+		l.Second = sentences("Nothing is being changed.", lastFailure(s))
+	}
+	return l
+}
+
+// isStarting reports whether a service that should run has no task that does.
+func isStarting(v *state.Service) bool { return !v.IsJob() && v.Wanted() > 0 && v.Up() == 0 }
+
+// nodeFaults returns the first fault of a node, and counts the other nodes with faults.
+func nodeFaults(s *state.Swarm) string {
+	faulty := state.Where(s.Nodes, func(n *state.Node) bool { return len(Faults(s, n)) > 0 })
+	if len(faulty) == 0 {
+		return ""
+	}
+	text := Faults(s, faulty[0])[0].Sentence
+	if more := len(faulty) - 1; more > 0 {
+		text += " " + Number(more) + Verb(more, " more node has a fault.", " more nodes have faults.")
+	}
+	return text
+}
+
+// changes returns what is being changed, or "".
+func changes(s *state.Swarm) string {
+	updating, starting := state.Where(s.Services, (*state.Service).Updating), 0
+	for _, v := range s.Services {
+		starting += len(v.In(state.Starting, state.Lost))
+	}
+	switch {
+	case len(updating) > 0:
+		return List(Names(updating, ServiceName)) + Verb(len(updating), " is", " are") + " being updated."
+	case starting > 0:
+		return Count(starting, "task") + Verb(starting, " is", " are") + " starting."
+	}
+	return ""
+}
+
+func lastFailure(s *state.Swarm) string {
+	failures := NodeFailures(s)
+	if len(failures) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("The last node failure was that of %s, at %s UTC.", failures[0].Name, Minute(failures[0].At))
+}

@@ -1,0 +1,249 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"html/template"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/logs"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+)
+
+const (
+	// ServiceLines is the number of lines with which the page of a service begins.
+	ServiceLines = 20
+	// maxLogTasks limits the tasks whose output a page reads. Beyond it, the user must choose fewer.
+	maxLogTasks = 1000
+	// maxLine limits the characters of a line, and maxLogText the bytes of the lines with which a page begins.
+	maxLine    = 2000
+	maxLogText = 16 << 10
+	// searchLines and plainLines are the lines that all tasks together send for a search and without one. No task
+	// sends more than maxTail. Nodes cannot search yet, so all these lines cross the network.
+	searchLines = 50_000
+	plainLines  = 5000
+	maxTail     = 5000
+)
+
+// A LogScope states which lines a page shows.
+type LogScope struct {
+	// Refs are services or slots. If it is empty, the page reads nothing.
+	Refs  []string
+	Query logs.Query
+	// Age is that of the oldest line, or 0 for any. Tail limits the lines of each task.
+	Age  time.Duration
+	Tail int
+
+	name     string // of the stack or service; "" for all
+	services []*state.Service
+	tasks    int
+}
+
+// ServiceScope returns the scope for the page of a service. Of many slots it contains the worst.
+func ServiceScope(r Request) LogScope {
+	v := r.Swarm.Service(r.Ref)
+	if v == nil {
+		return LogScope{}
+	}
+	scope := LogScope{Refs: []string{v.ID()}, Tail: ServiceLines}
+	if len(v.Slots) > maxSlots {
+		scope.Refs, scope.Tail = nil, 2
+		for _, t := range worstSlots(v.Slots)[:maxRows] {
+			scope.Refs = append(scope.Refs, taskRef(t))
+		}
+	}
+	return scope
+}
+
+func taskRef(t *state.Slot) string {
+	if t.Service.IsGlobal() {
+		return formatter.ID(t.Task.GetTask().GetId())
+	}
+	return t.Name()
+}
+
+// ages are the values of the parameter "since". The first is the default.
+var ages = []struct {
+	value, text string
+	age         time.Duration
+}{{"15m", "15 minutes", 15 * time.Minute}, {"1h", "1 hour", time.Hour}, {"24h", "24 hours", 24 * time.Hour}}
+
+// LogsScope returns the scope for the parameters of the page of logs: "in" is a stack or a service, "q" a text.
+func LogsScope(r Request) LogScope {
+	s, in := r.Swarm, r.Query.Get("in")
+	scope := LogScope{Query: logs.NewQuery(r.Query.Get("q")), Age: ages[0].age, name: in}
+	for _, a := range ages {
+		if a.value == r.Query.Get("since") {
+			scope.Age = a.age
+		}
+	}
+	switch k, v := s.Stack(in), s.Service(in); {
+	case in == "":
+		scope.services = s.Services
+	case k != nil:
+		scope.services = k.Services
+	case v != nil:
+		scope.services = []*state.Service{v}
+	}
+	for _, v := range scope.services {
+		scope.tasks += max(1, len(v.Slots))
+	}
+	if scope.tasks <= maxLogTasks {
+		scope.Refs = summary.Names(scope.services, (*state.Service).ID)
+	}
+	lines := plainLines
+	if r.Query.Get("q") != "" {
+		lines = searchLines
+	}
+	scope.Tail = min(maxTail, lines/max(1, scope.tasks))
+	return scope
+}
+
+type logRow struct {
+	Time, Task string
+	Text       template.HTML
+	// Same is true if the line above is of the same task.
+	Error, Same bool
+}
+
+// logRows returns the rows of lines. It leaves out the name of the stack where the page shows only one.
+func logRows(r Request, lines []logs.Line, q logs.Query) (rows []logRow) {
+	for i, l := range lines {
+		name := l.Service
+		if v := r.Swarm.Service(name); v != nil && (r.Ref != "" || r.Query.Get("in") != "") {
+			name = v.ShortName()
+		}
+		rows = append(rows, logRow{
+			Time: summary.Clock(l.At), Task: name + "." + l.Slot, Text: marked(cut(l.Text, maxLine), q), Error: l.IsError(),
+			Same: i > 0 && lines[i-1].Service == l.Service && lines[i-1].Slot == l.Slot,
+		})
+	}
+	return rows
+}
+
+// lastLines returns as many of the last lines as fit into maxLogText.
+func lastLines(lines []logs.Line) []logs.Line {
+	size := 0
+	for i, l := range slices.Backward(lines) {
+		if size += len(cut(l.Text, maxLine)); size > maxLogText {
+			return lines[i+1:]
+		}
+	}
+	return lines
+}
+
+// marked escapes a text and marks what a query finds in it.
+func marked(text string, q logs.Query) template.HTML {
+	var b strings.Builder
+	done := 0
+	for _, at := range q.Find(text) {
+		b.WriteString(template.HTMLEscapeString(text[done:at[0]]) + "<mark>" + template.HTMLEscapeString(text[at[0]:at[1]]) + "</mark>")
+		done = at[1]
+	}
+	return template.HTML(b.String() + template.HTMLEscapeString(text[done:]))
+}
+
+// LogLines returns the HTML of more lines for the page of r.
+func LogLines(r Request, lines []logs.Line, q logs.Query) (string, error) {
+	return execute("lines", logRows(r, lines, q))
+}
+
+type logsPage struct {
+	Query       string
+	Scopes, Age []option
+	Density     template.HTML
+	From, To    string
+	Lines       []logRow
+	Command     string
+}
+
+// Logs is the page of the lines in Request.Output.
+func Logs(r Request) *Page {
+	scope, out := LogsScope(r), &r.Output
+	body := logsPage{
+		Query: r.Query.Get("q"), Scopes: scopeOptions(r.Swarm, scope.name), Lines: logRows(r, lastLines(out.Lines), scope.Query),
+		Density: density(out.All[:], nil), From: summary.Minute(out.From), To: summary.Minute(out.To),
+	}
+	if body.Query != "" {
+		body.Density = density(out.All[:], out.Hits[:])
+	}
+	var age string
+	for _, a := range ages {
+		if body.Age = append(body.Age, option{a.value, a.text, a.age == scope.Age}); a.age == scope.Age {
+			age, body.Command = a.text, r.command("ctl service logs -f --since "+a.value+" "+logsArguments(scope))
+		}
+	}
+	if body.Query != "" {
+		body.Command += " 2>&1 | grep -iF -e " + Quote(body.Query)
+	}
+	return r.page("logs", "/logs", "Logs", logsHead(scope, out, body.Query, age), body)
+}
+
+// Quote returns a text as one word of a shell.
+func Quote(text string) string {
+	if text != "" && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_./:,=@-") == "" {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// logsArguments returns the services of a scope for a command line, or a placeholder if they are many.
+func logsArguments(scope LogScope) string {
+	if len(scope.services) == 0 || len(scope.services) > maxColumns {
+		return "SERVICE..."
+	}
+	return strings.Join(summary.Names(scope.services, summary.ServiceName), " ")
+}
+
+func scopeOptions(s *state.Swarm, selected string) []option {
+	options := []option{{Text: "everything"}}
+	for _, k := range atMost(state.Where(s.Stacks, func(k *state.Stack) bool { return k.Name != "" }), pageRows) {
+		options = append(options, option{k.Name, k.Name, k.Name == selected})
+	}
+	for _, v := range s.Services {
+		if (len(s.Services) <= maxAllServices || v.Name == selected || v.Stack != "" && v.Stack == selected) && s.Stack(v.Name) == nil {
+			options = append(options, option{v.Name, v.Name, v.Name == selected})
+		}
+	}
+	return options
+}
+
+func logsHead(scope LogScope, out *Output, query, age string) head {
+	switch {
+	case len(scope.services) == 0:
+		return head{First: "There is no service to read from."}
+	case len(scope.Refs) == 0:
+		return head{First: "Choose a stack or a service.", Second: fmt.Sprintf("These are %s, and the page reads at most %s.", summary.Count(scope.tasks, "task"), summary.Number(maxLogTasks))}
+	}
+	where := cmp.Or(scope.name, "all services")
+	h := head{First: fmt.Sprintf("%s of %s, from the last %s.", summary.Count(out.Read, "line"), where, age)}
+	h.Second = "At most the last " + summary.Count(scope.Tail, "line") + " of each task were read."
+	if query != "" {
+		h.First = matchesSentence(out)
+		h.Second = fmt.Sprintf("%s of %s %s searched: at most the last %s of each task, from the last %s.",
+			summary.Count(out.Read, "line"), where, summary.Verb(out.Read, "was", "were"), summary.Number(scope.Tail), age)
+		if out.Matched > 1 {
+			h.Second = "The first is from " + summary.Minute(out.FirstAt) + ". " + h.Second
+		}
+	}
+	if len(out.Warnings) > 0 {
+		h.Icon, h.Second = iconWarn, h.Second+" Lines are missing: "+cut(strings.Join(out.Warnings, "; "), maxOutputLine)
+	}
+	return h
+}
+
+func matchesSentence(out *Output) string {
+	if out.Matched == 0 {
+		return "No line matches."
+	}
+	top := slices.MaxFunc(slices.Sorted(maps.Keys(out.ByService)), func(a, b string) int { return cmp.Compare(out.ByService[a], out.ByService[b]) })
+	if n := out.ByService[top]; n < out.Matched {
+		return fmt.Sprintf("%s of %s matches %s from %s.", summary.Number(n), summary.Number(out.Matched), summary.Verb(n, "comes", "come"), top)
+	}
+	return summary.Verb(out.Matched, "The only match comes", "All "+summary.Number(out.Matched)+" matches come") + " from " + top + "."
+}

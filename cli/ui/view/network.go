@@ -1,0 +1,117 @@
+package view
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+type networkPage struct {
+	Reach    reach
+	Stacks   []option // only if the swarm is too large for one picture
+	Stack    string
+	Networks []item
+	From, To []option
+	Answer   *answer
+	Command  string
+}
+
+type option struct {
+	Value, Text string
+	Selected    bool
+}
+
+// An answer says whether one service reaches another.
+type answer struct {
+	Icon icon
+	Text string
+}
+
+// Network is the page of all networks. The parameter "stack" selects a part of a large swarm. With "from" and "to" it
+// shows Details.Network.
+func Network(r Request) *Page {
+	s, services, body := r.Swarm, r.Swarm.Services, networkPage{Command: r.command("ctl network ls")}
+	if len(services) > maxReachRows || len(s.Networks) > maxColumns && len(s.Stacks) > 1 {
+		k := s.Stack(r.Query.Get("stack"))
+		if k == nil {
+			k = s.Stacks[0]
+		}
+		services, body.Stack = k.Services, k.Name
+		for _, o := range s.Stacks {
+			body.Stacks = append(body.Stacks, option{o.Name, stackName(o.Name), o == k})
+		}
+	}
+	body.Reach = newReach(s, services)
+	body.Networks = networkItems(s, body.Reach, body.Stacks == nil)
+	from, to := s.Service(r.Query.Get("from")), s.Service(r.Query.Get("to"))
+	for i, v := range atMost(services, pageRows) {
+		body.From = append(body.From, option{v.Name, v.Name, v == from})
+		body.To = append(body.To, option{v.Name, v.Name, v == to || to == nil && i == 1})
+	}
+	if from != nil && to != nil {
+		body.Answer, body.Command = newAnswer(r.Details), r.command("ctl network check "+from.Name+" "+to.Name)
+	}
+	return r.page("network", "/network", "Network", portsHead(s), body)
+}
+
+func portsHead(s *state.Swarm) head {
+	var ways []string
+	open := 0
+	for _, v := range s.Services {
+		ranges := formatter.PortRanges(v.Spec().GetPorts())
+		if open += len(v.Spec().GetPorts()); len(ranges) > 0 {
+			ways = append(ways, v.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), formatter.PortRange.Published), ", "))
+		}
+	}
+	h := head{First: "No port is open on every node."}
+	if open > 0 {
+		h.First = summary.Count(open, "port") + summary.Verb(open, " is", " are") + " open on every node."
+		h.Second = strings.Join(atMost(ways, 3), "; ") + ". "
+		if more := len(ways) - 3; more > 0 {
+			h.Second += summary.Count(more, "more service") + summary.Verb(more, " has", " have") + " ports. "
+		}
+	}
+	if onHost := state.Where(s.Services, usesHostNetwork); len(onHost) > 0 {
+		h.Second += summary.List(summary.Names(onHost, summary.ServiceName)) + " can open any port of " + summary.Verb(len(onHost), "its", "their") + " hosts. "
+	}
+	h.Second += "The swarm does not know your firewall."
+	return h
+}
+
+// networkItems lists all networks, or only those in the picture.
+func networkItems(s *state.Swarm, picture reach, all bool) (items []item) {
+	addresses := map[string]int{}
+	for _, v := range s.Services {
+		for _, t := range v.In(state.Starting, state.Outdated, state.Running) {
+			for _, a := range t.Task.GetTask().GetAttachments() {
+				addresses[string(a.GetNetwork())]++
+			}
+		}
+	}
+	shown := state.Where(s.Networks, func(n *modelv1.Network) bool {
+		return all || slices.ContainsFunc(picture.Networks, func(c column) bool { return c.Name == n.GetSpec().GetName() })
+	})
+	notes, kinds := map[networkKind]string{internal: "no way out", isolated: "connects no two tasks"}, networkKinds(s)
+	for _, n := range shown {
+		name, tasks := n.GetSpec().GetName(), addresses[string(n.GetId())]
+		items = append(items, item{Name: name, Kind: summary.List(n.GetSubnets()), Note: summary.Count(tasks, "task"), Users: notes[kinds[name]], Unused: tasks == 0})
+	}
+	slices.SortFunc(items, func(a, b item) int { return formatter.CompareNatural(a.Name, b.Name) })
+	return atMost(items, maxSlots)
+}
+
+func newAnswer(d Details) *answer {
+	switch faults := d.Network.GetNetwork().GetFaults(); {
+	case d.Err != nil:
+		return &answer{iconWarn, "The check has failed: " + d.Err.Error()}
+	case d.Network == nil:
+		return &answer{iconMove, "The node is being asked."}
+	case len(faults) > 0:
+		return &answer{iconOff, "No: " + faults[0]}
+	}
+	return &answer{iconOK, "Yes. Its node finds nothing in the way."}
+}

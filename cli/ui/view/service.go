@@ -1,0 +1,193 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/action"
+	"github.com/skep-project/skep/cli/ui/logs"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+type servicePage struct {
+	Why         *why
+	Update      *update
+	Slots       []slotRow
+	MoreSlots   string
+	Lines       []logRow
+	LogNote     string
+	LogPath     string
+	Blocks      []block
+	Environment []string
+	Command     string
+}
+
+// A why shows the findings of Explain as they are.
+type why struct {
+	Icon           icon
+	Cause, Command string
+	Evidence       []string
+	// Hint is what the page adds. Output is the last output of the task that has failed.
+	Hint, Output string
+	Others       []string
+}
+
+type update struct {
+	Note, New, Old string
+	Slots          []slotRow
+}
+
+type slotRow struct {
+	ID, Label, Name, Path string
+	Icon                  icon
+	Old                   bool
+	Text                  string
+	Node                  link
+	Version, CPUs, Memory string
+	Since                 string
+	Attempts              []attempt
+}
+
+// An attempt is an earlier task of a slot that fails.
+type attempt struct {
+	Icon                            icon
+	State, Node, Version, End, When string
+}
+
+const (
+	// maxSlots limits the rows of slots. Beyond it, the worst ones are shown.
+	maxSlots = 40
+	// maxAttempts limits the earlier tasks of a slot, and maxHistories the slots that show theirs.
+	maxAttempts  = 4
+	maxHistories = 3
+	// maxFindings limits the findings below the first one.
+	maxFindings = 5
+	// maxOutputLine limits the characters of each line of the last output.
+	maxOutputLine = 300
+)
+
+// Service is the page of a service.
+func Service(r Request) *Page {
+	s, v := r.Swarm, r.Swarm.Service(r.Ref)
+	if v == nil {
+		return NotFound(r, "service "+r.Ref)
+	}
+	body := servicePage{
+		Why: newWhy(r, urgency(v) < urgencyOf(iconMove)), Blocks: blocks(s, v), Environment: atMost(v.GetTemplate().GetContainer().GetEnv(), pageRows),
+		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: strings.Join(atMost(r.Output.Warnings, 1), ""),
+		LogPath: "/logs?" + url.Values{"in": {v.Name}}.Encode(), Command: r.command("ctl service ps " + v.Name),
+	}
+	body.Slots, body.MoreSlots = slotRows(s, v.Slots)
+	body.Update = newUpdate(s, v, body.Slots)
+	if body.Why != nil {
+		body.Why.Hint = summary.Elsewhere(v)
+	}
+	h := head{Path: []link{{Text: "Services", Path: "/"}}, First: v.ShortName(), Second: summary.Service(v), Actions: r.actions(action.Target{Service: v})}
+	if v.Stack != "" {
+		h.Path = append(h.Path, link{Text: v.Stack, Path: stackPath(v.Stack)})
+	}
+	return r.page("service", "/", v.Name, h, body)
+}
+
+// newWhy returns nil if there are no findings. urgent is true if the object needs an operator.
+func newWhy(r Request, urgent bool) *why {
+	findings := r.Details.Findings
+	if len(findings) == 0 {
+		return nil
+	}
+	w := &why{
+		Icon: iconInfo, Cause: findings[0].GetCause(), Evidence: findings[0].GetEvidence(), Command: r.command(findings[0].GetCommand()),
+		Others: summary.Names(atMost(findings[1:], maxFindings), (*controlv1.Finding).GetCause),
+		Output: strings.Join(summary.Names(r.Details.LastOutput, func(l logs.Line) string { return cut(l.Text, maxOutputLine) }), "\n"),
+	}
+	if urgent {
+		w.Icon = iconBad
+	}
+	return w
+}
+
+// newUpdate returns nil unless an update replaces the tasks of a service.
+func newUpdate(s *state.Swarm, v *state.Service, slots []slotRow) *update {
+	if !v.Updating() && !v.Paused() || len(v.GetService().GetMoves()) > 0 {
+		return nil
+	}
+	u := &update{Note: "started " + summary.Age(s.Since(v.GetService().GetUpdate().GetStartedAt())) + " ago", Slots: slots, New: "new", Old: "old"}
+	for _, e := range slices.Backward(s.Events) {
+		if e.Is("service", "update") && e.GetName() == v.Name && e.Attribute("revision.new") != "" {
+			u.Note = strings.TrimSuffix(u.Note+" by "+e.By, " by ")
+			break
+		}
+	}
+	if old := v.In(state.Outdated); len(old) > 0 && summary.Version(old[0].Task.GetImage()) != summary.ServiceVersion(v) {
+		u.New, u.Old = summary.ServiceVersion(v), summary.Version(old[0].Task.GetImage())
+	}
+	return u
+}
+
+// slotRows returns the rows of slots, and a note if some are left out.
+func slotRows(s *state.Swarm, slots []*state.Slot) (rows []slotRow, more string) {
+	if len(slots) > maxSlots {
+		more = fmt.Sprintf("%d of %s, those that do not run first", maxRows, summary.Number(len(slots)))
+		slots = worstSlots(slots)[:maxRows]
+	}
+	histories := 0
+	for i, t := range slots {
+		row := newSlotRow(s, t)
+		if row.ID = fmt.Sprint("slot-", i+1); t.Phase == state.Failing && histories < maxHistories {
+			row.Attempts, histories = attempts(s, t), histories+1
+		}
+		rows = append(rows, row)
+	}
+	return rows, more
+}
+
+func newSlotRow(s *state.Swarm, t *state.Slot) slotRow {
+	row := slotRow{
+		Label: t.Label, Name: t.Name(), Path: servicePath(t.Service.Name), Icon: slotIcon(t), Old: t.Phase == state.Outdated,
+		Text: formatter.Title(cut(summary.Slot(t), maxOutputLine)), Node: nodeLink(t.Node), Version: summary.Version(t.Task.GetImage()),
+		CPUs: cpus(t.Usage, 2), Memory: summary.Bytes(t.Usage.Memory), Since: summary.Age(s.Since(t.ChangedAt())),
+	}
+	if t.Phase == state.Lost {
+		row.Since = summary.Age(s.Since(t.Node.Status().GetLostSince()))
+	}
+	return row
+}
+
+func slotIcon(t *state.Slot) icon {
+	return [...]icon{
+		state.Failing: iconBad, state.Lost: iconBad, state.Waiting: iconWait, state.Starting: iconMove,
+		state.Outdated: iconOK, state.Running: iconOK, state.Done: iconOff,
+	}[t.Phase]
+}
+
+func attempts(s *state.Swarm, t *state.Slot) (all []attempt) {
+	for _, task := range atMost(state.Where(t.Tasks, func(o *controlv1.TaskView) bool { return o != t.Task }), maxAttempts) {
+		status := task.GetTask().GetStatus()
+		a := attempt{
+			Icon: iconOff, State: formatter.Title(taskstate.Name(status.GetState())), Node: task.GetNodeName(), Version: summary.Version(task.GetImage()),
+			End: cut(summary.TaskEnd(task), maxOutputLine), When: summary.Age(s.Since(cmp.Or(task.GetStateSince(), status.GetAt()))) + " ago",
+		}
+		if status.GetState() == taskstate.Failed || status.GetState() == taskstate.Rejected {
+			a.Icon = iconBad
+		}
+		all = append(all, a)
+	}
+	return all
+}
+
+// cut shortens a text to a number of characters.
+func cut(text string, limit int) string {
+	for at := range text {
+		if limit--; limit < 0 {
+			return text[:at] + "…"
+		}
+	}
+	return text
+}

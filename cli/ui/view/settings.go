@@ -1,0 +1,121 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A block is a list of the settings of a service.
+type block struct {
+	Title    string
+	Settings []setting
+}
+
+type setting struct{ Name, Text, Note string }
+
+// filled returns the settings that have a text.
+func filled(all []setting) []setting {
+	return state.Where(all, func(s setting) bool { return s.Text != "" })
+}
+
+func blocks(s *state.Swarm, v *state.Service) []block {
+	return []block{
+		{"Connections", atMost(connections(s, v), maxRows)},
+		{"Files and storage", atMost(storage(v.GetTemplate()), maxRows)},
+		{"How it runs", howItRuns(v)},
+	}
+}
+
+func connections(s *state.Swarm, v *state.Service) []setting {
+	all := filled([]setting{
+		{"Ports", formatter.Ports(v.Spec().GetPorts()), "on every node"},
+		{"Ports", formatter.Ports(v.GetTemplate().GetHostPorts()), "on the nodes of its tasks"},
+	})
+	if usesHostNetwork(v) {
+		return append(all, setting{Name: "Network", Text: "That of its host", Note: "every port that it opens is open there"})
+	}
+	if len(all) == 0 {
+		all = []setting{{Name: "Ports", Text: "None"}}
+	}
+	kinds := networkKinds(s)
+	for _, name := range networksOf(v) {
+		text := "no other service"
+		others := state.Where(s.Services, func(o *state.Service) bool { return o != v && slices.Contains(networksOf(o), name) })
+		if len(others) > 0 && kinds[name] != isolated {
+			text = "with " + summary.List(summary.Names(others, summary.ServiceName))
+		}
+		all = append(all, setting{Name: name, Text: text, Note: string(kinds[name])})
+	}
+	return all
+}
+
+func storage(t *modelv1.TaskTemplate) (all []setting) {
+	kinds := map[modelv1.MountType]string{
+		modelv1.MountType_MOUNT_TYPE_VOLUME: "Volume", modelv1.MountType_MOUNT_TYPE_BIND: "From the node", modelv1.MountType_MOUNT_TYPE_TMPFS: "In memory",
+	}
+	for _, m := range t.GetContainer().GetMounts() {
+		s := setting{Name: kinds[m.GetType()], Text: m.GetSource(), Note: "at " + m.GetTarget()}
+		if m.GetReadOnly() {
+			s.Note += ", read only"
+		}
+		all = append(all, s)
+	}
+	for _, f := range t.GetSecrets() {
+		all = append(all, setting{"Secret", f.GetName(), "at " + f.GetTarget()})
+	}
+	for _, f := range t.GetConfigs() {
+		all = append(all, setting{"Config", f.GetName(), "at " + f.GetTarget()})
+	}
+	if len(all) == 0 {
+		return []setting{{Name: "Mounts", Text: "None"}}
+	}
+	return all
+}
+
+func howItRuns(v *state.Service) []setting {
+	t, policy := v.GetTemplate(), v.Spec().GetUpdate()
+	updates := setting{Name: "Updates", Text: "all at once", Note: "stop first"}
+	if n := policy.GetParallelism(); n > 0 {
+		updates.Text = fmt.Sprintf("%d at a time", n)
+	}
+	if policy.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST {
+		updates.Note = "start first"
+	}
+	return filled([]setting{
+		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false)},
+		{Name: "Mode", Text: formatter.ServiceMode(v.ServiceView), Note: v.Spec().GetSchedule().GetCron()},
+		{Name: "Placement", Text: strings.Join(t.GetPlacement().GetConstraints(), ", ")},
+		healthCheck(t.GetContainer().GetHealth()),
+		{Name: "Limits", Text: resources(t.GetLimits().GetNanoCpus(), t.GetLimits().GetMemoryBytes())},
+		{Name: "Reserves", Text: resources(t.GetReservations().GetNanoCpus(), t.GetReservations().GetMemoryBytes())},
+		updates,
+	})
+}
+
+func healthCheck(h *modelv1.HealthCheck) setting {
+	if len(h.GetTest()) < 2 {
+		return setting{}
+	}
+	const defaultInterval = 30 * time.Second
+	return setting{"Health check", cut(strings.Join(h.GetTest()[1:], " "), maxOutputLine), "every " + cmp.Or(time.Duration(h.GetInterval()), defaultInterval).String()}
+}
+
+// resources formats the amounts that are set: "2 CPU, 1GiB".
+func resources(nanoCPUs, memory int64) string {
+	var parts []string
+	if nanoCPUs > 0 {
+		parts = append(parts, formatter.CPUs(nanoCPUs)+" CPU")
+	}
+	if memory > 0 {
+		parts = append(parts, formatter.Bytes(memory))
+	}
+	return strings.Join(parts, ", ")
+}

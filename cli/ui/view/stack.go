@@ -1,0 +1,94 @@
+package view
+
+import (
+	"bytes"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+type stackPage struct {
+	Table    serviceTable
+	Reach    reach
+	Files    []item
+	Timeline timeline
+	Command  string
+}
+
+// An item is a volume, secret, config or network in a list beside the main part of a page.
+type item struct {
+	Name, Kind, Note, Users string
+	Unused                  bool
+}
+
+// Stack is the page of a stack.
+func Stack(r Request) *Page {
+	s, k := r.Swarm, r.Swarm.Stack(r.Ref)
+	if k == nil {
+		return NotFound(r, "stack "+r.Ref)
+	}
+	body := stackPage{
+		Table: pagedTable(r, k.Services), Reach: newReach(s, k.Services), Files: atMost(slices.Concat(volumes(k, r.Details), filesOf(s, k, r.Details)), maxSlots),
+		Timeline: stackTimeline(s, k), Command: r.command("ctl stack services " + k.Name),
+	}
+	for i := range body.Table.Groups {
+		body.Table.Groups[i].Stack = link{}
+	}
+	return r.page("stack", "/", k.Name, head{
+		Path: []link{{Text: "Services", Path: "/"}}, First: k.Name, Second: summary.Stack(k),
+		Actions: []link{{Text: "Logs", Path: "/logs?" + url.Values{"in": {k.Name}}.Encode()}},
+	}, body)
+}
+
+// usersIn returns the short names of those services that belong to a stack.
+func usersIn(k *state.Stack, services []string) []string {
+	return summary.Names(state.Where(k.Services, func(v *state.Service) bool { return slices.Contains(services, v.Name) }), (*state.Service).ShortName)
+}
+
+func volumes(k *state.Stack, d Details) (items []item) {
+	for _, v := range d.Volumes {
+		users, volume := usersIn(k, v.GetServices()), v.GetVolume()
+		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[stackspec.NamespaceLabel] != k.Name {
+			continue
+		}
+		place := " on "
+		if v.GetPinned() {
+			place = " pinned to "
+		}
+		items = append(items, item{
+			Name: strings.TrimPrefix(volume.GetName(), k.Name+"_"), Kind: "Volume", Users: summary.List(users), Unused: len(v.GetServices()) == 0,
+			Note: strings.TrimSpace(summary.Bytes(uint64(max(0, volume.GetSize()))) + place + v.GetNodeName()),
+		})
+	}
+	return items
+}
+
+func filesOf(s *state.Swarm, k *state.Stack, d Details) (items []item) {
+	for _, f := range d.Files {
+		var services []string
+		for _, u := range d.Users {
+			if bytes.Equal(u.GetFile(), f.GetId()) {
+				services = append(services, u.GetName())
+			}
+		}
+		users := usersIn(k, services)
+		if len(users) == 0 && f.GetSpec().GetLabels()[stackspec.NamespaceLabel] != k.Name {
+			continue
+		}
+		it := item{
+			Name: strings.TrimPrefix(f.GetSpec().GetName(), k.Name+"_"), Kind: "Secret", Users: summary.List(users), Unused: len(services) == 0,
+			Note: fmt.Sprintf("version %d, %s old", max(1, f.GetNumber()), summary.Age(s.Since(f.GetMeta().GetCreatedAt()))),
+		}
+		if f.GetKind() == modelv1.FileKind_FILE_KIND_CONFIG {
+			it.Kind = "Config"
+		}
+		items = append(items, it)
+	}
+	return items
+}
