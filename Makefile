@@ -61,7 +61,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w
 
 .PHONY: all build static one-file install deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race sim virtualtime cli released security lab lab-test quorum lab-long docs man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -150,7 +150,7 @@ $(CACHE)/docker/docker:
 # --- tests -----------------------------------------------------
 
 # Suites that need no lab hosts; each is a folder of integration/.
-SUITES := sim virtualtime cli released security
+SUITES := sim virtualtime cli released security browser
 
 test check: ## everything CI runs (as root)
 	@rm -rf $(RESULTS) && mkdir -p $(RESULTS)
@@ -162,7 +162,7 @@ test check: ## everything CI runs (as root)
 SOURCE_CHECKS := lint proto-lint proto-current mod-current
 
 # Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority.
-CODE_PHASES    := $(SOURCE_CHECKS) unit-code fuzz-short sim virtualtime released
+CODE_PHASES    := $(SOURCE_CHECKS) unit-code fuzz-short sim virtualtime released browser
 MACHINE_PHASES := lab-test cli security soak-short bench-short unit-machine
 # The managers of this suite have to be fast enough for its writers, so it runs alone.
 LAST_PHASE     := quorum
@@ -252,6 +252,16 @@ released: $(GOTESTSUM) ## data and clients of the released versions still work
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)
 
+NODE_MODULES := integration/browser/node_modules/.package-lock.json
+
+$(NODE_MODULES): integration/browser/package-lock.json
+	@tools/packages.sh npm=npm
+	cd integration/browser && npm ci --ignore-scripts --no-audit --no-fund
+
+browser: $(NODE_MODULES) $(GOTESTSUM) ## the web page in Chromium; leaves a picture of each page in bin/screens
+	$(call phase,browser,tools/packages.sh chromium=chromium && mkdir -p bin/screens && \
+		SCREENS=$(CURDIR)/bin/screens $(call gotest,browser) -tags lab -count=1 -exec $(CURDIR)/tools/offline.sh ./integration/browser)
+
 # The environment in which these tests find LAB_PROGRAMS.
 LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS)
 
@@ -266,8 +276,8 @@ lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 -timeout 20m ./integration/lab/quorum)
 
-lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
-	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs && \
+lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
+	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
@@ -289,6 +299,10 @@ lab: packages build runtime ## start five hosts to experiment with (as root); SW
 
 docs: ## generate docs/reference/cli.md from the commands
 	SKEP_WRITE_DOCS=1 $(GO) test -count=1 -run TheCommandReferenceIsCurrent ./cli
+
+picture: build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)
+	@tools/packages.sh chromium=chromium
+	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_PICTURE=$(CURDIR)/docs/web-page.png $(PRODUCT) $(GO) test -short -tags lab -count=1 -run TestPicture ./integration/lab/page
 
 man: build ## generate the manual pages into bin/man/
 	rm -rf bin/man && bin/ctl man bin/man

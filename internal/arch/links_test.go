@@ -9,6 +9,9 @@ import (
 	"testing"
 )
 
+// unwritten contains the directories whose files are data, or come from programs or from other projects.
+var unwritten = map[string]bool{"testdata": true, "bin": true, ".git": true, "node_modules": true}
+
 var (
 	linkTarget = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	codeBlock  = regexp.MustCompile("(?ms)^```.*?^```$")
@@ -24,7 +27,7 @@ func TestLinksInTheDocumentationResolve(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (d.Name() == "testdata" || d.Name() == "bin" || d.Name() == ".git"):
+		case d.IsDir() && unwritten[d.Name()]:
 			return filepath.SkipDir
 		case filepath.Ext(path) != ".md":
 			return nil
@@ -81,7 +84,7 @@ func TestNothingRefersToNumberedRules(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (d.Name() == "testdata" || d.Name() == "bin" || d.Name() == ".git"):
+		case d.IsDir() && unwritten[d.Name()]:
 			return filepath.SkipDir
 		case !strings.Contains(" .go .proto .md .sh .service .yml .yaml ", " "+filepath.Ext(path)+" "):
 			return nil

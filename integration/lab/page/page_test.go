@@ -1,0 +1,197 @@
+//go:build lab
+
+package page
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/lab"
+)
+
+func TestMain(m *testing.M) {
+	lab.Init()
+	os.Exit(m.Run())
+}
+
+// rounds is the number of power cuts, and of changes of the leader, in the long tests.
+const rounds = 20
+
+// promise is the time within which the page reports a loss. Only the long tests have the machine to themselves, so
+// only they check it.
+const promise = 4 * time.Second
+
+func openPage(t *testing.T) *tab {
+	d := newDesk(t)
+	_, link := d.startUI(d.host, asAnna+"ctl ui")
+	d.login(link)
+	b := d.openTab()
+	b.calm()
+	return b
+}
+
+// cut cuts the power of a host, and waits until the head of the page matches a pattern.
+func (b *tab) cut(m *cluster.Member, pattern string) {
+	b.Helper()
+	began := time.Now()
+	b.must(m.PowerOff())
+	head, _ := b.await("head", pattern)
+	took := head.at.Sub(began).Round(10 * time.Millisecond)
+	b.Logf("%v after the power cut of %s: %s", took, m.Name(), text(head.html))
+	if took > promise && !testing.Short() {
+		b.Errorf("the page has reported the power cut of %s after %v, want at most %v", m.Name(), took, promise)
+	}
+}
+
+// cutSource cuts the power of the manager that the page reads from, and waits until its tasks are replaced.
+func (b *tab) cutSource() *cluster.Member {
+	m := b.source()
+	b.expect(false, m)
+	b.cut(m, "^"+m.Name()+" (does not answer|is down)")
+	b.await("head", "^"+m.Name()+` is down\. (Its task runs|All its \d+ tasks run|No task has)`)
+	return m
+}
+
+// sameAsExplain checks that "ctl explain" prints the first two lines of the tab.
+func (b *tab) sameAsExplain() {
+	b.Helper()
+	got := b.run(b.host, asAnna+"ctl explain")
+	head, _ := b.await("head", "")
+	lines := firstLine.FindStringSubmatch(head.html)
+	if want := text(lines[1]) + "\n" + text(lines[2]) + "\n"; got != want {
+		b.Errorf("ctl explain prints\n%sand the page shows\n%s", got, want)
+	}
+}
+
+func TestThePageShowsTheLossOfItsManagerAndThenOfTheQuorum(t *testing.T) {
+	b := openPage(t)
+	b.sameAsExplain()
+	b.until("/logs?in=shop&q=TIMEOUT", "All 4 matches come from shop_web.")
+	b.until("/services/shop_web", "&lt;b&gt;error&lt;/b&gt;: timeout")
+	b.until("/", " % of the memory") // the nodes have reported usage
+	b.until("/network?from=shop_web&to=shop_web", "Yes. Its node")
+	b.until("/nodes/w1", "Links to other nodes")
+	b.submitTwice("/services/shop_web/scale", "5")
+	b.until("/events", "<b>shop_web</b> scaled from 4 to 5 <small>by anna</small>")
+	b.until("/services/shop_web", "All 5 tasks run")
+
+	first := b.cutSource()
+	b.await("incident", `Tasks that ran on `+first.Name()+`.* down at \d+ s .*shop_web\.\d .* runs after \d+\.\d s`)
+	b.sameAsExplain()
+
+	second := b.source()
+	b.expect(true, first, second)
+	b.cut(second, `^The swarm has no leader\.`)
+	b.await("stale", "What follows is the last state that m")
+	b.until("/", `id="s-shop_web"`)
+	b.sameAsExplain()
+
+	b.expect(true, b.fleet.Members...) // no agent has had a session without a leader
+	b.must(first.Start(t.Context()))
+	b.must(second.Start(t.Context()))
+	b.calm()
+}
+
+// submitTwice sends the form of an action as a double click does, with a number if one is typed. Both requests must succeed.
+func (d *desk) submitTwice(path, typed string) {
+	d.Helper()
+	fields := regexp.MustCompile(`(?s)name="request" value="(\w+)".*name="version" value="(\d+)".*name="number" value="(\d+)"`).FindStringSubmatch(d.get(path))
+	for range 2 {
+		line := fmt.Sprintf("%s -w '%%{http_code}' -d 'request=%s&version=%s&number=%s' '%s%s'", curl, fields[1], fields[2], cmp.Or(typed, fields[3]), d.origin, path)
+		if got := d.run(d.host, line); got != "303" {
+			d.Fatalf("POST %s: %s", path, text(got))
+		}
+	}
+}
+
+func TestThePageChangesServicesAndNodes(t *testing.T) {
+	skipIfShort(t)
+	b := openPage(t)
+	b.submitTwice("/services/shop_web/restart", "")
+	b.until("/events", "finished its update")
+	b.until("/services/shop_web", "<p>All 4 tasks run")
+	b.submitTwice("/services/shop_web/rollback", "")
+	b.until("/events", "finished its rollback")
+	b.submitTwice("/nodes/w1/drain", "")
+	b.until("/nodes/w1", "It is drained")
+	b.until("/services/shop_web", "All 4 tasks run, on 3 nodes.")
+	b.submitTwice("/nodes/w1/activate", "")
+	b.until("/balance", "Move 1 task to a better place?")
+	b.submitTwice("/balance", "")
+	b.until("/services/shop_web", "All 4 tasks run, on 4 nodes.")
+
+	b.run(b.host, asAnna+"ctl service create -d --name faulty --restart-delay 1h alpine sh -c 'echo last words; exit 3'")
+	b.await("head", `^faulty fails on \w+\. faulty\.1: task: non-zero exit \(3\)`)
+	b.sameAsExplain()
+	b.until("/services/faulty", "<pre>last words</pre>")
+	b.run(b.host, asAnna+"ctl service update -d --constraint-add node.labels.zone==a faulty")
+	b.await("head", `^faulty waits for a node\. faulty\.1: no suitable node`)
+	b.run(b.host, asAnna+"ctl service rm faulty")
+	b.calm()
+}
+
+func skipIfShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("make lab-long runs it")
+	}
+}
+
+func TestPowerCutsCauseNoFalseAlarm(t *testing.T) {
+	skipIfShort(t)
+	b := openPage(t)
+	for range rounds {
+		b.must(b.cutSource().Start(t.Context()))
+		b.calm()
+	}
+}
+
+func TestChangesOfTheLeaderCauseNoFalseAlarm(t *testing.T) {
+	skipIfShort(t)
+	b := openPage(t)
+	for round := range rounds {
+		leader, err := b.fleet.Leader(t.Context())
+		b.must(err)
+		b.expect(false, leader)
+		if round%2 == 0 {
+			b.must(leader.StopDaemon(t.Context()))
+		} else {
+			b.must(leader.KillDaemon(t.Context()))
+		}
+		b.must(b.fleet.AwaitOtherLeader(t.Context(), leader, waitLimit))
+		b.await("head", "^"+leader.Name()+" does not answer")
+		b.must(leader.Start(t.Context()))
+		b.calm()
+	}
+}
+
+// TestThePageOpensThroughSSH runs "ctl ui" in an ssh session on a manager, and then the ssh command that it prints.
+func TestThePageOpensThroughSSH(t *testing.T) {
+	skipIfShort(t)
+	const sshd = "/usr/sbin/sshd"
+	if _, err := os.Stat(sshd); err != nil {
+		t.Skip("it needs the package openssh-server")
+	}
+	d := newDesk(t)
+	m1 := d.fleet.Members[0].Host
+	key := d.run(d.host, "ssh-keygen -q -t ed25519 -N '' -f /run/key && cat /run/key.pub")
+	d.run(m1, "mkdir -p /run/sshd && ssh-keygen -q -t ed25519 -N '' -f /run/hostkey && echo '"+key+"' >/run/keys && "+
+		sshd+" -f /dev/null -h /run/hostkey -o AuthorizedKeysFile=/run/keys -o StrictModes=no -o PidFile=none -o UsePAM=no")
+	const ssh = "ssh -F /dev/null -i /run/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectionAttempts=10 "
+	printed, link := d.startUI(d.host, ssh+"root@m1 "+strings.TrimSpace(d.run(m1, "command -v ctl"))+" ui '2>&1'")
+	lines := strings.Split(printed, "\n")
+	at := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "ctl: on your own machine, run: ssh ") })
+	if at < 0 {
+		t.Fatalf("ctl ui has printed no ssh command:\n%s", printed)
+	}
+	_, arguments, _ := strings.Cut(lines[at], "run: ssh ")
+	d.spawn(d.host, ssh+arguments)
+	d.login(link)
+	d.openTab().await("head", `^All services are running\.`)
+}
