@@ -1,7 +1,9 @@
 package install
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -18,7 +20,7 @@ import (
 
 const unitName = "skep.service"
 
-// A started daemon is asked every askPause, for at most answerTime.
+// A started daemon is asked every askPause until its node has started, for at most answerTime.
 const (
 	askPause   = 100 * time.Millisecond
 	answerTime = 30 * time.Second
@@ -49,20 +51,25 @@ func startDaemon(ctx context.Context, s *iostreams.Streams) (*localv1.InfoRespon
 	}
 	ctx, stop := context.WithTimeout(ctx, answerTime)
 	defer stop()
+	var last *localv1.InfoResponse
 	for {
 		info, err := askDaemon(ctx)
-		if err == nil {
+		if err == nil && info.GetState() != localv1.State_STATE_PENDING {
 			return info, nil
 		}
-		if !wait.Sleep(ctx, askPause) {
-			return nil, fmt.Errorf("the daemon does not answer: %w", err)
+		if last = cmp.Or(info, last); wait.Sleep(ctx, askPause) {
+			continue
 		}
+		if last == nil || errors.Is(ctx.Err(), context.Canceled) {
+			return nil, fmt.Errorf("wait for the daemon: %w", cmp.Or(err, ctx.Err()))
+		}
+		return last, nil
 	}
 }
 
 // askDaemon returns the state of this host's daemon, whatever context the user has selected.
 func askDaemon(ctx context.Context) (*localv1.InfoResponse, error) {
-	cc, err := rpc.DialUnix(filepath.Join(conn.DefaultRunDir, "ctl.sock"))
+	cc, err := rpc.DialUnix(filepath.Join(readDirs().run, "ctl.sock"))
 	if err != nil {
 		return nil, err
 	}

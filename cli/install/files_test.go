@@ -1,12 +1,15 @@
 package install
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/skep-project/skep/packaging"
 )
 
 // A testHost is an installation below a directory.
@@ -135,5 +138,30 @@ func TestOnlyMountsBelowADirectoryPreventItsDeletion(t *testing.T) {
 	}
 	if got := mountBelow(others+"/dev/c /srv/skep/volumes/db ext4 rw 0 0\n", "/srv/skep"); got != "/srv/skep/volumes/db" {
 		t.Errorf("got %q, want the volume", got)
+	}
+}
+
+func TestAUnitWithItsOwnFlagsIsNotReplaced(t *testing.T) {
+	const start = "ExecStart=/usr/local/bin/ctl daemon $SKEP_FLAGS\n"
+	for unit, refused := range map[string]bool{
+		"": false, start + "Restart=no\n": false, "ExecStart=/usr/local/bin/ctl daemon\n": true, start + "Environment=HTTPS_PROXY=http://a:honey@b\n": true,
+	} {
+		h := newTestHost(t)
+		h.must(h.files("unit=" + unit)[0].write())
+		if err := checkUnit(h.installation, h.files("unit=" + start)[0]); (err != nil) != refused || strings.Contains(fmt.Sprint(err), "honey") {
+			t.Errorf("%q: got the error %v, want one: %t", unit, err, refused)
+		}
+	}
+}
+
+func TestTheDirectoriesOfTheDaemonFollowItsFlags(t *testing.T) {
+	for text, want := range map[string]dirs{
+		packaging.Default: defaultDirs,
+		"# SKEP_FLAGS=--state-dir /old\r\nSKEP_FLAGS=\"--state-dir /data --fips\"\r\n": {"/data", defaultDirs.run},
+		"SKEP_FLAGS='--run-dir=/run/a --state-dir=/srv/a'":                             {"/srv/a", "/run/a"},
+	} {
+		if got := dirsOf(text); got != want {
+			t.Errorf("%q: got %v, want %v", text, got, want)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -33,10 +34,10 @@ const (
 	program  = "/usr/local/bin/ctl"
 	libDir   = "/usr/local/lib/skep"
 	previous = libDir + "/ctl.previous"
+	newer    = libDir + "/ctl.newer" // the program that --previous has replaced
 	listFile = libDir + "/installed"
 	unit     = "/etc/systemd/system/skep.service"
 	settings = "/etc/default/skep"
-	stateDir = "/var/lib/skep"
 	packaged = "/usr/lib/skep/ctl"
 )
 
@@ -56,6 +57,7 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "no-start", Usage: "do not start or restart the daemon now; it starts with the host"},
 			&cli.BoolFlag{Name: "previous", Usage: "go back to the version before the last upgrade"},
+			&cli.BoolFlag{Name: goingBackFlag, Hidden: true},
 		},
 		Action: func(c *cli.Context) error {
 			if err := checkHost(c); err != nil {
@@ -64,10 +66,15 @@ func Command(s *iostreams.Streams, app func() *cli.App) *cli.Command {
 			if c.Bool("previous") {
 				return goBack(c.Context, s, c.Bool("no-start"))
 			}
-			return install(c.Context, s, app(), c.Bool("no-start"))
+			return install(c.Context, s, app(), options{noStart: c.Bool("no-start"), goingBack: c.Bool(goingBackFlag)})
 		},
 	}
 }
+
+// goingBackFlag is the flag with which --previous runs the previous program. Every later version passes it.
+const goingBackFlag = "going-back"
+
+type options struct{ noStart, goingBack bool }
 
 // checkHost returns an error if a command cannot change this host.
 func checkHost(c *cli.Context) error {
@@ -78,11 +85,11 @@ func checkHost(c *cli.Context) error {
 	case os.Geteuid() != 0:
 		return iostreams.WithHint(fmt.Errorf("%s: only root can change this host", name), "run the command with sudo")
 	case exists(packaged):
-		return iostreams.WithHint(fmt.Errorf("%s: the package skep is installed on this host", name), "upgrade it with apt, or remove it, which keeps the node: apt remove skep")
+		return iostreams.WithHint(fmt.Errorf("%s: the package skep is installed on this host", name), `use apt; or run "apt remove skep" first, which stops the containers and keeps the node`)
 	case !exists("/run/systemd/system"):
 		return iostreams.WithHint(fmt.Errorf("%s: this host does not run systemd", name), `let its init system start "ctl daemon"`)
 	}
-	return nil
+	return os.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin") // su keeps a PATH without them
 }
 
 func exists(path string) bool {
@@ -100,57 +107,93 @@ func lock() (io.Closer, error) {
 	return durable.Lock(run, "skep-install.lock")
 }
 
-func install(ctx context.Context, s *iostreams.Streams, app *cli.App, noStart bool) error {
+func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options) error {
 	held, err := lock()
 	if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
 	defer held.Close() //nolint:errcheck // the lock also ends with the process
-	if target, _ := os.Readlink(unit); target == os.DevNull {
-		return iostreams.WithHint(errors.New("install: the unit skep.service is masked"), "systemctl unmask skep")
+	files, err := filesOf(s, app)
+	if err != nil {
+		return fmt.Errorf("install: %w", err)
+	}
+	host := installation{list: listFile, warn: s.Warn}
+	if err := checkUnit(host, files[0]); err != nil {
+		return err
 	}
 	// Here, so that a full disk stops the installation before it changes anything, and the restart is short.
-	if _, err := bundle.Unpack(bundle.Self, bundle.Parents(stateDir)); errors.Is(err, bundle.ErrNone) {
+	if _, err := bundle.Unpack(bundle.Self, bundle.Parents(readDirs().state)); errors.Is(err, bundle.ErrNone) {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), `in the source directory, run "make install"`)
 	} else if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
-	if err := writeFiles(s, app); err != nil {
+	if err = forgetPackage(ctx); err == nil {
+		err = writeFiles(host, files, o)
+	}
+	if err == nil {
+		err = errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "reenable", unitName)) // replaces the link of a removed package
+	}
+	if err != nil {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), "remove the cause and repeat the command; a daemon that runs is not changed yet")
 	}
 	if _, err := exec.LookPath("nft"); err != nil {
 		s.Warn("this host has no program nft, which networks and published ports need; install the package nftables")
 	}
-	if err := errors.Join(systemctl(ctx, "daemon-reload"), systemctl(ctx, "reenable", unitName)); err != nil { // replaces the link of a removed package
-		return fmt.Errorf("install: %w", err)
-	}
-	if noStart {
+	if o.noStart {
 		return s.Println("Installed %s. To start its daemon: systemctl restart skep", version.Version)
 	}
+	return start(ctx, s, o)
+}
+
+// checkUnit returns an error if the next unit cannot replace that of the host. With other flags, the daemon may not find its node.
+func checkUnit(host installation, next file) error {
+	if target, _ := os.Readlink(next.path); target == os.DevNull {
+		return iostreams.WithHint(errors.New("install: the unit skep.service is masked"), "systemctl unmask skep")
+	}
+	listed, err := host.entries()
+	text, has := read(next.path)
+	if err != nil || slices.Contains(listed, has) {
+		return err
+	}
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); (strings.HasPrefix(line, "ExecStart=") || strings.HasPrefix(line, "Environment")) && !strings.Contains(string(next.data), line+"\n") {
+			name, _, _ := strings.Cut(line, "=") // the value can have a password
+			return iostreams.WithHint(fmt.Errorf("install: %s has its own line %s, which would be lost", next.path, name),
+				"move its flags to SKEP_FLAGS and its variables to "+settings+", delete the unit, and repeat the command")
+		}
+	}
+	return nil
+}
+
+// start starts the daemon and reports the state of its node.
+func start(ctx context.Context, s *iostreams.Streams, o options) error {
 	info, err := startDaemon(ctx, s)
+	if err == nil && info.GetState() == localv1.State_STATE_ERROR {
+		err = fmt.Errorf("the daemon runs, but its node does not: %s", info.GetError())
+	}
+	hint := `"journalctl -u skep" shows the reason`
 	switch {
+	case err != nil && o.goingBack:
+		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint+`, and "`+newer+` install" returns to the newer version`)
 	case err != nil && exists(previous):
-		return iostreams.WithHint(fmt.Errorf("install: %w", err), `"journalctl -u skep" shows the reason, and "ctl install --previous" goes back`)
+		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint+`, and "ctl install --previous" goes back`)
 	case err != nil:
-		return iostreams.WithHint(fmt.Errorf("install: %w", err), `"journalctl -u skep" shows the reason`)
+		return iostreams.WithHint(fmt.Errorf("install: %w", err), hint)
 	case info.GetState() == localv1.State_STATE_INACTIVE:
 		return s.Println(`Installed %s, and the daemon runs. Next: "ctl swarm init" or "ctl swarm join".`, version.Version)
-	case info.GetState() == localv1.State_STATE_LOCKED:
-		s.Warn(`this manager is locked; unlock it with "ctl swarm unlock"`)
-	case info.GetState() == localv1.State_STATE_ERROR:
-		return iostreams.WithHint(fmt.Errorf("install: the daemon runs, but its node does not: %s", info.GetError()), `"ctl install --previous" goes back to the former version`)
+	case info.GetState() != localv1.State_STATE_ACTIVE:
+		s.Warn(`the node is locked or has no contact with a manager yet; see "ctl info" before you go on with another host`)
 	}
 	return s.Println("Installed %s, and the daemon runs.", version.Version)
 }
 
 // writeFiles writes the files of this version, and keeps the program that it replaces.
-func writeFiles(s *iostreams.Streams, app *cli.App) error {
-	files, err := filesOf(s, app)
-	if err != nil {
-		return err
+func writeFiles(host installation, files []file, o options) error {
+	kept := previous
+	if o.goingBack {
+		kept = newer
 	}
-	host := installation{list: listFile, warn: s.Warn}
-	if err := host.keepReplaced(files[len(files)-1], previous); err != nil {
+	if err := host.keepReplaced(files[len(files)-1], kept); err != nil {
 		return err
 	}
 	if !exists(settings) { // it is the operator's from now on
@@ -158,10 +201,13 @@ func writeFiles(s *iostreams.Streams, app *cli.App) error {
 			return err
 		}
 	}
-	return host.update(files)
+	if err := host.update(files); err != nil || o.goingBack {
+		return err
+	}
+	return removeFile(newer)
 }
 
-// filesOf returns the files of this version, the program last.
+// filesOf returns the files of this version: the unit first, and the program last.
 func filesOf(s *iostreams.Streams, app *cli.App) ([]file, error) {
 	files := []file{{path: unit, data: []byte(strings.ReplaceAll(packaging.Unit, "/usr/bin/ctl", program)), mode: 0o644, editable: true}}
 	for shell, path := range completions {
@@ -184,7 +230,7 @@ func filesOf(s *iostreams.Streams, app *cli.App) ([]file, error) {
 
 // goBack lets the previous program install itself, because only it has its unit and its runtime.
 func goBack(ctx context.Context, s *iostreams.Streams, noStart bool) error {
-	cmd := exec.CommandContext(ctx, previous, "install", fmt.Sprintf("--no-start=%t", noStart))
+	cmd := exec.CommandContext(ctx, previous, "install", "--"+goingBackFlag, fmt.Sprintf("--no-start=%t", noStart))
 	cmd.Stdout, cmd.Stderr = s.Out, s.Err
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
@@ -196,5 +242,5 @@ func goBack(ctx context.Context, s *iostreams.Streams, noStart bool) error {
 	case err != nil:
 		return fmt.Errorf("install the previous version: %w", err)
 	}
-	return removeFile(previous) // it is the newer version now, to which a repeated command must not return
+	return removeFile(previous) // only now, so that an interrupted command can be repeated
 }

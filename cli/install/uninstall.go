@@ -8,16 +8,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/logs"
-	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/packaging"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // UninstallCommand returns "ctl uninstall".
@@ -25,30 +24,37 @@ func UninstallCommand(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "uninstall",
 		Usage: `stop the daemon and the containers of this host, and remove what "ctl install" has installed`,
-		Description: "The swarm replaces the tasks on other nodes. Without --purge, the node stays in " + stateDir +
-			` and returns with the next "ctl install". A manager must leave the swarm or be demoted first.`,
-		Flags: []cli.Flag{&cli.BoolFlag{Name: "purge", Usage: "also delete the node: its keys, volumes, images and logs, and " + settings}},
+		Description: "The swarm replaces the tasks on other nodes. Without --purge, the node stays in " + defaultDirs.state +
+			` and returns with the next "ctl install". A manager or witness must leave the swarm or be demoted first.`,
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "purge", Usage: "also delete the node: its keys, volumes, images and logs, and " + settings},
+			&cli.BoolFlag{Name: "force", Usage: "also uninstall a manager or witness; the swarm can lose its quorum, or with --purge its only state"},
+		},
 		Action: func(c *cli.Context) error {
 			if err := checkHost(c); err != nil {
 				return err
 			}
-			return uninstall(c.Context, s, c.Bool("purge"))
+			return uninstall(c.Context, s, c.Bool("purge"), c.Bool("force"))
 		},
 	}
 }
 
-func uninstall(ctx context.Context, s *iostreams.Streams, purge bool) error {
+func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) error {
 	held, err := lock()
 	if err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
 	defer held.Close() //nolint:errcheck // the lock also ends with the process
-	if !exists(listFile) && (!purge || !exists(stateDir)) {
+	if !exists(listFile) && (!purge || !exists(defaultDirs.state)) {
 		return errors.New(`uninstall: "ctl install" has installed nothing on this host`)
 	}
-	if info, _ := askDaemon(ctx); info.GetRole() == modelv1.Role_ROLE_MANAGER { // a daemon that does not run is no part of the quorum
-		return iostreams.WithHint(errors.New("uninstall: this node is a manager, and the swarm may need it"),
-			`demote it first with "ctl node demote `+info.GetHostname()+`"; the last manager ends the swarm with "ctl swarm leave --force"`)
+	if readDirs() != defaultDirs {
+		return iostreams.WithHint(fmt.Errorf("uninstall: %s gives the daemon other directories, whose containers this command does not find", settings),
+			`run "ctl swarm leave", remove --state-dir and --run-dir from that file, repeat the command, and delete those directories`)
+	}
+	if !force && (exists(defaultDirs.state+"/raft") || exists(defaultDirs.state+"/witness")) { // also without a daemon that answers
+		return iostreams.WithHint(errors.New("uninstall: this node is a manager or the witness, and the swarm may need it"),
+			`demote it first with "ctl node demote NODE"; the last manager ends the swarm with "ctl swarm leave --force"`)
 	}
 	err = stopNode(ctx, s)
 	if err == nil && purge {
@@ -59,11 +65,11 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge bool) error {
 	}
 	switch {
 	case err != nil:
-		return iostreams.WithHint(fmt.Errorf("uninstall: %w", err), "remove the cause and repeat the command")
+		return iostreams.WithHint(fmt.Errorf("uninstall: %w", err), `remove the cause and repeat the command; "ctl install" starts the node again`)
 	case purge:
 		return s.Println(`Uninstalled, and the node is deleted. A swarm lists it until "ctl node rm".`)
 	}
-	return s.Println("Uninstalled. The node stays in %s.", stateDir)
+	return s.Println("Uninstalled. The node stays in %s.", defaultDirs.state)
 }
 
 // stopNode ends all processes of the node, and keeps the daemon from starting with the host.
@@ -85,9 +91,19 @@ func stopNode(ctx context.Context, s *iostreams.Streams) error {
 	return nil
 }
 
-// deleteNode deletes the state, the logs and the settings. It deletes nothing while another file system is mounted below them.
+// shim matches the command line of the shim of a task.
+var shim = regexp.MustCompile(`^[^\x00]*containerd-shim[^\x00]*\x00-namespace\x00skep\x00`)
+
+// deleteNode deletes the state, the logs and the settings. It deletes nothing while a container runs, or another file system is
+// mounted below them.
 func deleteNode() error {
-	dirs := []string{stateDir, conn.DefaultRunDir, logs.DefaultDir}
+	commands, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
+	for _, path := range commands {
+		if line, _ := os.ReadFile(path); shim.Match(line) { // the process can have ended
+			return errors.New(`containers of the node still run in another containerd; "ctr --namespace skep task ls" lists them`)
+		}
+	}
+	dirs := []string{defaultDirs.state, defaultDirs.run, logs.DefaultDir}
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
 		return err
@@ -108,7 +124,7 @@ func deleteNode() error {
 		}
 		_ = os.Remove(dir) // it can be the mount point of a disk
 	}
-	_ = os.Remove("/run/containerd/runc/skep") // runc's state; not empty if containers run in another containerd
+	_ = os.Remove("/run/containerd/runc/skep") // runc's state; another daemon of this host can have containers there
 	return errors.Join(errs...)
 }
 
@@ -132,8 +148,8 @@ func removeInstallation(ctx context.Context, s *iostreams.Streams) error {
 	if err != nil {
 		return err
 	}
-	parents := bundle.Parents(stateDir)
-	if err := errors.Join(bundle.RemoveUnused(parents, ""), removeFile(previous), host.removeFiles(listed)); err != nil {
+	parents := bundle.Parents(defaultDirs.state)
+	if err := errors.Join(bundle.RemoveUnused(parents, ""), removeFile(previous), removeFile(newer), host.removeFiles(listed)); err != nil {
 		return err
 	}
 	err = errors.Join(removeFile(listFile), systemctl(ctx, "daemon-reload"))

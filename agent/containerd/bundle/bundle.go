@@ -34,7 +34,10 @@ func Parents(stateDir string) []string {
 	return []string{filepath.Join(stateDir, "runtime"), "/usr/local/lib/skep/runtime"}
 }
 
-var comment = regexp.MustCompile(`^skep-runtime ([0-9a-f]{16})$`)
+var (
+	comment = regexp.MustCompile(`^skep-runtime ([0-9a-f]{16})$`)
+	validID = regexp.MustCompile(`^[0-9a-f]{16}$`)
+)
 
 // Unpack returns the directory with the runtime of a program, below the first of parents from which programs can run. It
 // writes the directory unless that exists. It returns [ErrNone] for a program without a runtime.
@@ -165,7 +168,7 @@ func removeUnused(parent, keep string) error {
 	}
 	entries, err := os.ReadDir(parent)
 	for _, e := range entries {
-		if dir := filepath.Join(parent, e.Name()); err == nil && dir != keep && !used[e.Name()] {
+		if dir := filepath.Join(parent, e.Name()); err == nil && validID.MatchString(e.Name()) && dir != keep && !used[e.Name()] {
 			err = errors.Join(os.Rename(dir, removed), os.RemoveAll(removed))
 		}
 	}

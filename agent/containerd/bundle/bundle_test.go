@@ -124,6 +124,6 @@ func TestARuntimeStaysWhileAProcessRunsFromIt(t *testing.T) {
 	must(t, RemoveUnused(parents, second))
 	wantEntries(t, parent, firstID, secondID)
 	must(t, errors.Join(input.Close(), shim.Wait()))
-	must(t, RemoveUnused(parents, second))
-	wantEntries(t, parent, secondID)
+	must(t, errors.Join(os.Mkdir(filepath.Join(parent, "notes"), 0o700), RemoveUnused(parents, second)))
+	wantEntries(t, parent, secondID, "notes")
 }

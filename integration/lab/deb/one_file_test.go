@@ -36,7 +36,9 @@ func TestTheOneFileFromInstallToPurge(t *testing.T) {
 		{"containers keep their runtime after an upgrade", upgradeFile},
 		{"the previous version returns once", returnToPrevious},
 		{"the package takes its place", changeToPackage},
-		{"it takes the node of a removed package, also if that is purged later", changeFromPackage},
+		{"it takes the node and the settings of a removed package", changeFromPackage},
+		{"the package returns, and starts with the host", changeToPackage},
+		{"and the one file again", changeFromPackage},
 		{"uninstalling ends containers and keeps the node", uninstallFile},
 		{"purging leaves nothing", purgeFile},
 	})
@@ -127,28 +129,34 @@ func upgradeFile(s *fixture.Stage) {
 func returnToPrevious(s *fixture.Stage) {
 	keepsContainers(s, "ctl install --previous")
 	s.MustExit("d1", "ctl install --previous", 1, "this host has no previous version")
-	s.Must("d1", "cmp "+firstFile+" /usr/local/bin/ctl")
+	s.Must("d1", "cmp "+firstFile+" /usr/local/bin/ctl && cmp "+secondFile+" /usr/local/lib/skep/ctl.newer")
 }
 
 func changeToPackage(s *fixture.Stage) {
-	keepsContainers(s, "dpkg -i /run/skep-lab/host/skep.deb", `removing the files of "ctl install"`)
+	s.Must("d1", "echo '# edited' >>/etc/systemd/system/skep.service")
+	keepsContainers(s, "dpkg -i --force-confold /run/skep-lab/host/skep.deb", `removing the files of "ctl install"`, "is now /etc/systemd/system/skep.service.saved")
+	s.Must("d1", "rm /etc/systemd/system/skep.service.saved")
 	wantOutput(s, "("+listOwnFiles+") | grep -E '^/usr/local|^/etc/systemd/system/skep' || true", "")
 	s.Must("d1", "readlink /proc/$(cat /run/skep.main)/exe && readlink -e /etc/systemd/system/multi-user.target.wants/skep.service", "/usr/lib/skep/ctl\n", "/usr/lib/systemd/system/skep.service\n")
 	s.MustExit("d1", firstFile+" install", 1, "the package skep is installed", "apt")
 }
 
 func changeFromPackage(s *fixture.Stage) {
-	s.Must("d1", "dpkg -r skep")
+	s.Must("d1", "echo '# mine' >>/etc/default/skep && dpkg -r skep")
 	wantOutput(s, listPrograms+"; "+listContainerProcesses, "")
-	s.Must("d1", firstFile+" install && dpkg -P skep", `the node stays, because "ctl install" has taken it over`)
+	s.Must("d1", firstFile+" install && dpkg -P skep && cat /etc/default/skep", "isn't installed", "# mine")
 	s.Must("d1", "readlink -e /etc/systemd/system/multi-user.target.wants/skep.service && systemctl restart skep", "/etc/systemd/system/skep.service\n")
 	s.Until("d1", "ctl service ls", "1/1")
 	s.Until("d1", listContainerProcesses, "/proc/")
 }
 
+// disk is the place of a disk that the operator has mounted for a volume.
+const disk = "/var/lib/skep/volumes/db/_data"
+
 func uninstallFile(s *fixture.Stage) {
-	s.MustExit("d1", "ctl uninstall", 1, "this node is a manager", "ctl swarm leave --force")
-	s.Must("d1", "systemctl stop skep && ctl uninstall", "The node stays in /var/lib/skep")
+	s.Must("d1", "systemctl stop skep && mkdir -p "+disk+" && mount -t tmpfs disk "+disk+" && touch "+disk+"/table")
+	s.MustExit("d1", "ctl uninstall --purge", 1, "this node is a manager", "ctl swarm leave --force")
+	s.Must("d1", "ctl uninstall --force && ls "+disk, "The node stays in /var/lib/skep", "table")
 	wantOutput(s, listPrograms+"; "+listContainerProcesses, "")
 	s.MustExit("d1", "command -v ctl || nft list ruleset | grep skep", 1)
 	s.Must("d1", firstFile+" install")
@@ -156,6 +164,7 @@ func uninstallFile(s *fixture.Stage) {
 }
 
 func purgeFile(s *fixture.Stage) {
-	s.Must("d1", "ctl swarm leave --force && ctl uninstall --purge", "the node is deleted")
+	s.MustExit("d1", "ctl swarm leave --force && ctl uninstall --purge", 1, "a file system is mounted at "+disk)
+	s.Must("d1", "ls "+disk+" && umount "+disk+" && ctl uninstall --purge", "table", "the node is deleted")
 	wantOutput(s, listPrograms+"; "+listOwnFiles, "")
 }
