@@ -53,7 +53,7 @@ func (r *router) update(ctx context.Context, s *state, index uint64, attached ma
 	}
 	_ = r.finish() // without it, apply needs nft to delete unused balancers; it corrects what has failed
 	results, err := r.apply(ctx, s, index, attached)
-	if last != nil && err == nil {
+	if last != nil && err == nil && s.needsRouter() { // otherwise the flows are gone with the router
 		r.cleanup = &cleanup{gone: last.detached(attached)}
 	}
 	return results, err

@@ -44,6 +44,18 @@ func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
 	}
 }
 
+// TestTheLastContainerCanEndTogetherWithTheRouter: one update finds that the container and the last network are gone.
+func TestTheLastContainerCanEndTogetherWithTheRouter(t *testing.T) {
+	p := newPair(t, newWire(t))
+	p.h1.stop()
+	p.h1.applyHere()
+	m := p.h1.manager
+	must(t, deleteNamespace(m.cfg.namespace(taskID(p.t1).String())))
+	m.SetState(nil, 2)
+	must(t, m.reconcile(t.Context()))
+	must(t, p.h1.isUntouched())
+}
+
 func dialFrom(k *kernel, port int, address string) (c net.Conn, err error) {
 	err = k.run(func() error {
 		c, err = (&net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
