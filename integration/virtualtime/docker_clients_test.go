@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/dockerapi"
 	"github.com/skep-project/skep/internal/id"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // refused checks that a request fails with a message.
@@ -55,6 +56,19 @@ func TestAnUpdateWithoutReplicasKeepsTheirNumber(t *testing.T) {
 			if got := settingText(api.service().Spec, "Mode.Replicated.Replicas"); got != tt.want {
 				t.Errorf("after an update with the mode %s: %s replicas, want %s", tt.mode, got, tt.want)
 			}
+		}
+	})
+}
+
+// TestANetworkKeepsTheOptionEncrypted acts as Terraform and Ansible do, which replace a network whose options differ from theirs.
+func TestANetworkKeepsTheOptionEncrypted(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		settings := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_UNSPECIFIED}
+		api := newDockerClient(t, c.managers(1, &modelv1.ClusterSpec{Networks: settings})[0])
+		var network map[string]any
+		api.send(http.MethodGet, "/networks/"+api.create("/networks", `{"Name":"back","Driver":"overlay","Options":{"encrypted":""}}`), "", &network)
+		if got, want := settingText(network, "Options"), `{"encrypted":""}`; got != want {
+			t.Errorf("got the options %s, want %s", got, want)
 		}
 	})
 }
