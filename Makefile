@@ -277,8 +277,8 @@ quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 -timeout 20m ./integration/lab/quorum)
 
 lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
-	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
-		SKEP_BIN=$(CURDIR)/bin/ctl $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
+	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
+		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
 VM := $(CACHE)/vm
