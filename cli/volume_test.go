@@ -26,7 +26,7 @@ func TestVolumesOfAllNodes(t *testing.T) {
 	check(t, run("volume ls -q --filter dangling=true"), 0, first+"/data\n"+second+"/data\n")
 	check(t, run("volume inspect db -f {{.Name}}:{{.Node}}:{{.Mountpoint}}:{{.Pinned}}"), 0, "db:"+second+":/var/lib/skep/volumes/db/_data:true\n")
 	check(t, run("volume rm db"), 1, "", "volume db is in use by service shop")
-	check(t, run("volume move --to "+first+" db"), 0, "db\n", "the old data is still there")
+	check(t, run("volume move --to "+first+" db"), 0, "db\n", "volume db: waiting for the task of service shop to stop", "the old data is still there")
 	if got := s.Volumes[2].GetNodeName(); got != first {
 		t.Errorf("the volume is on node %s, want %s", got, first)
 	}

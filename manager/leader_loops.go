@@ -97,7 +97,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "configs", action: "RotateConfig", watch: []store.Key{{Kind: store.KindConfig}, {Kind: store.KindService}}, pause: time.Minute,
 			step: func(ctx context.Context) error { return control.RotateConfigs(ctx, m.db, m.cfg.Log) }},
 		// A removal becomes overdue without an event.
-		{name: "volumes", action: "KeepVolumes", pause: 10 * time.Second, step: m.components.control.EndVolumeRemovals},
+		{name: "volumes", action: "KeepVolumes", pause: 10 * time.Second, step: m.components.control.KeepVolumes},
 		{name: "audit trail", pause: checkpointInterval, step: m.addCheckpoint},
 		{name: "external CAs", action: "WatchExternalCA", signal: m.externalCA.Changed(), pause: probeInterval, step: m.checkExternalCAs},
 	}

@@ -79,7 +79,7 @@ func (s *Swarm) RemoveVolume(_ context.Context, q *controlv1.RemoveVolumeRequest
 	return &controlv1.RemoveVolumeResponse{}, nil
 }
 
-// MoveVolume implements the Control service. It needs two requests.
+// MoveVolume implements the Control service. It needs two requests, after one for each service with the volume, which then has stopped.
 func (s *Swarm) MoveVolume(_ context.Context, q *controlv1.MoveVolumeRequest) (*controlv1.MoveVolumeResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,6 +89,11 @@ func (s *Swarm) MoveVolume(_ context.Context, q *controlv1.MoveVolumeRequest) (*
 	v, err := s.volume(q.GetRef())
 	if err != nil {
 		return nil, err
+	}
+	if len(v.GetServices()) > 0 {
+		awaited := "the task of service " + v.GetServices()[0] + " to stop"
+		v.Services = v.GetServices()[1:]
+		return &controlv1.MoveVolumeResponse{Warnings: []string{awaited}}, nil
 	}
 	if v.GetNodeName() != q.GetNode() {
 		v.NodeName = q.GetNode()

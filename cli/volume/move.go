@@ -1,7 +1,9 @@
 package volume
 
 import (
+	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -24,7 +26,8 @@ func move(s *iostreams.Streams) *cli.Command {
 		Name:      "move",
 		Usage:     "move a pinned volume to another node, with its data",
 		ArgsUsage: "VOLUME",
-		Description: "Stop the service first, for example with \"ctl service scale db=0\". The node copies the data directly to the other one, at TCP port 7946. Until the copy is complete, the data " +
+		Description: "Stop the service first, for example with \"ctl service scale db=0\". The command waits for tasks that are still stopping. " +
+			"The node copies the data directly to the other one, at TCP port 7946. Until the copy is complete, the data " +
 			"stays where it is. If the command is interrupted, nothing changes.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "move the volume to `NODE`"},
@@ -43,7 +46,7 @@ func move(s *iostreams.Streams) *cli.Command {
 			name := c.Args().First()
 			api.Waiting("volume %s to be moved", name)
 			req, reported := &controlv1.MoveVolumeRequest{RequestId: conn.RequestID(), Ref: name, Node: c.String("to")}, s.Now()
-			for {
+			for awaited := ""; ; {
 				resp, err := conn.Change(ctx, api, controlv1.ControlClient.MoveVolume, req)
 				if err != nil {
 					return explainOldManager(err)
@@ -52,6 +55,7 @@ func move(s *iostreams.Streams) *cli.Command {
 					s.Warnings(resp.GetWarnings())
 					return s.Println("%s", name)
 				}
+				awaited = reportWait(api, name, awaited, resp)
 				if now := s.Now(); now.Sub(reported) >= moveReport && resp.GetCopied() > 0 {
 					s.Info("volume %s: %s copied", name, formatter.Bytes(resp.GetCopied()))
 					reported = now
@@ -62,4 +66,14 @@ func move(s *iostreams.Streams) *cli.Command {
 			}
 		}),
 	}
+}
+
+// reportWait returns what a move waits for before it starts, or "". It prints that unless it equals last.
+func reportWait(api *conn.Conn, name, last string, resp *controlv1.MoveVolumeResponse) string {
+	awaited := strings.Join(resp.GetWarnings(), " and ")
+	api.Waiting("%s", cmp.Or(awaited, "volume "+name+" to be moved"))
+	if awaited != "" && awaited != last {
+		api.Streams().Info("volume %s: waiting for %s", name, awaited)
+	}
+	return awaited
 }

@@ -24,13 +24,14 @@ func (h *host) createPinnedVolume(on *host) {
 // createDatabase creates the service db with the pinned volume db.
 func (h *host) createDatabase(replicas uint64) {
 	h.c.t.Helper()
-	h.createWithVolume(replicated("db", replicas))
+	h.createWithVolume(replicated("db", replicas), onWorkers)
 }
 
 // createWithVolume creates a service with the pinned volume db.
-func (h *host) createWithVolume(spec *modelv1.ServiceSpec) {
+func (h *host) createWithVolume(spec *modelv1.ServiceSpec, constraints ...string) {
 	h.c.t.Helper()
 	database := template("postgres:17")
+	database.Placement = &modelv1.Placement{Constraints: constraints}
 	database.Container.Mounts = []*modelv1.Mount{{
 		Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/data", VolumeOptions: map[string]string{"pin": "true"},
 	}}
@@ -126,7 +127,7 @@ func TestAfterARestoreAnExclusiveDatabaseWaitsForItsHost(t *testing.T) {
 		m.createPinnedVolume(ws[1])
 		spec := replicated("db", 1)
 		spec.Exclusive = true
-		m.createWithVolume(spec)
+		m.createWithVolume(spec, onWorkers)
 		c.until(time.Minute, "the database running", func() bool { return len(m.tasks("db", isRunning)) == 1 })
 		data := m.mustBackup()
 		m.kill()
@@ -139,5 +140,26 @@ func TestAfterARestoreAnExclusiveDatabaseWaitsForItsHost(t *testing.T) {
 		c.until(3*time.Minute, "the database running at its data", func() bool {
 			return len(r.tasks("db", isRunning)) == 1 && len(ws[1].containers.Running()) == 1
 		})
+	})
+}
+
+// TestADatabaseStartsOnTheHostThatHasRestoredItsSwarm: the host is a new node, beside its former record.
+func TestADatabaseStartsOnTheHostThatHasRestoredItsSwarm(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		defer func() {
+			if t.Failed() {
+				m.logState("db")
+			}
+		}()
+		m.createPinnedVolume(m)
+		m.createWithVolume(replicated("db", 1))
+		c.until(time.Minute, "the database running", func() bool { return len(m.tasks("db", isRunning)) == 1 })
+		data := m.mustBackup()
+		if err := <-m.leaving(true); err != nil {
+			t.Fatal(err)
+		}
+		m.mustRestore(data, false)
+		c.until(2*time.Minute, "the database running again", func() bool { return len(m.containers.Running()) == 1 })
 	})
 }

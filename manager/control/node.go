@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -346,7 +345,7 @@ func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNo
 	x, ref := idOf(n.GetId()), msg.GetRef()
 	if names := volumesOn(snap, x); len(names) > 0 {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)),
-			"to keep the data, let its host join the swarm again; to give it up, use: ctl volume unpin "+strings.Join(names, " "))
+			keepDataHint(snap, names))
 	}
 	if store.IsWitness(snap.MemberByNode(x)) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is the witness: its vote must be removed first", ref), "ctl node demote "+ref)

@@ -71,7 +71,7 @@ func (s *Server) networkCheck(ctx context.Context, snap *store.Snapshot, msg *co
 		return id.ID{}, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "check network: want a node, or both a task and a destination")
 	}
 	if msg.GetFrom() == "" {
-		x, err := idOrError(s.node(ctx, snap, msg.GetRef()))
+		x, err := idOrError(s.liveNode(ctx, snap, msg.GetRef()))
 		return x, req, err
 	}
 	t := connectedTask(snap, msg.GetFrom())

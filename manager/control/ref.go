@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -79,11 +80,32 @@ func (s *Server) node(ctx context.Context, snap *store.Snapshot, ref string) (*m
 			return n, nil
 		}
 	}
-	var f refMatches[*modelv1.Node]
+	return matchNodes(snap, ref).single("node", ref, describeNode)
+}
+
+// liveNode is node for a request that the node must answer. Of several nodes with one name, it returns the only one that
+// is not down, because a host that joins again leaves its former record behind.
+func (s *Server) liveNode(ctx context.Context, snap *store.Snapshot, ref string) (*modelv1.Node, error) {
+	n, err := s.node(ctx, snap, ref)
+	if err == nil || ref == "" {
+		return n, err
+	}
+	if live := slices.DeleteFunc(matchNodes(snap, ref).byName, isDown); len(live) == 1 {
+		return live[0], nil
+	}
+	return nil, err
+}
+
+func matchNodes(snap *store.Snapshot, ref string) *refMatches[*modelv1.Node] {
+	f := &refMatches[*modelv1.Node]{}
 	for n := range snap.Nodes() {
 		f.addIfMatch(n, idOf(n.GetId()), ref, n.GetSpec().GetName(), n.GetDescription().GetHostname())
 	}
-	return f.single("node", ref, describeNode)
+	return f
+}
+
+func isDown(n *modelv1.Node) bool {
+	return n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN
 }
 
 // service returns the service to which ref refers.

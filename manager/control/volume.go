@@ -58,7 +58,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err != nil {
 		return nil, err
 	}
-	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !isAlsoOn(v, n) {
+	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !mayChoose(snap, v, n) {
 		return nil, rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v))
 	}
 	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: exec.DriverOptions(mount)}
@@ -106,8 +106,8 @@ func (s *Server) pinVolume(ctx context.Context, msg request, n *modelv1.Node, fo
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
 			return tx.PutVolume(chosen)
-		case isAlsoOn(v, n):
-			chosen.Moved = true // the other node keeps its copy
+		case mayChoose(tx.Snapshot, v, n):
+			chosen.Moved = v.GetMoved() || hasOtherCopy(tx.Snapshot, v, n)
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
 		case idOf(v.GetId()) == x && (len(v.GetAlsoOn()) > 0 || v.GetRemoving() || !v.GetUsed()):
 			v = proto.CloneOf(v)
@@ -122,6 +122,11 @@ func (s *Server) pinVolume(ctx context.Context, msg request, n *modelv1.Node, fo
 		return nil
 	})
 	return err
+}
+
+// mayChoose reports whether an operator can change the node of v to n without ending the pin first.
+func mayChoose(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool {
+	return isAlsoOn(v, n) || succeeds(n, snap.Node(idOf(v.GetNode())), v.GetName(), v.GetId())
 }
 
 // isAlsoOn reports whether n is one of several nodes with data for v, of which an operator must choose
@@ -157,7 +162,7 @@ func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref strin
 		}
 	}
 	if on != "" {
-		n, err := s.node(ctx, snap, on)
+		n, err := s.liveNode(ctx, snap, on)
 		if err != nil {
 			return nil, err
 		}

@@ -95,6 +95,11 @@ func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r 
 		if i < 0 {
 			continue
 		}
+		if n := rejoinedNode(e.snap, v); n != nil {
+			r.command = repinCommand(e.snap, v, n)
+			r.evidence = append(r.evidence, fmt.Sprintf("the ready node %s has the same host name and has volume %s: the host has probably joined again", idOf(n.GetId()).Short(), v.GetName()))
+			return
+		}
 		listed := e.snap.Node(refusals[i].Node).GetDescription().GetVolumes()[v.GetName()]
 		if c := constraintAgainst(e.snap, svc, t.Revision, v); c != "" {
 			r.command = cmp.Or(e.labelCommand(refusals), constraintRemoval(svc.GetSpec().GetName(), c))
@@ -120,6 +125,9 @@ func faultHint(snap *store.Snapshot, v *controlv1.VolumeView) string {
 	n, giveUp := snap.Node(idOf(v.GetNode())), "to give up its data, use: ctl volume unpin "+v.GetVolume().GetName()
 	if n == nil || v.GetFault() == missingOn(n) {
 		return giveUp
+	}
+	if hint := rejoinedHint(snap, snap.VolumeByName(v.GetVolume().GetName())); hint != "" {
+		return hint
 	}
 	retry := "try again when node " + v.GetNodeName() + " answers"
 	if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {

@@ -37,13 +37,17 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 	if err := s.checkVolumes(snap); err != nil {
 		return nil, err
 	}
-	wanted, err := s.resolve(ctx, snap, &controlv1.Filter{Nodes: f.GetNodes()})
-	if err != nil {
-		return nil, err
+	var wanted []id.ID
+	for _, ref := range f.GetNodes() {
+		n, err := s.liveNode(ctx, snap, ref)
+		if err != nil {
+			return nil, err
+		}
+		wanted = append(wanted, idOf(n.GetId()))
 	}
 	var nodes []*modelv1.Node
 	for n := range snap.Nodes() {
-		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || !oneOf(idOf(n.GetId()), wanted.nodes) {
+		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || !oneOf(idOf(n.GetId()), wanted) {
 			continue
 		}
 		if len(nodes) == volumeNodes {
@@ -53,7 +57,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		nodes = append(nodes, n)
 	}
 	views, warnings := s.volumesOf(ctx, snap, nodes, &dispatchv1.ListVolumesRequest{Sizes: msg.GetSizes()})
-	if len(resp.GetNextPage()) == 0 && len(wanted.nodes) == 0 {
+	if len(resp.GetNextPage()) == 0 && len(wanted) == 0 {
 		views = append(views, volumesOfRemovedNodes(snap)...)
 	}
 	for _, v := range views {

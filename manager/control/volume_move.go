@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -39,7 +42,8 @@ type volumeMove struct {
 }
 
 // MoveVolume moves a pinned volume to another node. The first request starts the move. Each further one
-// continues it and returns after a few seconds. Package agent/volume describes the steps.
+// continues it and returns after a few seconds. Package agent/volume describes the steps. While tasks with the
+// volume are stopping, the move does not start, and the warning of the response names what it waits for.
 func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeRequest) (*controlv1.MoveVolumeResponse, error) {
 	snap := s.snapshot()
 	if err := s.checkVolumes(snap); err != nil {
@@ -53,10 +57,13 @@ func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeReques
 	if snap.Answered(req.GetCaller(), req.GetId()) != nil { // the answer was lost, for example with the leader
 		return &controlv1.MoveVolumeResponse{Done: true, Warnings: m.removeOld(ctx)}, nil
 	}
-	if m.to, err = s.node(ctx, snap, msg.GetNode()); err != nil {
+	if m.to, err = s.liveNode(ctx, snap, msg.GetNode()); err != nil {
 		return nil, err
 	}
 	started, err := m.begin(ctx)
+	if awaited, waits := errors.AsType[stoppingTaskError](err); waits {
+		return &controlv1.MoveVolumeResponse{Warnings: []string{awaited.Error()}}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -150,12 +157,55 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 	case snap.Node(idOf(v.GetNode())) == nil:
 		return refuse("to give up its data, use: ctl volume unpin "+name, "volume %s cannot be moved: its node was removed from the swarm", name)
 	}
-	for t := range snap.TasksByNode(idOf(v.GetNode())) {
-		if !t.Terminal() && slices.Contains(t.Volumes, idOf(v.GetId())) {
-			return refuseRunning(snap, name, t)
-		}
+	if err := checkUsers(snap, v); err != nil {
+		return err
 	}
 	return checkEarlierUsers(snap, v)
+}
+
+// checkUsers returns an error if a task may use v. It is a stoppingTaskError if all such tasks end without an operator.
+func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
+	var stopping *store.Task
+	for t := range snap.TasksByNode(idOf(v.GetNode())) {
+		switch {
+		case t.Terminal() || !mountsVolume(snap, t, v):
+		case !isMeantToStop(snap, t):
+			return refuseRunning(snap, v.GetName(), t)
+		default:
+			stopping = t
+		}
+	}
+	switch n := snap.Node(idOf(v.GetNode())); {
+	case stopping == nil:
+		return nil
+	case isDown(n):
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: its node %s is down", v.GetName(), nodeName(n)),
+			cmp.Or(rejoinedHint(snap, v), "try again when the node is back"))
+	}
+	return awaitTask(snap, stopping)
+}
+
+// mountsVolume reports whether t, a task on the node of v, has the volume with a pin or without one.
+func mountsVolume(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
+	return slices.Contains(t.Volumes, idOf(v.GetId())) || slices.ContainsFunc(snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		return reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot).GetName() == v.GetName()
+	})
+}
+
+// isMeantToStop reports whether the managers have told t to stop, or will because its service wants no tasks.
+func isMeantToStop(snap *store.Snapshot, t *store.Task) bool {
+	svc := snap.Service(t.Service)
+	replicated := svc.GetSpec().GetReplicated()
+	return t.Desired > taskstate.Complete || svc.GetRemoving() || replicated != nil && replicated.GetReplicas() == 0
+}
+
+// A stoppingTaskError delays a move. Its text names what the move waits for.
+type stoppingTaskError string
+
+func (e stoppingTaskError) Error() string { return string(e) }
+
+func awaitTask(snap *store.Snapshot, t *store.Task) error {
+	return stoppingTaskError(fmt.Sprintf("task %s of service %s to stop", t.ID.Short(), shortServiceName(snap, t)))
 }
 
 // refuseMoving returns the error for a volume that another command moves.
@@ -273,8 +323,12 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 	if !errdefs.IsAborted(err) {
 		return err
 	}
+	remedy := "mend the cause"
+	if name := m.volume.GetName(); m.to.GetDescription().GetVolumes()[name] != nil {
+		remedy = fmt.Sprintf(`if the copy on node %s is old, delete it with "ctl volume rm %[1]s/%s"`, nodeName(m.to), name)
+	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "move volume %s from node %s to node %s: %v", m.volume.GetName(), nodeName(m.from), nodeName(m.to), err),
-		fmt.Sprintf("the volume is unchanged on node %s; mend the cause, then repeat the command", nodeName(m.from)))
+		fmt.Sprintf("the volume is unchanged on node %s; %s, then repeat the command", nodeName(m.from), remedy))
 }
 
 // finish pins the volume to the new node and deletes the original.

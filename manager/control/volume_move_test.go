@@ -307,3 +307,40 @@ func TestOnlyAnUnusedPinnedVolumeMoves(t *testing.T) {
 	w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale backup=0")
 	w.wantAt(1)
 }
+
+func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
+	t.Parallel()
+	w, request := newMoveWorld(t), newRequestID()
+	w.task(92, idOf(w.view("sql").GetService().GetId()), 1, 1, taskstate.Running)
+	_, err := w.move(request, "dev02")
+	w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale sql=0")
+	if err := w.update("sql", func(req *controlv1.UpdateServiceRequest) {
+		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{}}
+	}); err != nil {
+		t.Fatal(err)
+	}
+	want := "task " + num(92).Short() + " of service sql to stop"
+	if resp, err := w.move(request, "dev02"); err != nil || resp.GetDone() || strings.Join(resp.GetWarnings(), "") != want {
+		t.Fatalf("while the task stops: %v, %v, want to wait for %s", resp, err, want)
+	}
+	w.wantAt(1)
+	w.markDown(1, 1)
+	_, err = w.move(request, "dev02")
+	w.wantRefusal(err, errdefs.IsFailedPrecondition, "its node dev01 is down", "")
+	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}},
+		&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(92).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Shutdown}}}})
+	if resp, err := w.move(request, "dev02"); err != nil || !resp.GetDone() {
+		t.Fatalf("after the task has stopped: %v, %v, want done", resp, err)
+	}
+	w.wantAt(2)
+}
+
+func TestAMoveOntoAnOldCopyNamesItsRemoval(t *testing.T) {
+	t.Parallel()
+	w := newMoveWorld(t)
+	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
+		Hostname: "dev02", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(80).Bytes()}}}}})
+	w.receiveErr = rpc.Errorf(errdefs.ErrAborted, "the node already has another volume db")
+	_, err := w.move(newRequestID(), "dev02")
+	w.wantRefusal(err, errdefs.IsFailedPrecondition, "already has another volume db", "ctl volume rm dev02/db")
+}

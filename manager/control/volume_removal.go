@@ -21,9 +21,14 @@ import (
 // leader asks the node for the result.
 const removalTime = 30 * time.Second
 
+// KeepVolumes corrects the records of pinned volumes that no request will change. The leader calls it.
+func (s *Server) KeepVolumes(ctx context.Context) error {
+	return errors.Join(s.mergeVolumeCopies(ctx), s.EndVolumeRemovals(ctx))
+}
+
 // EndVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.
 // If the node has deleted the data, the pin ends. Otherwise tasks can use the volume again. If the node does not answer,
-// the volume stays as it is until a later call. The leader calls it.
+// the volume stays as it is until a later call.
 //
 // It never deletes data. The operator has got an error and may want to keep the volume, and the mark can be old: from a
 // backup, or from a version that kept it after a refusal.

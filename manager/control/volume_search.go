@@ -320,7 +320,7 @@ func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
 // nodeForVolume returns the node on which msg creates the volume of a mount. Clients send "self" if the user names no node.
 // A new pin then goes to the node that has the data.
 func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *controlv1.CreateVolumeRequest, m *modelv1.Mount) (*modelv1.Node, []string, error) {
-	n, err := s.node(ctx, snap, msg.GetNode())
+	n, err := s.liveNode(ctx, snap, msg.GetNode())
 	if err != nil || msg.GetNode() != self || msg.GetName() == "" || !exec.IsPinned(m) {
 		return n, nil, err
 	}

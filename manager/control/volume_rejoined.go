@@ -1,0 +1,120 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A host that leaves the swarm and joins again, or restores it, becomes a new node. Its former record stays, and still
+// lists the volumes of the host.
+
+// succeeds reports whether n is the host of old as a new node, and has the data with this name and id.
+func succeeds(n, old *modelv1.Node, name string, data []byte) bool {
+	d := n.GetDescription()
+	return isReady(n) && isDown(old) && d.GetHostname() != "" && d.GetHostname() == old.GetDescription().GetHostname() &&
+		len(data) > 0 && bytes.Equal(d.GetVolumes()[name], data)
+}
+
+// mergeVolumeCopies counts a copy of a pinned volume once if a restored swarm has found it on two records of one host.
+// The ready node replaces the one that is down.
+//
+// Only the nodes in AlsoOn can get a pin in this way. They had the data in their first list after the restore, so no node
+// can take a volume by changing its host name later.
+func (s *Server) mergeVolumeCopies(ctx context.Context) error {
+	var errs []error
+	snap := s.snapshot()
+	for v := range snap.Volumes() {
+		if withoutFormerNodes(snap, v) == nil {
+			continue
+		}
+		_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
+			merged := withoutFormerNodes(tx.Snapshot, tx.Volume(idOf(v.GetId())))
+			if merged == nil {
+				return nil
+			}
+			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(merged)) // only a move changes the node of a record
+		})
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// withoutFormerNodes returns v without the nodes that have a successor in AlsoOn, or nil if there are none. v can be nil.
+func withoutFormerNodes(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Volume {
+	if len(v.GetAlsoOn()) == 0 || v.GetRemoving() {
+		return nil
+	}
+	successor := func(old, data []byte) int {
+		return slices.IndexFunc(v.GetAlsoOn(), func(x []byte) bool { return succeeds(snap.Node(idOf(x)), snap.Node(idOf(old)), v.GetName(), data) })
+	}
+	merged := proto.CloneOf(v)
+	if i := successor(v.GetNode(), v.GetId()); i >= 0 {
+		merged.Node, merged.Move = v.GetAlsoOn()[i], nil
+	}
+	merged.AlsoOn = slices.DeleteFunc(merged.GetAlsoOn(), func(x []byte) bool {
+		data := snap.Node(idOf(x)).GetDescription().GetVolumes()[v.GetName()]
+		return bytes.Equal(x, merged.GetNode()) || successor(x, data) >= 0
+	})
+	if len(merged.GetAlsoOn()) == len(v.GetAlsoOn()) || snap.Node(idOf(merged.GetNode())) == nil {
+		return nil
+	}
+	return merged
+}
+
+// rejoinedNode returns the node that succeeds the node of v and has its data, or nil.
+func rejoinedNode(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Node {
+	old := snap.Node(idOf(v.GetNode()))
+	for n := range snap.Nodes() {
+		if succeeds(n, old, v.GetName(), v.GetId()) {
+			return n
+		}
+	}
+	return nil
+}
+
+// hasOtherCopy reports whether another host than that of n keeps data of v when an operator chooses n.
+func hasOtherCopy(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool {
+	return !succeeds(n, snap.Node(idOf(v.GetNode())), v.GetName(), v.GetId()) ||
+		slices.ContainsFunc(v.GetAlsoOn(), func(x []byte) bool { return !bytes.Equal(x, n.GetId()) })
+}
+
+// repinCommand returns the command that pins v to n.
+func repinCommand(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) string {
+	ref := nodeName(n)
+	if len(slices.DeleteFunc(matchNodes(snap, ref).byName, isDown)) > 1 {
+		ref = idOf(n.GetId()).Short()
+	}
+	return fmt.Sprintf("ctl volume create --opt pin=true --node %s %s", ref, v.GetName())
+}
+
+// rejoinedHint returns the next step if the host of v has joined again with the data, or "".
+func rejoinedHint(snap *store.Snapshot, v *modelv1.Volume) string {
+	n := rejoinedNode(snap, v)
+	if n == nil {
+		return ""
+	}
+	return fmt.Sprintf("a ready node with the same host name has volume %s; pin it there first: %s", v.GetName(), repinCommand(snap, v, n))
+}
+
+// keepDataHint returns the next step for a node that cannot be removed because of the pinned volumes with these names.
+func keepDataHint(snap *store.Snapshot, names []string) string {
+	for _, name := range names {
+		v := snap.VolumeByName(name)
+		if hint := rejoinedHint(snap, v); hint != "" {
+			return hint
+		}
+		if len(v.GetAlsoOn()) > 0 {
+			return fmt.Sprintf("another node has data of volume %s; choose it with: ctl volume create --opt pin=true --node NODE %[1]s", name)
+		}
+	}
+	return "to keep the data, let its host join the swarm again; to give it up, use: ctl volume unpin " + strings.Join(names, " ")
+}
