@@ -73,7 +73,7 @@ func askDaemon(ctx context.Context) (*localv1.InfoResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer cc.Close() //nolint:errcheck // only read
+	defer cc.Close()
 	ctx, stop := context.WithTimeout(ctx, conn.AnswerTimeout)
 	defer stop()
 	return localv1.NewLocalClient(cc).Info(ctx, &localv1.InfoRequest{})

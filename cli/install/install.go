@@ -112,7 +112,7 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}
-	defer held.Close() //nolint:errcheck // the lock also ends with the process
+	defer held.Close()
 	files, err := filesOf(s, app)
 	if err != nil {
 		return fmt.Errorf("install: %w", err)

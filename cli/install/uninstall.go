@@ -44,7 +44,7 @@ func uninstall(ctx context.Context, s *iostreams.Streams, purge, force bool) err
 	if err != nil {
 		return fmt.Errorf("uninstall: %w", err)
 	}
-	defer held.Close() //nolint:errcheck // the lock also ends with the process
+	defer held.Close()
 	if !exists(listFile) && (!purge || !exists(defaultDirs.state)) {
 		return errors.New(`uninstall: "ctl install" has installed nothing on this host`)
 	}

@@ -90,7 +90,7 @@ func withLock(dir string, f func() error) error {
 	if err != nil {
 		return err
 	}
-	defer d.Close() //nolint:errcheck // only read; this ends the lock
+	defer d.Close() // ends the lock
 	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX); err != nil {
 		return fmt.Errorf("lock %s: %w", dir, err)
 	}
@@ -125,7 +125,7 @@ func unpackFile(f *zip.File, path string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
-	defer r.Close()                                                       //nolint:errcheck // only read
+	defer r.Close()
 	w, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o700) //nolint:gosec // a program
 	if err != nil {
 		return err
