@@ -141,6 +141,9 @@ func files(s stage) {
 }
 
 func programs(s stage) {
+	s.docker("service create -d --no-resolve-image --name early --stop-signal KILL alpine sleep 1d")
+	s.Must("m1", "until id=$("+s.client()+`ps -q -f name=early.) && [ -n "$id" ]; do :; done; `+s.client()+"exec $id echo runs", "runs") // as soon as it is listed
+	s.docker("service rm early")
 	s.MustExit("m1", s.client()+`exec -e MORE=flag web.1 sh -c 'echo $FROM $MORE; exit 7'`, 7, "service flag")
 	s.MustExit("m1", s.client()+"exec web.1 no-such-program", 127, "no-such-program")
 	s.MustExit("m1", s.client()+"exec web.9 true", 1, "No such container: web.9")
