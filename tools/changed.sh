@@ -34,6 +34,7 @@ while read -r file; do
 	tools/nfpm/* | tools/release/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
 	packaging/*) tests+=(./integration/lab/deb) ;;& # also a package like any other
 	tools/dockerclients/*) tests+=(./integration/lab/docker) ;;
+	tools/offline.sh) tests+=(./integration/browser) ;;
 	tools/cfssl/*) tests+=(./integration/cli) ;;
 	Makefile | tools/changed.sh) tests+=(./integration/cmd/testtable) ;;
 	tools/*) ;; # modules of their own
