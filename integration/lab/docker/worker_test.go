@@ -93,7 +93,9 @@ func worker(s stage) {
 	if err := s.Hosts["m1"].StopDaemon(s.Ctx); err != nil {
 		s.Fatal(err)
 	}
-	s.Must("w1", viewer+"events --since 0 --until 0s --filter label=team=shop", "container start", "image=alpine:latest")
+	const pastEvents = "events --since 0 --until 0s --filter label=team=shop" // without those of this second: the command rounds down
+	s.Until("w1", viewer+pastEvents, "container start")
+	s.Must("w1", viewer+pastEvents, "image=alpine:latest")
 	s.restartWithSockets("w1")
 	s.Until("w1", viewer+"ps --format '{{.Names}} {{.Networks}}'", " back")
 	s.Must("w1", viewer+"info", "Name: w1", "Is Manager: false", "Running: 1")
