@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/skep-project/skep/packaging"
 )
 
@@ -132,11 +134,11 @@ func TestEveryUserCanReadTheFilesWhateverTheUmaskIs(t *testing.T) {
 }
 
 func TestOnlyMountsBelowADirectoryPreventItsDeletion(t *testing.T) {
-	const others = "/dev/a /srv/skep ext4 rw 0 0\n/dev/b /srv/skep-lab/x ext4 rw 0 0\n"
+	others := []*mountinfo.Info{{Mountpoint: "/srv/skep"}, {Mountpoint: "/srv/skep-lab/x"}}
 	if got := mountBelow(others, "/srv/skep"); got != "" {
 		t.Errorf("got %s, want no mount", got)
 	}
-	if got := mountBelow(others+"/dev/c /srv/skep/volumes/db ext4 rw 0 0\n", "/srv/skep"); got != "/srv/skep/volumes/db" {
+	if got := mountBelow(append(others, &mountinfo.Info{Mountpoint: "/srv/skep/volumes/db"}), "/srv/skep"); got != "/srv/skep/volumes/db" {
 		t.Errorf("got %q, want the volume", got)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/agent/containerd/bundle"
@@ -104,12 +105,12 @@ func deleteNode() error {
 		}
 	}
 	dirs := []string{defaultDirs.state, defaultDirs.run, logs.DefaultDir}
-	mounts, err := os.ReadFile("/proc/self/mounts")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
-		return err
+		return fmt.Errorf("list the mounts: %w", err)
 	}
 	for _, dir := range dirs {
-		if at := mountBelow(string(mounts), dir); at != "" {
+		if at := mountBelow(mounts, dir); at != "" {
 			return fmt.Errorf("a file system is mounted at %s, whose files would be deleted", at)
 		}
 	}
@@ -128,14 +129,14 @@ func deleteNode() error {
 	return errors.Join(errs...)
 }
 
-// mountBelow returns a mount point below dir from the text of /proc/self/mounts, or "".
-func mountBelow(mounts, dir string) string {
+// mountBelow returns a mount point below dir, or "".
+func mountBelow(mounts []*mountinfo.Info, dir string) string {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
 	}
-	for line := range strings.Lines(mounts) {
-		if fields := strings.Fields(line); len(fields) > 1 && strings.HasPrefix(fields[1], strings.ReplaceAll(dir, " ", `\040`)+"/") {
-			return fields[1]
+	for _, m := range mounts {
+		if strings.HasPrefix(m.Mountpoint, dir+"/") {
+			return m.Mountpoint
 		}
 	}
 	return ""
