@@ -65,7 +65,8 @@ func (s *Server) source() source {
 	return managerSource{s}
 }
 
-// inventory returns that of the server's node, or nil if there is none.
+// inventory returns the inventory of the server's node, and whether the node is a worker. It returns nil if the server
+// runs outside of a daemon, or the node is locked or in no swarm.
 func (s *Server) inventory() (own Inventory, isWorker bool) {
 	if s.own == nil {
 		return nil, false

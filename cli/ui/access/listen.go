@@ -28,8 +28,8 @@ type Listener struct {
 	uids []int
 }
 
-// Listen listens at an IPv4 loopback address for the users with the given ids. It needs Linux, which tells the owner
-// of each socket.
+// Listen listens at an IPv4 loopback address, and accepts only connections of the given Unix user ids. It needs Linux,
+// because it reads the owner of the client's socket from /proc/net/tcp.
 func Listen(ctx context.Context, address netip.AddrPort, uids ...int) (*Listener, error) {
 	if a := address.Addr(); !a.Is4() || !a.IsLoopback() {
 		return nil, fmt.Errorf("listen at %s: want an address of 127.0.0.0/8", address)

@@ -22,7 +22,7 @@ var (
 	})
 )
 
-// availability returns the action that sets the availability of a node. value is that of the flag.
+// availability returns the action that sets the availability of a node. value is the value of --availability.
 func availability(label, name, value string, to modelv1.Availability, effects func(*state.Node) []Effect) *Action {
 	return &Action{
 		Name: name, Label: label, Need: rpcv1.Need_NEED_ADMIN,

@@ -43,7 +43,7 @@ type Search struct {
 	// Lines are the last matches, the oldest first. FirstAt is the time of the first of all matches.
 	Lines   []Line
 	FirstAt int64
-	// Read is the number of lines and Matched that of matches. ByService counts the matches of each service.
+	// Read is the number of lines and Matched the number of matches. ByService counts the matches of each service.
 	Read, Matched int
 	ByService     map[string]int
 	// All and Hits count the lines and the matches in each period.

@@ -24,7 +24,7 @@ const maxEvents = 2000
 // An Event is a change in the swarm.
 type Event struct {
 	*controlv1.Event
-	// Index is that of the log entry, and At its time.
+	// Index and At are the index and the time of the log entry.
 	Index uint64
 	At    int64
 	// By is the user who asked for the change. It is known only to admins.

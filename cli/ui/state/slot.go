@@ -47,7 +47,7 @@ type Slot struct {
 	// Task is the newest task that should run, or else the newest. Tasks contains all, the newest first.
 	Task  *controlv1.TaskView
 	Tasks []*controlv1.TaskView
-	// Node is that of Task. It is nil if there is none.
+	// Node is the node on which Task is placed, or nil.
 	Node  *Node
 	Phase Phase
 	// Failure is the last task that failed, if the phase is Failing.

@@ -44,9 +44,9 @@ type Failure struct {
 type Swarm struct {
 	Name    string
 	Contact Contact
-	// Failures has an entry for each manager that was asked in vain, unless Contact is Live.
+	// Failures has an entry for each manager whose call has failed, unless Contact is Live.
 	Failures []Failure
-	// Now is the time of the last answer. AsOf is that of the state: earlier than Now without a leader. Both are 0
+	// Now is the time of the last answer. AsOf is the time of the state: earlier than Now without a leader. Both are 0
 	// if no manager has ever answered.
 	Now, AsOf int64
 	// Lease is the time after which the tasks of a silent node are replaced.

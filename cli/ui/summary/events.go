@@ -34,7 +34,7 @@ type Entry struct {
 	Kind Kind
 	// Who is the object, and Text what happened to it: "scaled from 2 to 3".
 	Who, Text string
-	// Service is the name of the service that the entry is about, or "". Node is that of a node.
+	// Service is the name of the service that the entry is about, or "". Node is the same for a node.
 	Service, Node string
 	// Aftermath contains the entries of tasks that followed a node's failure, the newest first.
 	Aftermath []Entry

@@ -12,7 +12,7 @@ type Offer struct {
 	Action *action.Action
 	Target action.Target
 	Plan   action.Plan
-	// RequestID is that of the change.
+	// RequestID is the id that makes the change idempotent.
 	RequestID []byte
 	// Problem is why the last attempt, or the plan, has failed.
 	Problem string

@@ -35,7 +35,7 @@ type LogScope struct {
 	// Refs are services or slots. If it is empty, the page reads nothing.
 	Refs  []string
 	Query logs.Query
-	// Age is that of the oldest line, or 0 for any. Tail limits the lines of each task.
+	// Age is the maximum age of a line, or 0 for no limit. Tail limits the lines of each task.
 	Age  time.Duration
 	Tail int
 

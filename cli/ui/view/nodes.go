@@ -75,7 +75,7 @@ func role(s *state.Swarm, n *state.Node) string {
 	return "manager"
 }
 
-// urgency orders rows as that of services does.
+// urgency orders the rows of nodes in the same way as the rows of services.
 func (n nodeRow) urgency() int {
 	switch {
 	case n.Hex == hexDown:

@@ -56,7 +56,7 @@ type Request struct {
 // Details are the answers that only one page needs. Those that are missing are left out.
 type Details struct {
 	Findings []*controlv1.Finding
-	// LastOutput is that of the task that has failed.
+	// LastOutput has the last log lines of the task that has failed.
 	LastOutput []logs.Line
 	// Network is the answer about the links of a node, or about two services.
 	Network *controlv1.CheckNodeNetworkResponse
