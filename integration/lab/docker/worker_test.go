@@ -114,5 +114,7 @@ func worker(s stage) {
 	s.Until("w1", "cat /tmp/logs", "ended")
 	s.Must("w1", viewer+"ps -a", "Exited (137)")
 	s.startWithSockets("m1")
+	// As soon as the daemon listens, while its manager starts.
+	s.Must("m1", "until [ -S /run/skep/ctl.sock ]; do :; done; "+s.client()+"info && "+s.client()+"node ls", "Name: m1", "Leader")
 	s.Until("m1", "ctl node ls --filter name=w1", "Ready")
 }
