@@ -83,7 +83,8 @@ func New(ctx context.Context, config Config) (*Lab, error) {
 	if err := sweep(config.Dir, cgroups); err != nil {
 		return nil, fmt.Errorf("lab: remove the remains of crashed labs: %w", err)
 	}
-	l := &Lab{config: config, name: ownName(), id: shortID(), cgroups: cgroups, log: config.Log}
+	name, id := newNames()
+	l := &Lab{config: config, name: name, id: id, cgroups: cgroups, log: config.Log}
 	l.dir = filepath.Join(config.Dir, l.name)
 	if err := l.open(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("lab: %w", err), l.Close())

@@ -30,7 +30,11 @@ type network struct {
 
 // newNetwork creates the bridge with the name id and marks it with the lab's name.
 func newNetwork(lab, id string, subnet netip.Prefix) (network, error) {
-	var err error
+	lock, err := lockSubnets()
+	if err != nil {
+		return network{}, err
+	}
+	defer lock.Close()
 	if subnet, err = pickSubnet(subnet); err != nil {
 		return network{}, err
 	}
@@ -53,6 +57,19 @@ func newNetwork(lab, id string, subnet netip.Prefix) (network, error) {
 		return n, fmt.Errorf("bridge %s: %w", id, err)
 	}
 	return n, nil
+}
+
+// lockSubnets makes other labs of this machine wait until the caller closes the result. A subnet looks free until its
+// bridge has a route.
+func lockSubnets() (*os.File, error) {
+	f, err := os.OpenFile("/run/skep-lab-subnets.lock", os.O_RDONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("lock the subnets: %w", err)
+	}
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(fmt.Errorf("lock the subnets: %w", err), f.Close())
+	}
+	return f, nil
 }
 
 // pickSubnet returns want, or a /24 network in 10.0.0.0/8 that overlaps no route of this

@@ -37,7 +37,7 @@ func TestParseCgroup(t *testing.T) {
 
 func TestOrphaned(t *testing.T) {
 	t.Parallel()
-	living := ownName()
+	living, short := newNames()
 	reborn := fmt.Sprintf("%s%d-1-1", namePrefix, os.Getpid()) // the pid exists, but belongs to another process
 	for name, want := range map[string]bool{
 		living: false, reborn: true, namePrefix + "2147483646-5-1": true,
@@ -47,8 +47,8 @@ func TestOrphaned(t *testing.T) {
 			t.Errorf("orphaned(%q) = %v, want %v", name, got, want)
 		}
 	}
-	if len(shortID()+"h253") > 15 {
-		t.Errorf("shortID() = %q, too long for the names of links", shortID())
+	if len(short+"h253") > 15 {
+		t.Errorf("the short name %q is too long for the names of links", short)
 	}
 }
 

@@ -15,14 +15,10 @@ import (
 // that process and the lab's number in the process follow.
 const namePrefix = "skep-lab-"
 
-func ownName() string {
-	pid := os.Getpid()
-	return fmt.Sprintf("%s%d-%s-%d", namePrefix, pid, startTime(pid), labs.Add(1))
-}
-
-// shortID returns a short form of the lab's name, for names of at most 15 characters.
-func shortID() string {
-	return fmt.Sprintf("sk%d%c", os.Getpid(), 'a'+rune(labs.Load()%26))
+// newNames returns the name of a new lab, which identifies its process, and a short form for names of at most 15 characters.
+func newNames() (name, shortID string) {
+	pid, number := os.Getpid(), labs.Add(1)
+	return fmt.Sprintf("%s%d-%s-%d", namePrefix, pid, startTime(pid), number), fmt.Sprintf("sk%d%c", pid, 'a'+rune(number%26))
 }
 
 // startTime returns field 22 of /proc/PID/stat, the start time of the process in ticks
