@@ -15,7 +15,6 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -73,9 +72,9 @@ func (s *Server) firstProcess(ctx context.Context, c taskContainer) *controlv1.P
 	})
 }
 
-// securityOptions returns the options of security that differ from Docker's defaults.
+// securityOptions returns the options of security that the service has set, not those that follow from its defaults.
 func securityOptions(t *modelv1.TaskTemplate) []string {
-	if t != nil && (t.GetContainer().GetNoNewPrivileges() || !clusterspec.AllowsNewPrivileges(t.GetDefaults())) {
+	if t.GetContainer().GetNoNewPrivileges() {
 		return []string{"no-new-privileges"}
 	}
 	return nil
