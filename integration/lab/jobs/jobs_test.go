@@ -70,9 +70,10 @@ func failures(s *swarm) {
 
 // schedule lets a job run every minute, and kills the leader a few seconds before a run.
 func schedule(s *swarm) {
-	s.Must("m1", `ctl service create --name tick --schedule '* * * * *' --schedule-timezone Europe/Berlin alpine true`, "next run: ")
 	const ahead = 8 * time.Second
+	// Before the job exists, because the step can pass a full minute, which would start a run.
 	s.stepClocks((time.Until(time.Now().Truncate(time.Minute).Add(2*time.Minute)) - ahead).Truncate(time.Second) % time.Minute)
+	s.Must("m1", `ctl service create --name tick --schedule '* * * * *' --schedule-timezone Europe/Berlin alpine true`, "next run: ")
 	if err := s.Hosts["m1"].KillDaemon(s.Ctx); err != nil {
 		s.Fatal(err)
 	}
