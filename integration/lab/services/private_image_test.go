@@ -35,7 +35,8 @@ func privateImage(s *swarm) {
 	logIn(s, "waxwaxwax")
 	s.Must("m1", ctl+`service update -d --with-registry-auth priv`)
 	s.Until("m1", `ctl service ps priv --no-trunc`, `registry registry.lab:5001 refuses user bee: the password is wrong or has expired`)
-	s.Must("m1", `ctl explain priv`, "refuses user bee: the password is wrong or has expired", "next: ctl service update --with-registry-auth priv\n")
+	// While the next attempt is under way, the answer is about that one.
+	s.Until("m1", `ctl explain priv | grep -z 'refuses user bee: the password is wrong or has expired'`, "next: ctl service update --with-registry-auth priv\n")
 	logIn(s, "honeydew")
 	s.Must("m1", ctl+`service update --with-registry-auth priv`, "Service converged")
 
