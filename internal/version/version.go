@@ -7,6 +7,10 @@ import "runtime/debug"
 // the version of the module, which Go takes from the tag or the commit, or "dev".
 var Version string
 
+// ReleaseKey is the public key that signs releases, as "ssh-ed25519 AAAA...". "make release" lets the linker set it. It is
+// empty in other builds and in an unsigned release.
+var ReleaseKey string
+
 func init() {
 	if Version == "" {
 		info, _ := debug.ReadBuildInfo()
