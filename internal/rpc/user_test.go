@@ -63,6 +63,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators, "Control/RotateSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
+	"Control/LoadImage": operators,
 
 	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/RotateRoot": rotators,
 
@@ -72,7 +73,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateUser": admins, "Control/ListUsers": admins, "Control/GetUser": admins, "Control/RemoveUser": admins, "Control/ReissueUser": admins,
 	"Control/CreateToken": admins, "Control/ListTokens": admins, "Control/GetToken": admins, "Control/RevokeToken": admins,
 	"Control/AcceptNode": admins, "Control/RejectNode": admins,
-	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins,
+	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins, "Control/ReadNodeReport": admins,
 }
 
 // withoutCertificate lists the methods that need no certificate.

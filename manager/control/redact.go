@@ -13,7 +13,7 @@ func publicNode(n *modelv1.Node) *modelv1.Node {
 		Meta: n.GetMeta(), Id: n.GetId(), Spec: n.GetSpec(), Role: n.GetRole(), Membership: n.GetMembership(),
 		Description: n.GetDescription(), Status: n.GetStatus(), Current: n.GetCurrent(), Previous: n.GetPrevious(),
 		JoinedFrom: n.GetJoinedFrom(), EnrolmentKey: n.GetEnrolmentKey(), RoleReason: n.GetRoleReason(),
-		Revoked: n.GetRevoked(), RevokedAt: n.GetRevokedAt(), Number: n.GetNumber(),
+		Revoked: n.GetRevoked(), RevokedAt: n.GetRevokedAt(), Number: n.GetNumber(), GoneAfter: n.GetGoneAfter(),
 	}
 	if w := n.GetWait(); w != nil {
 		out.Wait = &modelv1.RenewalWait{Key: w.GetKey(), From: w.GetFrom(), AskedAt: w.GetAskedAt(), Reason: w.GetReason(), Verdict: w.GetVerdict()}
@@ -29,7 +29,7 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 	out := &modelv1.Cluster{
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), Spec: c.GetSpec(), Root: publicRoot(c.GetRoot()),
 		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
-		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(),
+		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
 	}
 	if x := c.GetCondemnation(); x != nil {
 		out.Condemnation = &modelv1.Condemnation{

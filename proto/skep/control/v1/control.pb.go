@@ -6832,6 +6832,7 @@ type CreateTokenRequest struct {
 	From          []string          `protobuf:"bytes,8,rep,name=from,proto3" json:"from,omitempty"`
 	Labels        map[string]string `protobuf:"bytes,9,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Approve       bool              `protobuf:"varint,10,opt,name=approve,proto3" json:"approve,omitempty"`
+	GoneAfter     int64             `protobuf:"varint,11,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6934,6 +6935,13 @@ func (x *CreateTokenRequest) GetApprove() bool {
 		return x.Approve
 	}
 	return false
+}
+
+func (x *CreateTokenRequest) GetGoneAfter() int64 {
+	if x != nil {
+		return x.GoneAfter
+	}
+	return 0
 }
 
 type CreateTokenResponse struct {
@@ -8110,7 +8118,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -8624,7 +8632,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x13ListManagersRequest\"a\n" +
 	"\x14ListManagersResponse\x123\n" +
 	"\bmanagers\x18\x01 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x12\x14\n" +
-	"\x05roots\x18\x02 \x03(\fR\x05roots\"\x8b\x03\n" +
+	"\x05roots\x18\x02 \x03(\fR\x05roots\"\xaa\x03\n" +
 	"\x12CreateTokenRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1f\n" +
@@ -8638,7 +8646,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04from\x18\b \x03(\tR\x04from\x12G\n" +
 	"\x06labels\x18\t \x03(\v2/.skep.control.v1.CreateTokenRequest.LabelsEntryR\x06labels\x12\x18\n" +
 	"\aapprove\x18\n" +
-	" \x01(\bR\aapprove\x1a9\n" +
+	" \x01(\bR\aapprove\x12\x1d\n" +
+	"\n" +
+	"gone_after\x18\v \x01(\x03R\tgoneAfter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
@@ -8720,7 +8730,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\fR\x04root\x12\x1c\n" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
-	"\amanager\x18\x14 \x01(\fR\amanager2\xa1C\n" +
+	"\amanager\x18\x14 \x01(\fR\amanager2\xb1E\n" +
 	"\aControl\x12|\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"%\xa2\xbb\x18!\n" +
@@ -8817,7 +8827,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\bCopyFrom\x12 .skep.control.v1.CopyFromRequest\x1a!.skep.control.v1.CopyFromResponse\"%\xa2\xbb\x18!\n" +
 	"\x01\x05\x18\x01(\x062\x16copy files from a task@\x010\x01\x12r\n" +
 	"\x06CopyTo\x12\x1e.skep.control.v1.CopyToRequest\x1a\x1f.skep.control.v1.CopyToResponse\"#\xa2\xbb\x18\x1f\n" +
-	"\x01\x05\x18\x01(\x062\x14copy files to a task@\x01(\x010\x01\x12\x89\x01\n" +
+	"\x01\x05\x18\x01(\x062\x14copy files to a task@\x01(\x010\x01\x12~\n" +
+	"\tLoadImage\x12!.skep.control.v1.LoadImageRequest\x1a\".skep.control.v1.LoadImageResponse\"&\xa2\xbb\x18\"\n" +
+	"\x01\x05\x18\x01(\x022\x17load images into a node@\x01(\x010\x01\x12\x8d\x01\n" +
+	"\x0eReadNodeReport\x12&.skep.control.v1.ReadNodeReportRequest\x1a'.skep.control.v1.ReadNodeReportResponse\"(\xa2\xbb\x18$\n" +
+	"\x01\x05\x18\x01(\x032\x19read the report of a node@\x010\x01\x12\x89\x01\n" +
 	"\rListProcesses\x12%.skep.control.v1.ListProcessesRequest\x1a&.skep.control.v1.ListProcessesResponse\")\xa2\xbb\x18%\n" +
 	"\x01\x05\x18\x01(\x062\x1clist the processes of a task\x12x\n" +
 	"\n" +
@@ -9070,24 +9084,28 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*ExecRequest)(nil),               // 173: skep.control.v1.ExecRequest
 	(*CopyFromRequest)(nil),           // 174: skep.control.v1.CopyFromRequest
 	(*CopyToRequest)(nil),             // 175: skep.control.v1.CopyToRequest
-	(*ListProcessesRequest)(nil),      // 176: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),         // 177: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),    // 178: skep.control.v1.ReadServiceLogsRequest
-	(*BalanceServicesResponse)(nil),   // 179: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),           // 180: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),      // 181: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),      // 182: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),         // 183: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),      // 184: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),        // 185: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),       // 186: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),      // 187: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),              // 188: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),          // 189: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),            // 190: skep.control.v1.CopyToResponse
-	(*ListProcessesResponse)(nil),     // 191: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),        // 192: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),   // 193: skep.control.v1.ReadServiceLogsResponse
+	(*LoadImageRequest)(nil),          // 176: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),     // 177: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),      // 178: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),         // 179: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),    // 180: skep.control.v1.ReadServiceLogsRequest
+	(*BalanceServicesResponse)(nil),   // 181: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),           // 182: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),      // 183: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),      // 184: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),         // 185: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),      // 186: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),        // 187: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),       // 188: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),      // 189: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),              // 190: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),          // 191: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),            // 192: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),         // 193: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),    // 194: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),     // 195: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),        // 196: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),   // 197: skep.control.v1.ReadServiceLogsResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -9246,104 +9264,108 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	173, // 153: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
 	174, // 154: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
 	175, // 155: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	176, // 156: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	177, // 157: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	87,  // 158: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	178, // 159: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	94,  // 160: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	96,  // 161: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	98,  // 162: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	100, // 163: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	102, // 164: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	104, // 165: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	106, // 166: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	108, // 167: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	110, // 168: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	112, // 169: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	114, // 170: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	116, // 171: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	118, // 172: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	89,  // 173: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	120, // 174: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	122, // 175: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	124, // 176: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 177: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 178: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 179: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 180: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 181: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 182: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 183: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 184: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 185: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 186: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 187: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 188: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 189: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 190: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 191: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	43,  // 192: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	47,  // 193: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	49,  // 194: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	51,  // 195: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	53,  // 196: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	179, // 197: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	180, // 198: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	55,  // 199: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	57,  // 200: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	59,  // 201: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	61,  // 202: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	63,  // 203: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	65,  // 204: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	67,  // 205: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	69,  // 206: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	181, // 207: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	71,  // 208: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	182, // 209: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 210: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	183, // 211: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	184, // 212: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	185, // 213: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	186, // 214: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	73,  // 215: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	75,  // 216: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	77,  // 217: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	79,  // 218: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	187, // 219: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	81,  // 220: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	83,  // 221: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	86,  // 222: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	188, // 223: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	189, // 224: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	190, // 225: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	191, // 226: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	192, // 227: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	88,  // 228: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	193, // 229: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	95,  // 230: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	97,  // 231: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	99,  // 232: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	101, // 233: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	103, // 234: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	105, // 235: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	107, // 236: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	109, // 237: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	111, // 238: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	113, // 239: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	115, // 240: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	117, // 241: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	119, // 242: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	91,  // 243: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	121, // 244: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	123, // 245: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	126, // 246: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 247: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 248: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 249: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 250: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 251: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	182, // [182:252] is the sub-list for method output_type
-	112, // [112:182] is the sub-list for method input_type
+	176, // 156: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	177, // 157: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	178, // 158: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	179, // 159: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	87,  // 160: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	180, // 161: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	94,  // 162: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	96,  // 163: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	98,  // 164: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	100, // 165: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	102, // 166: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	104, // 167: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	106, // 168: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	108, // 169: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	110, // 170: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	112, // 171: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	114, // 172: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	116, // 173: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	118, // 174: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	89,  // 175: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	120, // 176: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	122, // 177: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	124, // 178: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 179: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 180: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 181: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 182: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 183: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	14,  // 184: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 185: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 186: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 187: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 188: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 189: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 190: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 191: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 192: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 193: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	43,  // 194: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	47,  // 195: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	49,  // 196: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	51,  // 197: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	53,  // 198: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	181, // 199: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	182, // 200: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	55,  // 201: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	57,  // 202: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	59,  // 203: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	61,  // 204: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	63,  // 205: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	65,  // 206: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	67,  // 207: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	69,  // 208: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	183, // 209: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	71,  // 210: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	184, // 211: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 212: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	185, // 213: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	186, // 214: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	187, // 215: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	188, // 216: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	73,  // 217: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	75,  // 218: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	77,  // 219: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	79,  // 220: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	189, // 221: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	81,  // 222: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	83,  // 223: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	86,  // 224: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	190, // 225: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	191, // 226: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	192, // 227: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	193, // 228: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	194, // 229: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	195, // 230: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	196, // 231: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	88,  // 232: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	197, // 233: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	95,  // 234: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	97,  // 235: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	99,  // 236: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	101, // 237: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	103, // 238: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	105, // 239: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	107, // 240: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	109, // 241: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	111, // 242: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	113, // 243: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	115, // 244: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	117, // 245: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	119, // 246: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	91,  // 247: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	121, // 248: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	123, // 249: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	126, // 250: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 251: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 252: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 253: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 254: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 255: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	184, // [184:256] is the sub-list for method output_type
+	112, // [112:184] is the sub-list for method input_type
 	112, // [112:112] is the sub-list for extension type_name
 	112, // [112:112] is the sub-list for extension extendee
 	0,   // [0:112] is the sub-list for field type_name
@@ -9358,7 +9380,9 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_copy_proto_init()
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
+	file_skep_control_v1_image_proto_init()
 	file_skep_control_v1_logs_proto_init()
+	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
 	file_skep_control_v1_stats_proto_init()
 	file_skep_control_v1_top_proto_init()

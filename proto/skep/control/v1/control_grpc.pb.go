@@ -71,6 +71,8 @@ const (
 	Control_Exec_FullMethodName              = "/skep.control.v1.Control/Exec"
 	Control_CopyFrom_FullMethodName          = "/skep.control.v1.Control/CopyFrom"
 	Control_CopyTo_FullMethodName            = "/skep.control.v1.Control/CopyTo"
+	Control_LoadImage_FullMethodName         = "/skep.control.v1.Control/LoadImage"
+	Control_ReadNodeReport_FullMethodName    = "/skep.control.v1.Control/ReadNodeReport"
 	Control_ListProcesses_FullMethodName     = "/skep.control.v1.Control/ListProcesses"
 	Control_WatchStats_FullMethodName        = "/skep.control.v1.Control/WatchStats"
 	Control_WatchService_FullMethodName      = "/skep.control.v1.Control/WatchService"
@@ -182,6 +184,10 @@ type ControlClient interface {
 	CopyFrom(ctx context.Context, in *CopyFromRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFromResponse], error)
 	// Writes a file or directory into the container of a running task.
 	CopyTo(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CopyToRequest, CopyToResponse], error)
+	// Stores the images of an archive on one node.
+	LoadImage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadImageRequest, LoadImageResponse], error)
+	// Returns the part of a node for a support file.
+	ReadNodeReport(ctx context.Context, in *ReadNodeReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadNodeReportResponse], error)
 	// Returns the processes in the container of a running task, with their arguments.
 	ListProcesses(ctx context.Context, in *ListProcessesRequest, opts ...grpc.CallOption) (*ListProcessesResponse, error)
 	// Returns what running tasks use. Each node sends new values every second.
@@ -701,6 +707,38 @@ func (c *controlClient) CopyTo(ctx context.Context, opts ...grpc.CallOption) (gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_CopyToClient = grpc.BidiStreamingClient[CopyToRequest, CopyToResponse]
 
+func (c *controlClient) LoadImage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LoadImageRequest, LoadImageResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[3], Control_LoadImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[LoadImageRequest, LoadImageResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_LoadImageClient = grpc.BidiStreamingClient[LoadImageRequest, LoadImageResponse]
+
+func (c *controlClient) ReadNodeReport(ctx context.Context, in *ReadNodeReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadNodeReportResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[4], Control_ReadNodeReport_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadNodeReportRequest, ReadNodeReportResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_ReadNodeReportClient = grpc.ServerStreamingClient[ReadNodeReportResponse]
+
 func (c *controlClient) ListProcesses(ctx context.Context, in *ListProcessesRequest, opts ...grpc.CallOption) (*ListProcessesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListProcessesResponse)
@@ -713,7 +751,7 @@ func (c *controlClient) ListProcesses(ctx context.Context, in *ListProcessesRequ
 
 func (c *controlClient) WatchStats(ctx context.Context, in *WatchStatsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchStatsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[3], Control_WatchStats_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[5], Control_WatchStats_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -732,7 +770,7 @@ type Control_WatchStatsClient = grpc.ServerStreamingClient[WatchStatsResponse]
 
 func (c *controlClient) WatchService(ctx context.Context, in *WatchServiceRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchServiceResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[4], Control_WatchService_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[6], Control_WatchService_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -751,7 +789,7 @@ type Control_WatchServiceClient = grpc.ServerStreamingClient[WatchServiceRespons
 
 func (c *controlClient) ReadServiceLogs(ctx context.Context, in *ReadServiceLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadServiceLogsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[5], Control_ReadServiceLogs_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[7], Control_ReadServiceLogs_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -900,7 +938,7 @@ func (c *controlClient) RejectNode(ctx context.Context, in *RejectNodeRequest, o
 
 func (c *controlClient) WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[6], Control_WatchEvents_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_WatchEvents_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -939,7 +977,7 @@ func (c *controlClient) RotateUnlockKey(ctx context.Context, in *RotateUnlockKey
 
 func (c *controlClient) ReadAudit(ctx context.Context, in *ReadAuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadAuditResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[7], Control_ReadAudit_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_ReadAudit_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -998,7 +1036,7 @@ func (c *controlClient) CondemnNode(ctx context.Context, in *CondemnNodeRequest,
 
 func (c *controlClient) WatchRoot(ctx context.Context, in *WatchRootRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchRootResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[8], Control_WatchRoot_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[10], Control_WatchRoot_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1098,6 +1136,10 @@ type ControlServer interface {
 	CopyFrom(*CopyFromRequest, grpc.ServerStreamingServer[CopyFromResponse]) error
 	// Writes a file or directory into the container of a running task.
 	CopyTo(grpc.BidiStreamingServer[CopyToRequest, CopyToResponse]) error
+	// Stores the images of an archive on one node.
+	LoadImage(grpc.BidiStreamingServer[LoadImageRequest, LoadImageResponse]) error
+	// Returns the part of a node for a support file.
+	ReadNodeReport(*ReadNodeReportRequest, grpc.ServerStreamingServer[ReadNodeReportResponse]) error
 	// Returns the processes in the container of a running task, with their arguments.
 	ListProcesses(context.Context, *ListProcessesRequest) (*ListProcessesResponse, error)
 	// Returns what running tasks use. Each node sends new values every second.
@@ -1293,6 +1335,12 @@ func (UnimplementedControlServer) CopyFrom(*CopyFromRequest, grpc.ServerStreamin
 }
 func (UnimplementedControlServer) CopyTo(grpc.BidiStreamingServer[CopyToRequest, CopyToResponse]) error {
 	return status.Error(codes.Unimplemented, "method CopyTo not implemented")
+}
+func (UnimplementedControlServer) LoadImage(grpc.BidiStreamingServer[LoadImageRequest, LoadImageResponse]) error {
+	return status.Error(codes.Unimplemented, "method LoadImage not implemented")
+}
+func (UnimplementedControlServer) ReadNodeReport(*ReadNodeReportRequest, grpc.ServerStreamingServer[ReadNodeReportResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadNodeReport not implemented")
 }
 func (UnimplementedControlServer) ListProcesses(context.Context, *ListProcessesRequest) (*ListProcessesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListProcesses not implemented")
@@ -2156,6 +2204,24 @@ func _Control_CopyTo_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Control_CopyToServer = grpc.BidiStreamingServer[CopyToRequest, CopyToResponse]
 
+func _Control_LoadImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ControlServer).LoadImage(&grpc.GenericServerStream[LoadImageRequest, LoadImageResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_LoadImageServer = grpc.BidiStreamingServer[LoadImageRequest, LoadImageResponse]
+
+func _Control_ReadNodeReport_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ReadNodeReportRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ControlServer).ReadNodeReport(m, &grpc.GenericServerStream[ReadNodeReportRequest, ReadNodeReportResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Control_ReadNodeReportServer = grpc.ServerStreamingServer[ReadNodeReportResponse]
+
 func _Control_ListProcesses_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListProcessesRequest)
 	if err := dec(in); err != nil {
@@ -2851,6 +2917,17 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Control_CopyTo_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "LoadImage",
+			Handler:       _Control_LoadImage_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ReadNodeReport",
+			Handler:       _Control_ReadNodeReport_Handler,
+			ServerStreams: true,
 		},
 		{
 			StreamName:    "WatchStats",

@@ -57,6 +57,12 @@ const (
 	StreamKind_STREAM_KIND_RECEIVE_VOLUME StreamKind = 12
 	// ListPullsRequest, answered by one ListPullsResponse.
 	StreamKind_STREAM_KIND_LIST_PULLS StreamKind = 13
+	// SaveBackupRequest, answered by one SaveBackupResponse.
+	StreamKind_STREAM_KIND_SAVE_BACKUP StreamKind = 14
+	// skep.control.v1.LoadImageStart, then LoadImageRequest, answered by LoadImageResponse.
+	StreamKind_STREAM_KIND_LOAD_IMAGE StreamKind = 15
+	// skep.local.v1.ReadReportRequest, answered by ReadReportResponse messages.
+	StreamKind_STREAM_KIND_READ_REPORT StreamKind = 16
 )
 
 // Enum value maps for StreamKind.
@@ -76,6 +82,9 @@ var (
 		11: "STREAM_KIND_SEND_VOLUME",
 		12: "STREAM_KIND_RECEIVE_VOLUME",
 		13: "STREAM_KIND_LIST_PULLS",
+		14: "STREAM_KIND_SAVE_BACKUP",
+		15: "STREAM_KIND_LOAD_IMAGE",
+		16: "STREAM_KIND_READ_REPORT",
 	}
 	StreamKind_value = map[string]int32{
 		"STREAM_KIND_UNSPECIFIED":    0,
@@ -92,6 +101,9 @@ var (
 		"STREAM_KIND_SEND_VOLUME":    11,
 		"STREAM_KIND_RECEIVE_VOLUME": 12,
 		"STREAM_KIND_LIST_PULLS":     13,
+		"STREAM_KIND_SAVE_BACKUP":    14,
+		"STREAM_KIND_LOAD_IMAGE":     15,
+		"STREAM_KIND_READ_REPORT":    16,
 	}
 )
 
@@ -2958,7 +2970,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x94\x03\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xea\x03\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -2975,7 +2987,10 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x12\x1b\n" +
 	"\x17STREAM_KIND_SEND_VOLUME\x10\v\x12\x1e\n" +
 	"\x1aSTREAM_KIND_RECEIVE_VOLUME\x10\f\x12\x1a\n" +
-	"\x16STREAM_KIND_LIST_PULLS\x10\r*\xcf\x01\n" +
+	"\x16STREAM_KIND_LIST_PULLS\x10\r\x12\x1b\n" +
+	"\x17STREAM_KIND_SAVE_BACKUP\x10\x0e\x12\x1a\n" +
+	"\x16STREAM_KIND_LOAD_IMAGE\x10\x0f\x12\x1b\n" +
+	"\x17STREAM_KIND_READ_REPORT\x10\x10*\xcf\x01\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +

@@ -2130,7 +2130,7 @@ var File_skep_local_v1_local_proto protoreflect.FileDescriptor
 
 const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/local/v1/local.proto\x12\rskep.local.v1\x1a\x1bskep/backup/v1/backup.proto\x1a\x19skep/model/v1/model.proto\x1a\x15skep/rpc/v1/rpc.proto\"\r\n" +
+	"\x19skep/local/v1/local.proto\x12\rskep.local.v1\x1a\x1bskep/backup/v1/backup.proto\x1a\x1askep/local/v1/report.proto\x1a\x19skep/model/v1/model.proto\x1a\x15skep/rpc/v1/rpc.proto\"\r\n" +
 	"\vInfoRequest\"\xf4\t\n" +
 	"\fInfoResponse\x12*\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x14.skep.local.v1.StateR\x05state\x12\x14\n" +
@@ -2310,7 +2310,8 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\x1bLINK_ENCRYPTION_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13LINK_ENCRYPTION_OFF\x10\x01\x12\x1a\n" +
 	"\x16LINK_ENCRYPTION_KERNEL\x10\x02\x12\x1b\n" +
-	"\x17LINK_ENCRYPTION_PROCESS\x10\x032\xe0\t\n" +
+	"\x17LINK_ENCRYPTION_PROCESS\x10\x032\xe0\n" +
+	"\n" +
 	"\x05Local\x12m\n" +
 	"\x04Info\x12\x1a.skep.local.v1.InfoRequest\x1a\x1b.skep.local.v1.InfoResponse\",\xa2\xbb\x18(\n" +
 	"\x01\x05 \x01(\x032\x1fsee what a node knows of itself\x12[\n" +
@@ -2334,7 +2335,10 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\x0fPruneContainers\x12%.skep.local.v1.PruneContainersRequest\x1a&.skep.local.v1.PruneContainersResponse\"3\xa2\xbb\x18/\n" +
 	"\x01\x05 \x01(\x032&remove leftover containers from a node\x12\x82\x01\n" +
 	"\fCheckNetwork\x12\".skep.local.v1.CheckNetworkRequest\x1a#.skep.local.v1.CheckNetworkResponse\")\xa2\xbb\x18%\n" +
-	"\x01\x05 \x01(\x032\x1ccheck the networks of a nodeB:Z8github.com/skep-project/skep/proto/skep/local/v1;localv1b\x06proto3"
+	"\x01\x05 \x01(\x032\x1ccheck the networks of a node\x12~\n" +
+	"\n" +
+	"ReadReport\x12 .skep.local.v1.ReadReportRequest\x1a!.skep.local.v1.ReadReportResponse\")\xa2\xbb\x18%\n" +
+	"\x01\x05 \x01(\x032\x1cread the report of this node0\x01B:Z8github.com/skep-project/skep/proto/skep/local/v1;localv1b\x06proto3"
 
 var (
 	file_skep_local_v1_local_proto_rawDescOnce sync.Once
@@ -2388,6 +2392,8 @@ var file_skep_local_v1_local_proto_goTypes = []any{
 	(*v1.ClusterSpec)(nil),          // 34: skep.model.v1.ClusterSpec
 	(*v1.ExternalCA)(nil),           // 35: skep.model.v1.ExternalCA
 	(*v11.Manifest)(nil),            // 36: skep.backup.v1.Manifest
+	(*ReadReportRequest)(nil),       // 37: skep.local.v1.ReadReportRequest
+	(*ReadReportResponse)(nil),      // 38: skep.local.v1.ReadReportResponse
 }
 var file_skep_local_v1_local_proto_depIdxs = []int32{
 	0,  // 0: skep.local.v1.InfoResponse.state:type_name -> skep.local.v1.State
@@ -2422,19 +2428,21 @@ var file_skep_local_v1_local_proto_depIdxs = []int32{
 	8,  // 29: skep.local.v1.Local.PruneImages:input_type -> skep.local.v1.PruneImagesRequest
 	10, // 30: skep.local.v1.Local.PruneContainers:input_type -> skep.local.v1.PruneContainersRequest
 	13, // 31: skep.local.v1.Local.CheckNetwork:input_type -> skep.local.v1.CheckNetworkRequest
-	4,  // 32: skep.local.v1.Local.Info:output_type -> skep.local.v1.InfoResponse
-	17, // 33: skep.local.v1.Local.Init:output_type -> skep.local.v1.InitResponse
-	19, // 34: skep.local.v1.Local.Join:output_type -> skep.local.v1.JoinResponse
-	21, // 35: skep.local.v1.Local.Leave:output_type -> skep.local.v1.LeaveResponse
-	23, // 36: skep.local.v1.Local.Backup:output_type -> skep.local.v1.BackupResponse
-	26, // 37: skep.local.v1.Local.Restore:output_type -> skep.local.v1.RestoreResponse
-	28, // 38: skep.local.v1.Local.Unlock:output_type -> skep.local.v1.UnlockResponse
-	6,  // 39: skep.local.v1.Local.ListImages:output_type -> skep.local.v1.ListImagesResponse
-	9,  // 40: skep.local.v1.Local.PruneImages:output_type -> skep.local.v1.PruneImagesResponse
-	11, // 41: skep.local.v1.Local.PruneContainers:output_type -> skep.local.v1.PruneContainersResponse
-	14, // 42: skep.local.v1.Local.CheckNetwork:output_type -> skep.local.v1.CheckNetworkResponse
-	32, // [32:43] is the sub-list for method output_type
-	21, // [21:32] is the sub-list for method input_type
+	37, // 32: skep.local.v1.Local.ReadReport:input_type -> skep.local.v1.ReadReportRequest
+	4,  // 33: skep.local.v1.Local.Info:output_type -> skep.local.v1.InfoResponse
+	17, // 34: skep.local.v1.Local.Init:output_type -> skep.local.v1.InitResponse
+	19, // 35: skep.local.v1.Local.Join:output_type -> skep.local.v1.JoinResponse
+	21, // 36: skep.local.v1.Local.Leave:output_type -> skep.local.v1.LeaveResponse
+	23, // 37: skep.local.v1.Local.Backup:output_type -> skep.local.v1.BackupResponse
+	26, // 38: skep.local.v1.Local.Restore:output_type -> skep.local.v1.RestoreResponse
+	28, // 39: skep.local.v1.Local.Unlock:output_type -> skep.local.v1.UnlockResponse
+	6,  // 40: skep.local.v1.Local.ListImages:output_type -> skep.local.v1.ListImagesResponse
+	9,  // 41: skep.local.v1.Local.PruneImages:output_type -> skep.local.v1.PruneImagesResponse
+	11, // 42: skep.local.v1.Local.PruneContainers:output_type -> skep.local.v1.PruneContainersResponse
+	14, // 43: skep.local.v1.Local.CheckNetwork:output_type -> skep.local.v1.CheckNetworkResponse
+	38, // 44: skep.local.v1.Local.ReadReport:output_type -> skep.local.v1.ReadReportResponse
+	33, // [33:45] is the sub-list for method output_type
+	21, // [21:33] is the sub-list for method input_type
 	21, // [21:21] is the sub-list for extension type_name
 	21, // [21:21] is the sub-list for extension extendee
 	0,  // [0:21] is the sub-list for field type_name
@@ -2445,6 +2453,7 @@ func file_skep_local_v1_local_proto_init() {
 	if File_skep_local_v1_local_proto != nil {
 		return
 	}
+	file_skep_local_v1_report_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

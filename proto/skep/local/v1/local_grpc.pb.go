@@ -33,6 +33,7 @@ const (
 	Local_PruneImages_FullMethodName     = "/skep.local.v1.Local/PruneImages"
 	Local_PruneContainers_FullMethodName = "/skep.local.v1.Local/PruneContainers"
 	Local_CheckNetwork_FullMethodName    = "/skep.local.v1.Local/CheckNetwork"
+	Local_ReadReport_FullMethodName      = "/skep.local.v1.Local/ReadReport"
 )
 
 // LocalClient is the client API for Local service.
@@ -61,6 +62,8 @@ type LocalClient interface {
 	PruneContainers(ctx context.Context, in *PruneContainersRequest, opts ...grpc.CallOption) (*PruneContainersResponse, error)
 	// Returns why packets of containers may not arrive. It changes nothing.
 	CheckNetwork(ctx context.Context, in *CheckNetworkRequest, opts ...grpc.CallOption) (*CheckNetworkResponse, error)
+	// Returns the part of this node for a support file, also without a quorum.
+	ReadReport(ctx context.Context, in *ReadReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadReportResponse], error)
 }
 
 type localClient struct {
@@ -193,6 +196,25 @@ func (c *localClient) CheckNetwork(ctx context.Context, in *CheckNetworkRequest,
 	return out, nil
 }
 
+func (c *localClient) ReadReport(ctx context.Context, in *ReadReportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadReportResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Local_ServiceDesc.Streams[2], Local_ReadReport_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadReportRequest, ReadReportResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Local_ReadReportClient = grpc.ServerStreamingClient[ReadReportResponse]
+
 // LocalServer is the server API for Local service.
 // All implementations must embed UnimplementedLocalServer
 // for forward compatibility.
@@ -219,6 +241,8 @@ type LocalServer interface {
 	PruneContainers(context.Context, *PruneContainersRequest) (*PruneContainersResponse, error)
 	// Returns why packets of containers may not arrive. It changes nothing.
 	CheckNetwork(context.Context, *CheckNetworkRequest) (*CheckNetworkResponse, error)
+	// Returns the part of this node for a support file, also without a quorum.
+	ReadReport(*ReadReportRequest, grpc.ServerStreamingServer[ReadReportResponse]) error
 	mustEmbedUnimplementedLocalServer()
 }
 
@@ -261,6 +285,9 @@ func (UnimplementedLocalServer) PruneContainers(context.Context, *PruneContainer
 }
 func (UnimplementedLocalServer) CheckNetwork(context.Context, *CheckNetworkRequest) (*CheckNetworkResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckNetwork not implemented")
+}
+func (UnimplementedLocalServer) ReadReport(*ReadReportRequest, grpc.ServerStreamingServer[ReadReportResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadReport not implemented")
 }
 func (UnimplementedLocalServer) mustEmbedUnimplementedLocalServer() {}
 func (UnimplementedLocalServer) testEmbeddedByValue()               {}
@@ -463,6 +490,17 @@ func _Local_CheckNetwork_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Local_ReadReport_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ReadReportRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(LocalServer).ReadReport(m, &grpc.GenericServerStream[ReadReportRequest, ReadReportResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Local_ReadReportServer = grpc.ServerStreamingServer[ReadReportResponse]
+
 // Local_ServiceDesc is the grpc.ServiceDesc for Local service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -517,6 +555,11 @@ var Local_ServiceDesc = grpc.ServiceDesc{
 			StreamName:    "Restore",
 			Handler:       _Local_Restore_Handler,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "ReadReport",
+			Handler:       _Local_ReadReport_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "skep/local/v1/local.proto",

@@ -1686,7 +1686,9 @@ type Cluster struct {
 	// Nodes can have a lease, and containers of exclusive services, that the managers do not know: from an
 	// earlier history, or because a node was removed that may be compromised. Until these leases have
 	// ended, the managers create no task of such a service. Apply sets it, from feature level 2.
-	FormerLeases  bool `protobuf:"varint,35,opt,name=former_leases,json=formerLeases,proto3" json:"former_leases,omitempty"`
+	FormerLeases bool `protobuf:"varint,35,opt,name=former_leases,json=formerLeases,proto3" json:"former_leases,omitempty"`
+	// Results of scheduled backups. Absent: the cluster has never had a schedule. From feature level 3.
+	Backups       *BackupStatus `protobuf:"bytes,36,opt,name=backups,proto3" json:"backups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1880,6 +1882,13 @@ func (x *Cluster) GetFormerLeases() bool {
 		return x.FormerLeases
 	}
 	return false
+}
+
+func (x *Cluster) GetBackups() *BackupStatus {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
 }
 
 // Condemnation is a recovery from compromised managers: the leader replaces every key and
@@ -2405,8 +2414,10 @@ type ClusterSpec struct {
 	// The TaskTemplate.defaults of new services. 0: 1; in a request, the swarm keeps its value, and a
 	// new swarm gets the latest. From feature level 3.
 	ContainerDefaults uint32 `protobuf:"varint,33,opt,name=container_defaults,json=containerDefaults,proto3" json:"container_defaults,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Absent: the managers save no backups. From feature level 3.
+	Backup        *BackupSchedule `protobuf:"bytes,34,opt,name=backup,proto3" json:"backup,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterSpec) Reset() {
@@ -2584,6 +2595,13 @@ func (x *ClusterSpec) GetContainerDefaults() uint32 {
 		return x.ContainerDefaults
 	}
 	return 0
+}
+
+func (x *ClusterSpec) GetBackup() *BackupSchedule {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -3456,7 +3474,9 @@ type Node struct {
 	VolumesIndex uint64 `protobuf:"varint,30,opt,name=volumes_index,json=volumesIndex,proto3" json:"volumes_index,omitempty"`
 	// Index of the last entry at which every lease of the node had ended. The containers of exclusive
 	// services whose tasks were created at this index or before have ended, or never start. Apply sets it.
-	LeaseEnded    uint64 `protobuf:"varint,31,opt,name=lease_ended,json=leaseEnded,proto3" json:"lease_ended,omitempty"`
+	LeaseEnded uint64 `protobuf:"varint,31,opt,name=lease_ended,json=leaseEnded,proto3" json:"lease_ended,omitempty"`
+	// The gone_after of the join token that created the node. From feature level 3.
+	GoneAfter     int64 `protobuf:"varint,32,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3620,6 +3640,13 @@ func (x *Node) GetVolumesIndex() uint64 {
 func (x *Node) GetLeaseEnded() uint64 {
 	if x != nil {
 		return x.LeaseEnded
+	}
+	return 0
+}
+
+func (x *Node) GetGoneAfter() int64 {
+	if x != nil {
+		return x.GoneAfter
 	}
 	return 0
 }
@@ -7412,7 +7439,10 @@ type JoinToken struct {
 	End     TokenEnd    `protobuf:"varint,16,opt,name=end,proto3,enum=skep.model.v1.TokenEnd" json:"end,omitempty"`
 	EndedAt int64       `protobuf:"varint,17,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
 	// The caller that revoked the token, or the reason why it ended, as text.
-	EndReason     string `protobuf:"bytes,18,opt,name=end_reason,json=endReason,proto3" json:"end_reason,omitempty"`
+	EndReason string `protobuf:"bytes,18,opt,name=end_reason,json=endReason,proto3" json:"end_reason,omitempty"`
+	// The leader removes a worker that joined with the token when it has been down for this time, in
+	// nanoseconds. 0: never. From feature level 3.
+	GoneAfter     int64 `protobuf:"varint,30,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7573,6 +7603,13 @@ func (x *JoinToken) GetEndReason() string {
 	return ""
 }
 
+func (x *JoinToken) GetGoneAfter() int64 {
+	if x != nil {
+		return x.GoneAfter
+	}
+	return 0
+}
+
 // TokenUse is one node that joined with a token or waits to be accepted.
 type TokenUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7674,14 +7711,14 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\x03 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xba\a\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xf1\a\n" +
 	"\aCluster\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x18\n" +
@@ -7709,7 +7746,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"history_at\x18! \x01(\x03R\thistoryAt\x12#\n" +
 	"\rlongest_lease\x18\" \x01(\x03R\flongestLease\x12#\n" +
-	"\rformer_leases\x18# \x01(\bR\fformerLeasesJ\x04\b\x11\x10\x1e\"\x93\x03\n" +
+	"\rformer_leases\x18# \x01(\bR\fformerLeases\x125\n" +
+	"\abackups\x18$ \x01(\v2\x1b.skep.model.v1.BackupStatusR\abackupsJ\x04\b\x11\x10\x1e\"\x93\x03\n" +
 	"\fCondemnation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x18.skep.model.v1.CondemnedR\x05nodes\x123\n" +
@@ -7752,7 +7790,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xdf\a\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\x96\b\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -7776,7 +7814,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fexclusive_grace\x18\x1e \x01(\x03R\x0eexclusiveGrace\x124\n" +
 	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeR\awitness\x12!\n" +
 	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
-	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x1a9\n" +
+	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
+	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -7854,7 +7893,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x8c\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xab\x06\n" +
 	"\x04Node\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12+\n" +
@@ -7882,7 +7921,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"revoked_at\x18\x17 \x01(\x03R\trevokedAt\x12#\n" +
 	"\rvolumes_index\x18\x1e \x01(\x04R\fvolumesIndex\x12\x1f\n" +
 	"\vlease_ended\x18\x1f \x01(\x04R\n" +
-	"leaseEndedJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
+	"leaseEnded\x12\x1d\n" +
+	"\n" +
+	"gone_after\x18  \x01(\x03R\tgoneAfterJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
 	"\vRenewalWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -8279,7 +8320,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\acurrent\x18\x06 \x01(\v2\x1a.skep.model.v1.CertificateR\acurrent\x126\n" +
 	"\bprevious\x18\a \x01(\v2\x1a.skep.model.v1.CertificateR\bprevious\x12\x1d\n" +
 	"\n" +
-	"created_by\x18\b \x01(\tR\tcreatedByJ\x04\b\t\x10\x14\"\x83\x05\n" +
+	"created_by\x18\b \x01(\tR\tcreatedByJ\x04\b\t\x10\x14\"\xa2\x05\n" +
 	"\tJoinToken\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x1f\n" +
@@ -8303,7 +8344,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x03end\x18\x10 \x01(\x0e2\x17.skep.model.v1.TokenEndR\x03end\x12\x19\n" +
 	"\bended_at\x18\x11 \x01(\x03R\aendedAt\x12\x1d\n" +
 	"\n" +
-	"end_reason\x18\x12 \x01(\tR\tendReason\x1a9\n" +
+	"end_reason\x18\x12 \x01(\tR\tendReason\x12\x1d\n" +
+	"\n" +
+	"gone_after\x18\x1e \x01(\x03R\tgoneAfter\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x13\x10\x1e\"\xc6\x01\n" +
@@ -8573,17 +8616,19 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	nil,                       // 96: skep.model.v1.Mount.VolumeLabelsEntry
 	nil,                       // 97: skep.model.v1.Mount.VolumeOptionsEntry
 	nil,                       // 98: skep.model.v1.JoinToken.LabelsEntry
-	(WitnessMode)(0),          // 99: skep.model.v1.WitnessMode
-	(*FileRotation)(nil),      // 100: skep.model.v1.FileRotation
-	(*JobStatus)(nil),         // 101: skep.model.v1.JobStatus
-	(*TaskMove)(nil),          // 102: skep.model.v1.TaskMove
-	(*ReplicatedJob)(nil),     // 103: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),         // 104: skep.model.v1.GlobalJob
-	(*Schedule)(nil),          // 105: skep.model.v1.Schedule
-	(*LogDriver)(nil),         // 106: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),       // 107: skep.model.v1.HealthCheck
-	(*Device)(nil),            // 108: skep.model.v1.Device
-	(BindRecursion)(0),        // 109: skep.model.v1.BindRecursion
+	(*BackupStatus)(nil),      // 99: skep.model.v1.BackupStatus
+	(WitnessMode)(0),          // 100: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),    // 101: skep.model.v1.BackupSchedule
+	(*FileRotation)(nil),      // 102: skep.model.v1.FileRotation
+	(*JobStatus)(nil),         // 103: skep.model.v1.JobStatus
+	(*TaskMove)(nil),          // 104: skep.model.v1.TaskMove
+	(*ReplicatedJob)(nil),     // 105: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),         // 106: skep.model.v1.GlobalJob
+	(*Schedule)(nil),          // 107: skep.model.v1.Schedule
+	(*LogDriver)(nil),         // 108: skep.model.v1.LogDriver
+	(*HealthCheck)(nil),       // 109: skep.model.v1.HealthCheck
+	(*Device)(nil),            // 110: skep.model.v1.Device
+	(BindRecursion)(0),        // 111: skep.model.v1.BindRecursion
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -8593,128 +8638,130 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	34,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	30,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	32,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	31,  // 7: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
-	3,   // 8: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
-	8,   // 9: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	31,  // 10: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	44,  // 11: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	84,  // 12: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	36,  // 13: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 14: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	99,  // 15: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	4,   // 16: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 17: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	40,  // 18: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	42,  // 19: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	43,  // 20: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	38,  // 21: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	39,  // 22: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	7,   // 23: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	41,  // 24: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	41,  // 25: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 26: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	38,  // 27: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 28: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	44,  // 29: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	28,  // 30: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	47,  // 31: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 32: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 33: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	48,  // 34: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	50,  // 35: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	52,  // 36: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	52,  // 37: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	46,  // 38: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	27,  // 39: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	85,  // 40: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 41: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 42: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	49,  // 43: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	86,  // 44: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	87,  // 45: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	88,  // 46: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 47: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 48: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	51,  // 49: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 50: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 51: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	28,  // 52: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 53: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	28,  // 54: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 55: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	56,  // 56: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	100, // 57: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	89,  // 58: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	28,  // 59: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	59,  // 60: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	90,  // 61: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	91,  // 62: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	28,  // 63: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	63,  // 64: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	69,  // 65: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	62,  // 66: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	60,  // 67: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	101, // 68: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	102, // 69: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	92,  // 70: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	93,  // 71: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	65,  // 72: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	66,  // 73: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	103, // 74: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	104, // 75: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	67,  // 76: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	67,  // 77: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	68,  // 78: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 79: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	64,  // 80: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	105, // 81: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 82: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 83: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 84: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 85: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 86: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 87: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	28,  // 88: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	71,  // 89: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	75,  // 90: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	49,  // 91: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	73,  // 92: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	74,  // 93: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	72,  // 94: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	64,  // 95: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	57,  // 96: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	57,  // 97: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	106, // 98: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	94,  // 99: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	78,  // 100: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	95,  // 101: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	77,  // 102: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	76,  // 103: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	107, // 104: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	108, // 105: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 106: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	96,  // 107: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	97,  // 108: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	109, // 109: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	23,  // 110: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	80,  // 111: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	60,  // 112: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	23,  // 113: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	28,  // 114: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	24,  // 115: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	52,  // 116: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	52,  // 117: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	28,  // 118: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 119: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	98,  // 120: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	83,  // 121: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 122: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 123: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	124, // [124:124] is the sub-list for method output_type
-	124, // [124:124] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	99,  // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	31,  // 8: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	3,   // 9: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
+	8,   // 10: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	31,  // 11: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	44,  // 12: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	84,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	36,  // 14: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 15: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	100, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	101, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	4,   // 18: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 19: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	40,  // 20: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	42,  // 21: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	43,  // 22: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	38,  // 23: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	39,  // 24: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	7,   // 25: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	41,  // 26: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	41,  // 27: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 28: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	38,  // 29: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 30: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	44,  // 31: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	28,  // 32: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	47,  // 33: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 34: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 35: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	48,  // 36: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	50,  // 37: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	52,  // 38: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	52,  // 39: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	46,  // 40: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	27,  // 41: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	85,  // 42: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 43: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 44: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	49,  // 45: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	86,  // 46: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	87,  // 47: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	88,  // 48: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 49: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 50: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	51,  // 51: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	11,  // 52: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 53: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	28,  // 54: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 55: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	28,  // 56: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 57: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	56,  // 58: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	102, // 59: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	89,  // 60: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	28,  // 61: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	59,  // 62: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	90,  // 63: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	91,  // 64: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	28,  // 65: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	63,  // 66: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	69,  // 67: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	62,  // 68: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	60,  // 69: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	103, // 70: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	104, // 71: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	92,  // 72: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	93,  // 73: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	65,  // 74: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	66,  // 75: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	105, // 76: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	106, // 77: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	67,  // 78: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	67,  // 79: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	68,  // 80: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 81: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	64,  // 82: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	107, // 83: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 84: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 85: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 86: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 87: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 88: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 89: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	28,  // 90: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	71,  // 91: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	75,  // 92: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	49,  // 93: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	73,  // 94: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	74,  // 95: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	72,  // 96: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	64,  // 97: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	57,  // 98: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	57,  // 99: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	108, // 100: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	94,  // 101: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	78,  // 102: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	95,  // 103: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	77,  // 104: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	76,  // 105: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	109, // 106: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	110, // 107: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 108: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	96,  // 109: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	97,  // 110: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	111, // 111: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	23,  // 112: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	80,  // 113: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	60,  // 114: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	23,  // 115: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	28,  // 116: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	24,  // 117: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	52,  // 118: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	52,  // 119: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	28,  // 120: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 121: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	98,  // 122: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	83,  // 123: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	25,  // 124: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	26,  // 125: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	126, // [126:126] is the sub-list for method output_type
+	126, // [126:126] is the sub-list for method input_type
+	126, // [126:126] is the sub-list for extension type_name
+	126, // [126:126] is the sub-list for extension extendee
+	0,   // [0:126] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -8722,6 +8769,7 @@ func file_skep_model_v1_model_proto_init() {
 	if File_skep_model_v1_model_proto != nil {
 		return
 	}
+	file_skep_model_v1_backup_proto_init()
 	file_skep_model_v1_balance_proto_init()
 	file_skep_model_v1_device_proto_init()
 	file_skep_model_v1_health_proto_init()
