@@ -14,7 +14,7 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// statsInterval is the pause between two messages with the usage of tasks.
+// statsInterval is the pause between the first two messages with the usage of tasks, and the shortest between later ones.
 const statsInterval = time.Second
 
 // usageRuntime is a runtime that knows what containers use.
@@ -22,7 +22,12 @@ type usageRuntime interface {
 	Usage(task id.ID) (exec.Usage, error)
 }
 
-// Stats sends the usage of tasks every second until the user is gone. request is a
+// hostRuntime is a runtime that knows what its host uses.
+type hostRuntime interface {
+	HostUsage(ctx context.Context) (exec.HostUsage, error)
+}
+
+// Stats sends the usage of tasks until the user is gone. request is a
 // NodeStatsRequest.
 func (s *Server) Stats(ctx context.Context, request []byte, stream Stream) error {
 	asked := &controlv1.NodeStatsRequest{}
@@ -32,7 +37,7 @@ func (s *Server) Stats(ctx context.Context, request []byte, stream Stream) error
 	return s.WatchUsage(ctx, asked, func(m *controlv1.NodeStatsResponse) error { return stream.Send(m) })
 }
 
-// WatchUsage sends the usage of the tasks that run every second, until ctx ends or send fails.
+// WatchUsage sends the usage of the tasks that run in the requested interval, until ctx ends or send fails.
 func (s *Server) WatchUsage(ctx context.Context, asked *controlv1.NodeStatsRequest, send func(*controlv1.NodeStatsResponse) error) error {
 	rt, ok := s.Runtime.(usageRuntime)
 	if !ok {
@@ -44,8 +49,14 @@ func (s *Server) WatchUsage(ctx context.Context, asked *controlv1.NodeStatsReque
 	}
 	tick := time.NewTicker(statsInterval)
 	defer tick.Stop()
-	for {
+	for sent := 0; ; sent++ {
+		if sent == 1 && time.Duration(asked.GetInterval()) > statsInterval {
+			tick.Reset(time.Duration(asked.GetInterval()))
+		}
 		m := &controlv1.NodeStatsResponse{}
+		if asked.GetNode() {
+			m.Node = s.nodeUsage(ctx)
+		}
 		for _, b := range asked.GetTasks() {
 			task, err := id.FromBytes(b)
 			if err != nil {
@@ -64,6 +75,19 @@ func (s *Server) WatchUsage(ctx context.Context, asked *controlv1.NodeStatsReque
 		case <-tick.C:
 		}
 	}
+}
+
+// nodeUsage returns what the host uses, or nil if that is not known.
+func (s *Server) nodeUsage(ctx context.Context) *controlv1.NodeUsage {
+	rt, ok := s.Runtime.(hostRuntime)
+	if !ok {
+		return nil
+	}
+	u, err := rt.HostUsage(ctx)
+	if err != nil { // the usage of the tasks is still of use
+		return nil
+	}
+	return &controlv1.NodeUsage{Cpu: uint64(u.CPU), CpuTotal: uint64(u.CPUTotal), Memory: u.Memory, MemoryTotal: u.MemoryTotal, Disk: u.Disk, DiskTotal: u.DiskTotal}
 }
 
 // bootTime returns the start of the host by the monotonic clock. Samples count their time from it, so that a client

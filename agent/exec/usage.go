@@ -16,6 +16,16 @@ type Usage struct {
 	Processes     uint64
 }
 
+// HostUsage is what all programs of a host use.
+type HostUsage struct {
+	// CPU is the used part of CPUTotal, the time of all processors since the host has started.
+	CPU, CPUTotal time.Duration
+	// Memory is in bytes, without what the kernel can free for programs.
+	Memory, MemoryTotal uint64
+	// Disk and DiskTotal are bytes of the file system with the images. Both are 0 if it is not known.
+	Disk, DiskTotal uint64
+}
+
 // A Pull is the progress of an image pull, in bytes. Layers that the host already has do not count.
 type Pull struct {
 	// Image is the image as in the task's template.

@@ -56,7 +56,7 @@ func (r Reader) Read(ctx context.Context, req *localv1.ReadLogsRequest, send fun
 		g.cursors[task] = &cursor{task: task, after: p.GetAfter(), since: max(req.GetSince(), p.GetAfter()+1), until: req.GetUntil()}
 	}
 	for first := true; ; first = false {
-		if err := g.findLogs(first); err != nil {
+		if err := g.findLogs(ctx, first); err != nil {
 			return err
 		}
 		if err := g.sendNew(ctx, first); err != nil {
@@ -91,7 +91,7 @@ func (g *reading) canGrow() bool {
 }
 
 // findLogs looks for the logs of the requested tasks, and for new tasks.
-func (g *reading) findLogs(first bool) error {
+func (g *reading) findLogs(ctx context.Context, first bool) error {
 	files, err := os.ReadDir(g.LogDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -110,12 +110,28 @@ func (g *reading) findLogs(first bool) error {
 		}
 		c.path = filepath.Join(g.LogDir, f.Name())
 		if first && c.after == 0 && g.req.Tail != nil && g.isRequested(task) {
-			if err := c.seekTail(g.req.GetTail()); err != nil {
+			if err := g.seekTail(ctx, c); err != nil {
 				return err
 			}
 		}
 	}
 	return g.findRawLogs(first)
+}
+
+// seekTail skips all but the requested number of lines, or of matches.
+func (g *reading) seekTail(ctx context.Context, c *cursor) error {
+	if g.req.GetMatch() == "" {
+		return c.seekTail(g.req.GetTail())
+	}
+	return c.seekMatches(ctx, NewMatch(g.req.GetMatch()), g.req.GetTail())
+}
+
+// source returns the requested lines of a log.
+func (g *reading) source(ctx context.Context, c *cursor) Source {
+	if g.req.GetMatch() == "" {
+		return c
+	}
+	return matches{ctx, c, NewMatch(g.req.GetMatch())}
 }
 
 // isRequested reports whether the request names the task itself.
@@ -166,7 +182,7 @@ func (g *reading) sendNew(ctx context.Context, first bool) error {
 		if c.done || c.path == "" {
 			continue
 		}
-		sources = append(sources, c)
+		sources = append(sources, g.source(ctx, c))
 		if g.isComplete(c) { // before its last lines are read
 			complete = append(complete, c)
 		}

@@ -66,7 +66,7 @@ func run(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Duratio
 	}
 	client := conn.NewClient(c, s)
 	defer client.Close()
-	watcher := state.NewWatcher(client.Managers, viewer.May(rpcv1.Need_NEED_ADMIN))
+	watcher := state.NewWatcher(client.Managers)
 	links := newLinks(s, l.AddrPort())
 	gate := access.NewGate(server.New(server.Config{Watcher: watcher, Control: controlv1.NewControlClient(client), Viewer: viewer}), l.AddrPort().Port(), links.again)
 

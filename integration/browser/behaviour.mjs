@@ -92,11 +92,12 @@ await check('g n opens the nodes, and c copies their command', async () => {
   assert.equal(await page.evaluate(() => navigator.clipboard.readText()), 'ctl node ls');
 });
 
-await check('a dialog scales a service, and its command follows the number', async () => {
+await check('a dialog scales a service, and its command and effects follow the number', async () => {
   await tab.go('healthy', '/services/shop_web');
   await page.click('.acts >> text=Scale');
   await page.fill('dialog [name=number]', '15');
   assert.deepEqual(await texts('dialog .cmd code'), ['ctl service scale shop_web=15']);
+  await page.waitForSelector('dialog .effects >> text=shop_web.15 waits');
   await Promise.all([page.waitForEvent('load'), page.click('dialog button.main')]);
   assert.equal(JSON.parse(await control('healthy/changes')).spec.replicated.replicas, '15');
 });

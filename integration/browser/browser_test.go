@@ -80,7 +80,7 @@ func serve(t *testing.T, swarm *uitest.Swarm) (newLink func() string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watcher := state.NewWatcher(swarm.List, true)
+	watcher := state.NewWatcher(swarm.List)
 	pages := server.New(server.Config{
 		Watcher: watcher, Control: swarm.Managers[len(swarm.Managers)/2], Viewer: view.Viewer{Name: "ops", Role: modelv1.UserRole_USER_ROLE_ADMIN},
 	})

@@ -1,7 +1,10 @@
 package released
 
 import (
+	"bytes"
+	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -29,12 +32,26 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 				r.Errorf("ctl %s: %s", command, fault)
 			}
 			if same {
-				for _, fault := range varies[file].differences(parseJSON(r.T, was), parseJSON(r.T, now), "") {
+				for _, fault := range varies[file].differences(parseJSON(r.T, was), withoutNewMethods(parseJSON(r.T, now), was), "") {
 					r.Errorf("ctl %s: %s", command, fault)
 				}
 			}
 		}
 	})
+}
+
+// withoutNewMethods removes from roles the methods that the released output does not name in any role. So a role can get a
+// method that did not exist, but can neither get nor lose one that did.
+func withoutNewMethods(values []any, released []byte) []any {
+	for _, v := range values {
+		role, _ := v.(map[string]any)
+		if deeds, isRole := role["Deeds"].([]any); isRole {
+			role["Deeds"] = slices.DeleteFunc(deeds, func(deed any) bool {
+				return !bytes.Contains(released, fmt.Appendf(nil, "%q", deed.(map[string]any)["Method"]))
+			})
+		}
+	}
+	return values
 }
 
 // useContext imports the released context of a user.

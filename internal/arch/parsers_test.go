@@ -47,7 +47,6 @@ var unfuzzed = map[string]string{
 	"agent/detached":                  "reads process ids from the kernel and from its own files",
 	"agent/exec/exectest":             "used only by tests",
 	"agent/guard":                     "reads process ids from the kernel",
-	"agent/logs":                      "reads the files that it writes itself",
 	"agent/volume":                    "reads its own files, which containers cannot reach",
 	"ca/issue/cfssltest":              "used only by tests",
 	"cli/node":                        "displays certificates from a manager, and makes no decision with them",

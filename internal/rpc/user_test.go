@@ -54,12 +54,12 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/GetCluster": viewers, "Control/CheckNodeNetwork": viewers,
 	"Control/WatchService": viewers, "Control/WatchStats": viewers, "Control/WatchEvents": viewers,
 	"Control/ReadServiceLogs": viewers, "Control/ListSecrets": viewers, "Control/GetSecret": viewers, "Control/ListConfigs": viewers,
-	"Control/ListVolumes": viewers, "Control/GetVolume": viewers, "Control/Explain": viewers,
+	"Control/ListVolumes": viewers, "Control/GetVolume": viewers, "Control/Explain": viewers, "Control/ListNodeFailures": viewers,
 
 	"Control/Exec": operators, "Control/CopyFrom": operators, "Control/CopyTo": operators, "Control/ListProcesses": operators,
 	"Control/CreateService": operators, "Control/UpdateService": operators, "Control/RemoveService": operators, "Control/ResolveImage": operators,
-	"Control/BalanceServices": operators,
-	"Control/CreateNetwork":   operators, "Control/RemoveNetwork": operators,
+	"Control/BalanceServices": operators, "Control/PreviewService": operators,
+	"Control/CreateNetwork": operators, "Control/RemoveNetwork": operators,
 	"Control/CreateSecret": operators, "Control/UpdateSecret": operators, "Control/RemoveSecret": operators, "Control/RotateSecret": operators,
 	"Control/GetConfig": operators, "Control/CreateConfig": operators, "Control/UpdateConfig": operators, "Control/RemoveConfig": operators, "Control/RotateConfig": operators,
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
@@ -67,7 +67,7 @@ var allowed = map[string][]modelv1.UserRole{
 
 	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/RotateRoot": rotators,
 
-	"Control/UpdateCluster": admins, "Control/GetJoinToken": admins,
+	"Control/UpdateCluster": admins, "Control/PreviewNode": admins, "Control/GetJoinToken": admins,
 	"Control/RaiseFeatureLevel": admins,
 	"Control/UpdateNode":        admins, "Control/RemoveNode": admins, "Control/CondemnNode": admins,
 	"Control/CreateUser": admins, "Control/ListUsers": admins, "Control/GetUser": admins, "Control/RemoveUser": admins, "Control/ReissueUser": admins,

@@ -101,7 +101,21 @@ func (e *explainer) tasks(tasks []*store.Task) {
 			r.complete(&r)
 		}
 		e.add(r.rank, listNames(e.snap, all)+": "+r.text, r.command, r.evidence...)
-		e.found[len(e.found)-1].tasks = len(all)
+		e.found[len(e.found)-1].concern(e, all)
+	}
+}
+
+// maxFindingTasks limits the ids in a finding. The first ones stay.
+const maxFindingTasks = 100
+
+// concern sets the tasks of a finding, and the time at which the first of their slots gets its next task.
+func (f *finding) concern(e *explainer, tasks []*store.Task) {
+	f.tasks = len(tasks)
+	for _, t := range tasks[:min(len(tasks), maxFindingTasks)] {
+		f.Tasks = append(f.Tasks, t.ID.Bytes())
+		if at := nextTaskAt(e.snap, t, func() *reconcile.Preview { return e.preview }); at != 0 && (f.GetUntil() == 0 || at < f.GetUntil()) {
+			f.Until = at
+		}
 	}
 }
 

@@ -37,6 +37,9 @@ func (s *Server) ReadServiceLogs(msg *controlv1.ReadServiceLogsRequest, stream g
 	if s.cfg.OpenNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
+	if n := len(msg.GetMatch()); n > logs.MaxMatch {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "search the logs: the text has %d bytes, want at most %d", n, logs.MaxMatch)
+	}
 	snap := s.snapshot()
 	tasks, err := selectTasks(snap, msg.GetRefs())
 	if err != nil {
@@ -285,7 +288,7 @@ func (n *nodeLogs) read(ctx context.Context) error {
 
 // request returns the request for the lines that the caller does not have.
 func (n *nodeLogs) request() *localv1.ReadLogsRequest {
-	req := &localv1.ReadLogsRequest{Since: n.req.GetSince(), Until: n.req.GetUntil(), Tail: n.req.Tail, Follow: n.req.GetFollow()}
+	req := &localv1.ReadLogsRequest{Since: n.req.GetSince(), Until: n.req.GetUntil(), Tail: n.req.Tail, Follow: n.req.GetFollow(), Match: n.req.GetMatch()}
 	if n.connected && req.Tail != nil {
 		// A task without lines had none at the first request, or its lines were not wanted.
 		if req.GetTail() == 0 {

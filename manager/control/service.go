@@ -141,11 +141,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		}
 		spec.Name = name
 		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), dockerSocketWarnings(name, tpl))
-		if err := createService(tx, x, spec, tpl, msg); err != nil {
-			return err
-		}
-		warnings = append(warnings, pinWarnings(tx.Snapshot, tx.Service(x))...)
-		return nil
+		return createService(tx, x, spec, tpl, msg)
 	})
 	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: append(warnings, aboutData...)}, err
 }
@@ -199,35 +195,9 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		return idOf(v.GetId()), err
 	}
 	var changed, warnings []string
-	a, aboutData, err := s.changeService(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
-		old, err := editable(tx.Snapshot, x, msg)
-		if err != nil {
-			return err
-		}
-		v := proto.CloneOf(old)
-		if err := editService(tx, v, msg); err != nil {
-			return err
-		}
-		if err := errors.Join(claimNetworks(tx, v), claimFiles(tx, v)); err != nil {
-			return err
-		}
-		hint := "connect the service to a network: ctl service update --network-add isolated " + v.GetSpec().GetName()
-		if msg.GetRollback() {
-			hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + v.GetSpec().GetName()
-		}
-		if err := publishPorts(tx, old, v, hint); err != nil {
-			return err
-		}
-		changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
-		warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, v, msg))
-		if v.GetTarget() != old.GetTarget() {
-			warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
-			warnings = append(warnings, pinWarnings(tx.Snapshot, v)...)
-		}
-		if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
-			return err
-		}
-		return tx.PutService(v)
+	a, aboutData, err := s.changeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
+		changed, warnings, err = applyUpdate(tx, x, msg)
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -236,6 +206,37 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 		return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: a.index}, nil
 	}
 	return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: s.snapshot().Service(a.object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: append(warnings, aboutData...)}, nil
+}
+
+// applyUpdate applies msg to a service. changed describes the defaults that it gets.
+func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (changed, warnings []string, err error) {
+	old, err := editable(tx.Snapshot, x, msg)
+	if err != nil {
+		return nil, nil, err
+	}
+	v := proto.CloneOf(old)
+	if err := editService(tx, v, msg); err != nil {
+		return nil, nil, err
+	}
+	if err := errors.Join(claimNetworks(tx, v), claimFiles(tx, v)); err != nil {
+		return nil, nil, err
+	}
+	hint := "connect the service to a network: ctl service update --network-add isolated " + v.GetSpec().GetName()
+	if msg.GetRollback() {
+		hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + v.GetSpec().GetName()
+	}
+	if err := publishPorts(tx, old, v, hint); err != nil {
+		return nil, nil, err
+	}
+	changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
+	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, v, msg))
+	if v.GetTarget() != old.GetTarget() {
+		warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
+	}
+	if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
+		return changed, warnings, err
+	}
+	return changed, warnings, tx.PutService(v)
 }
 
 // editable returns the service, or an error if msg may not change it.

@@ -1,43 +1,52 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 const (
-	// statsRefresh is the interval at which WatchStats looks for tasks that have started or ended.
-	statsRefresh = time.Second
+	// minStatsInterval and maxStatsInterval limit the pause between two values of a node. WatchStats refuses others. It looks
+	// for tasks that have started or ended in the same interval.
+	minStatsInterval = time.Second
+	maxStatsInterval = 10 * time.Minute
 	// statsRetry is the pause before WatchStats asks a node again that did not answer.
 	statsRetry = 10 * time.Second
 )
 
-// WatchStats sends what running tasks use, every second for each node. A node that does not answer
+// WatchStats sends what running tasks use, once in each interval for each node. A node that does not answer
 // does not delay the others.
 func (s *Server) WatchStats(msg *controlv1.WatchStatsRequest, client grpc.ServerStreamingServer[controlv1.WatchStatsResponse]) error {
 	snap := s.snapshot()
 	if err := s.checkUse(snap); err != nil {
 		return err
 	}
+	interval := cmp.Or(time.Duration(msg.GetInterval()), minStatsInterval)
+	if interval < minStatsInterval || interval > maxStatsInterval {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "statistics: interval %v: want %v to %v", interval, minStatsInterval, maxStatsInterval)
+	}
 	tasks, err := statsTasks(snap, msg.GetRefs())
 	if err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(client.Context())
-	w := &statsWatcher{open: s.cfg.OpenNode, values: make(chan *controlv1.NodeStatsResponse), failures: make(chan nodeFailure), nodes: make(map[id.ID]*watchedNode)}
+	w := &statsWatcher{open: s.cfg.OpenNode, request: msg, values: make(chan *controlv1.NodeStatsResponse), failures: make(chan nodeFailure), nodes: make(map[id.ID]*watchedNode)}
 	defer w.running.Wait()
 	defer stop()
-	tick := time.NewTicker(statsRefresh)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
-		w.update(ctx, tasks)
+		w.update(ctx, snap, tasks)
 		if err := w.sendTargets(snap, tasks, client.Send); err != nil {
 			return err
 		}

@@ -1,11 +1,17 @@
 package control
 
 import (
+	"context"
 	"errors"
+	"io"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
 // TestValuesDoNotRebuildTheTaskList checks that the watcher passes all values of the nodes on before it
@@ -32,4 +38,46 @@ func TestValuesDoNotRebuildTheTaskList(t *testing.T) {
 	if err := w.pass(t.Context(), tick, send); err != nil || node.failure != "it is down" || node.retryAt.IsZero() {
 		t.Errorf("after a failure: %v, node %+v; want its reason and the time of the next attempt", err, node)
 	}
+}
+
+// oneValue is the stream of a node that sends the usage of its host once, in the name of another node.
+type oneValue struct {
+	NodeStream
+	done <-chan struct{}
+	sent bool
+}
+
+func (*oneValue) Close() {}
+
+func (o *oneValue) Recv(m proto.Message) error {
+	if o.sent {
+		<-o.done
+		return io.EOF
+	}
+	o.sent = true
+	proto.Merge(m, &controlv1.NodeStatsResponse{Node: &controlv1.NodeUsage{Node: num(99).Bytes(), Memory: 7}})
+	return nil
+}
+
+func TestEachReadyNodeIsAskedForItsHostAndSpeaksOnlyForItself(t *testing.T) {
+	t.Parallel()
+	world := newWorld(t, 2)
+	world.markDown(2, 1)
+	w := &statsWatcher{
+		request: &controlv1.WatchStatsRequest{Nodes: true, Interval: int64(time.Minute)},
+		values:  make(chan *controlv1.NodeStatsResponse), nodes: map[id.ID]*watchedNode{},
+		open: func(ctx context.Context, _ id.ID, _ dispatchv1.StreamKind, req proto.Message) (NodeStream, error) {
+			if want := (&controlv1.NodeStatsRequest{Node: true, Interval: int64(time.Minute)}); !proto.Equal(req, want) {
+				t.Errorf("got the request %v, want %v", req, want)
+			}
+			return &oneValue{done: ctx.Done()}, nil
+		},
+	}
+	w.update(t.Context(), world.snapshot(), nil)
+	if got := (<-w.values).GetNode(); len(w.nodes) != 1 || idOf(got.GetNode()) != num(1) || got.GetMemory() != 7 {
+		t.Errorf("got %v from %d nodes, want the value of dev01 only", got, len(w.nodes))
+	}
+	world.markDown(1, 1)
+	w.update(t.Context(), world.snapshot(), nil)
+	w.running.Wait() // the stream of a node that is down ends
 }

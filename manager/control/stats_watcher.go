@@ -17,10 +17,11 @@ import (
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
-// A statsWatcher has a stream to each node with one of the tasks. One goroutine reads each stream,
+// A statsWatcher has a stream to each node with one of the tasks, or to each ready one. One goroutine reads each stream,
 // until its context ends.
 type statsWatcher struct {
 	open     func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error)
+	request  *controlv1.WatchStatsRequest
 	values   chan *controlv1.NodeStatsResponse
 	failures chan nodeFailure
 	running  sync.WaitGroup
@@ -45,13 +46,18 @@ type nodeFailure struct {
 }
 
 // update starts and ends streams, so that each node sends the usage of its tasks.
-func (w *statsWatcher) update(ctx context.Context, tasks []*store.Task) {
+func (w *statsWatcher) update(ctx context.Context, snap *store.Snapshot, tasks []*store.Task) {
 	wanted := make(map[id.ID][][]byte)
+	for n := range snap.Nodes() {
+		if w.request.GetNodes() && isReady(n) {
+			wanted[idOf(n.GetId())] = nil
+		}
+	}
 	for _, t := range tasks {
 		wanted[t.Node] = append(wanted[t.Node], t.ID.Bytes())
 	}
 	for x, n := range w.nodes {
-		if !slices.EqualFunc(n.tasks, wanted[x], slices.Equal[[]byte]) || n.failure != "" && !time.Now().Before(n.retryAt) {
+		if own, stays := wanted[x]; !stays || !slices.EqualFunc(n.tasks, own, slices.Equal[[]byte]) || n.failure != "" && !time.Now().Before(n.retryAt) {
 			n.stop()
 			delete(w.nodes, x)
 		}
@@ -78,7 +84,9 @@ func (w *statsWatcher) read(ctx context.Context, n *watchedNode) {
 }
 
 func (w *statsWatcher) follow(ctx context.Context, n *watchedNode) error {
-	stream, err := w.open(ctx, n.id, dispatchv1.StreamKind_STREAM_KIND_STATS, &controlv1.NodeStatsRequest{Tasks: n.tasks})
+	stream, err := w.open(ctx, n.id, dispatchv1.StreamKind_STREAM_KIND_STATS, &controlv1.NodeStatsRequest{
+		Tasks: n.tasks, Interval: w.request.GetInterval(), Node: w.request.GetNodes(),
+	})
 	if err != nil {
 		return err
 	}
@@ -94,6 +102,9 @@ func (w *statsWatcher) follow(ctx context.Context, n *watchedNode) error {
 		m.Tasks = slices.DeleteFunc(m.GetTasks(), func(u *controlv1.TaskUsage) bool {
 			return !slices.ContainsFunc(n.tasks, func(t []byte) bool { return slices.Equal(t, u.GetTask()) })
 		})
+		if m.GetNode() != nil {
+			m.Node.Node = n.id.Bytes()
+		}
 		select {
 		case w.values <- m:
 		case <-ctx.Done():
@@ -112,7 +123,7 @@ func (w *statsWatcher) pass(ctx context.Context, tick <-chan time.Time, send fun
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case m := <-w.values:
-			if err := send(&controlv1.WatchStatsResponse{Tasks: m.GetTasks()}); err != nil {
+			if err := send(&controlv1.WatchStatsResponse{Tasks: m.GetTasks(), Node: m.GetNode()}); err != nil {
 				return err
 			}
 		case f := <-w.failures:

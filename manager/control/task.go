@@ -6,11 +6,14 @@ import (
 	"iter"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/exclusive"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -58,6 +61,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 	}
 	resp, p := &controlv1.ListTasksResponse{Now: now(snap)}, pager{page: msg.GetPage()}
 	candidates, ahead := f.candidates(snap), logTimeAhead(snap)
+	preview := sync.OnceValue(func() *reconcile.Preview { return reconcile.NewPreview(snap) })
 	if p.page != nil && len(f.services)+len(f.nodes)+len(f.networks) > 0 {
 		candidates = slices.Values(slices.SortedFunc(candidates, func(a, b *store.Task) int { return id.Compare(a.ID, b.ID) }))
 	}
@@ -69,7 +73,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		if v.Task.Desired = displayedState(t); !f.passes(snap, t, v) {
 			continue
 		}
-		v.StateSince = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead)
+		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), nextTaskAt(snap, t, preview)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {
@@ -85,6 +89,21 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 	}
 	resp.NextPage = p.next
 	return resp, nil
+}
+
+// nextTaskAt returns the log time for which the slot of t waits before it gets its next task, or 0. It calls preview only
+// for a task that has ended by itself.
+func nextTaskAt(snap *store.Snapshot, t *store.Task, preview func() *reconcile.Preview) int64 {
+	if n := snap.Node(t.Node); !t.Terminal() && n.GetStatus().GetLostSince() != 0 && snap.MayRun(t) {
+		return n.GetStatus().GetLostSince() + int64(exclusive.Wait(snap.Cluster(), n))
+	}
+	if !t.Terminal() || t.Desired > taskstate.Running || t.Run != 0 && t.Observed == taskstate.Complete || !reconcile.IsNewest(snap, t) {
+		return 0
+	}
+	if at, again := preview().Restart(t); again && at.After(snap.Now()) {
+		return at.UnixNano()
+	}
+	return 0
 }
 
 // displayedState returns the desired state for display. A task that ended by itself keeps the

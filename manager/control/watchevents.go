@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/events"
@@ -92,8 +93,8 @@ type eventStream struct {
 	// empty is true if the caller asked only for new events while this manager had no
 	// state yet.
 	empty bool
-	// mayListUsers is true if the caller may see the events of users and join tokens. The role
-	// of a user never changes, so the value stays valid during the stream.
+	// mayListUsers is true if the caller may see the events of users and join tokens, and who made a
+	// change. The role of a user never changes, so the value stays valid during the stream.
 	mayListUsers bool
 }
 
@@ -158,7 +159,7 @@ func (t *eventStream) sendIndex(entries []events.Entry) error {
 	var pass []*controlv1.Event
 	for i := range entries {
 		if visible := t.mayListUsers || !events.ForAdmins(entries[i].Event.GetType()); visible && entries[i].Passes(t.msg.GetFilter()) {
-			pass = append(pass, entries[i].Event)
+			pass = append(pass, t.visible(entries[i].Event))
 		}
 	}
 	for len(pass) > 0 {
@@ -172,6 +173,15 @@ func (t *eventStream) sendIndex(entries []events.Entry) error {
 		m = &controlv1.WatchEventsResponse{Index: m.GetIndex(), At: m.GetAt()}
 	}
 	return nil
+}
+
+// visible returns an event without what the caller may not see.
+func (t *eventStream) visible(e *controlv1.Event) *controlv1.Event {
+	if e.GetBy() != "" && !t.mayListUsers {
+		e = proto.CloneOf(e)
+		e.By = ""
+	}
+	return e
 }
 
 // wait returns when new events can exist or the requested end time has come. It returns

@@ -253,3 +253,27 @@ func TestOnlyAdminsGetEventsOfUsersAndTokens(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAdminsSeeWhoMadeAChange(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	before := w.snapshot().Index()
+	w.cfg.DB.Attribute(func(context.Context) *logv1.Initiator {
+		return &logv1.Initiator{Who: "user:alice", Did: "CreateService"}
+	})
+	w.create(web())
+	for _, c := range []struct {
+		role modelv1.UserRole
+		want string
+	}{{modelv1.UserRole_USER_ROLE_VIEWER, ""}, {modelv1.UserRole_USER_ROLE_ADMIN, "user:alice"}, {modelv1.UserRole_USER_ROLE_OPERATOR, ""}} {
+		ctx, stop := context.WithCancel(rpc.WithCaller(t.Context(), rpc.Caller{Kind: rpc.User, UserRole: c.role}))
+		e, done := &eventReceiver{ctx: ctx, received: make(chan *controlv1.WatchEventsResponse)}, make(chan error)
+		go func() { done <- w.WatchEvents(&controlv1.WatchEventsRequest{After: &before}, e) }()
+		<-e.received // the position
+		if got := (<-e.received).GetEvents()[0]; got.GetBy() != c.want {
+			t.Errorf("%v: got %v, want it by %q", c.role, got, c.want)
+		}
+		stop()
+		<-done
+	}
+}

@@ -3,13 +3,17 @@ package reconcile
 import (
 	"cmp"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A Preview answers what the loop would decide about a snapshot. It uses the functions of the loop and
@@ -34,7 +38,7 @@ type refusalKey struct {
 
 // NewPreview returns the preview of a snapshot.
 func NewPreview(snap *store.Snapshot) *Preview {
-	w := &watcher{now: snap.Now(), dirty: make(map[id.ID]struct{})}
+	w := &watcher{now: snap.Now(), dirty: make(map[id.ID]struct{}), lastAddresses: make(map[id.ID]netip.Addr)}
 	w.reset(snap)
 	return &Preview{newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), make(map[refusalKey]refusalList)}
 }
@@ -118,11 +122,11 @@ func (p *Preview) NextStep(service id.ID) time.Time {
 }
 
 // slotTasks returns the tasks in the slot of t, ended ones too, oldest first.
-func (p *Preview) slotTasks(t *store.Task) (tasks []*store.Task) {
+func slotTasks(snap *store.Snapshot, t *store.Task) (tasks []*store.Task) {
 	if t.Slot != 0 {
-		return slices.Collect(p.round.snap.TasksBySlot(t.Service, t.Slot))
+		return slices.Collect(snap.TasksBySlot(t.Service, t.Slot))
 	}
-	for o := range p.round.snap.TasksByNode(t.Node) { // a global service can have many more tasks than a node
+	for o := range snap.TasksByNode(t.Node) { // a global service can have many more tasks than a node
 		if o.Service == t.Service {
 			tasks = append(tasks, o)
 		}
@@ -135,7 +139,7 @@ func (p *Preview) slotTasks(t *store.Task) (tasks []*store.Task) {
 
 // Predecessor returns the task before t in its slot, or nil.
 func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
-	for _, o := range p.slotTasks(t) {
+	for _, o := range slotTasks(p.round.snap, t) {
 		if o == t {
 			return before
 		}
@@ -148,7 +152,7 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 // failures that count against a node.
 func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
 	since := p.round.now.Add(-failureWindow).UnixNano()
-	for _, o := range p.slotTasks(t) {
+	for _, o := range slotTasks(p.round.snap, t) {
 		if o.ObservedAt > since && failedItself(o) {
 			count, last = count+1, o
 		}
@@ -160,7 +164,7 @@ func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
 // the restart policy allows none.
 func (p *Preview) Restart(t *store.Task) (at time.Time, again bool) {
 	var slot []orchestrate.Task
-	for _, o := range p.slotTasks(t) {
+	for _, o := range slotTasks(p.round.snap, t) {
 		if o.Run == t.Run {
 			slot = append(slot, p.round.planTask(o))
 		}
@@ -169,4 +173,63 @@ func (p *Preview) Restart(t *store.Task) (at time.Time, again bool) {
 		}
 	}
 	return orchestrate.RestartTime(p.round.snap.Service(t.Service), slot)
+}
+
+// IsNewest reports whether the slot of t has no later task.
+func IsNewest(snap *store.Snapshot, t *store.Task) bool {
+	tasks := slotTasks(snap, t)
+	return len(tasks) > 0 && tasks[len(tasks)-1] == t
+}
+
+// A Step is what the next round would do in one slot.
+type Step struct {
+	Service id.ID
+	// Slot is 0 in a global service.
+	Slot uint64
+	// Stopped is the task that gets the desired state Desired, or nil.
+	Stopped *store.Task
+	Desired modelv1.TaskState
+	// Starts is true if the slot gets a task, or its task gets a node. If Node is zero, Reason says why it waits.
+	Starts bool
+	Node   id.ID
+	Reason string
+}
+
+// Steps returns the tasks of a service that the next round would start and stop. The tasks that it places take room from
+// those of later calls.
+func (p *Preview) Steps(service id.ID) (steps []Step) {
+	svc := p.round.snap.Service(service)
+	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
+	d := servicePlanner{round: p.round, service: svc, id: service, changed: make(map[id.ID]bool), tasks: slices.Collect(p.round.snap.TasksByService(service))}
+	d.planTasks(orchestrate.Plan(d.situation(&o)).Slots, &o)
+	for _, page := range d.pages.pages {
+		for _, plan := range page.GetMoves() {
+			if step := d.stepOf(page, plan); step.Starts || step.Stopped != nil {
+				steps = append(steps, step)
+			}
+		}
+	}
+	slices.SortStableFunc(steps, func(a, b Step) int { return cmp.Compare(a.Slot, b.Slot) })
+	return steps
+}
+
+func (d *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) Step {
+	step := Step{Service: d.id}
+	start := func(slot uint64, node uint32, reason string) {
+		if step.Slot, step.Starts, step.Reason = slot, true, reason; node != 0 {
+			step.Node = id.ID(page.GetNodes()[node-1].GetNode())
+		}
+	}
+	for _, c := range plan.GetChoices() {
+		switch t := d.snap.Task(id.ID(c.GetTask())); {
+		case c.GetNode() != 0:
+			start(t.Slot, c.GetNode(), "")
+		case c.GetDesired() > taskstate.Running && t.HoldsReplica() && !t.Node.IsZero():
+			step.Slot, step.Stopped, step.Desired = t.Slot, t, c.GetDesired()
+		}
+	}
+	if m := plan.GetMake(); m != nil {
+		start(m.GetSlot(), m.GetNode(), m.GetReason())
+	}
+	return step
 }

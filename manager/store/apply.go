@@ -63,6 +63,9 @@ func (s *Store) apply(index uint64, clock int64, txs []*logv1.Transaction) []err
 		if applied(results[i]) {
 			next.recordTransaction(cur.state, tx, was, next.changes[from:])
 		}
+		for j := from; j < len(next.changes); j++ {
+			next.changes[j].Initiator = tx.GetDeed()
+		}
 	}
 	if next.trail.Last() != cur.state.trail.Last() {
 		next.note(Change{Kind: KindAudit})

@@ -21,6 +21,8 @@ type Change struct {
 	Was *Task
 	// Note is the message of a change of KindNote, which has no Key.
 	Note *logv1.Event
+	// Initiator has asked for the change. It is nil for the work of the cluster on tasks and nodes.
+	Initiator *logv1.Initiator
 }
 
 // ID returns the id in Key for a task, service, node, user, token or the cluster. For a

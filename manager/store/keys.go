@@ -26,6 +26,8 @@ const (
 	KindSecret   = logv1.Kind_KIND_SECRET
 	KindConfig   = logv1.Kind_KIND_CONFIG
 	KindVolume   = logv1.Kind_KIND_VOLUME
+	// KindNodeFailure exists from feature level 3.
+	KindNodeFailure = logv1.Kind_KIND_NODE_FAILURE
 	// KindNote is the kind of a Change that carries a Note.
 	KindNote = logv1.Kind_KIND_NOTE
 	// KindAudit is the kind of a Change that reports new audit records.

@@ -194,6 +194,15 @@ var kinds = [...]kind{
 			each(e, s.volumes.all(), func(v *modelv1.Volume) *logv1.Record { return &logv1.Record{Record: &logv1.Record_Volume{Volume: v}} })
 		},
 	},
+	KindNodeFailure: {
+		name:    "node_failure",
+		version: func(s *state, key []byte) uint64 { return s.nodeFailure(key).GetMeta().GetVersion() },
+		encode: func(e *encoder, s *state) {
+			each(e, s.failures.all(), func(v *modelv1.NodeFailure) *logv1.Record {
+				return &logv1.Record{Record: &logv1.Record_NodeFailure{NodeFailure: v}}
+			})
+		},
+	},
 }
 
 // fileKind returns the description of secrets or configs.

@@ -60,6 +60,8 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.putFile(op.PutFile)
 	case *logv1.Operation_PutVolume:
 		return s.putVolume(op.PutVolume)
+	case *logv1.Operation_PutNodeFailure:
+		return s.putNodeFailure(op.PutNodeFailure)
 	case *logv1.Operation_NodeNumber:
 		return s.setNodeNumber(op.NodeNumber)
 	case *logv1.Operation_RaiseFeatureLevel:
@@ -250,6 +252,9 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		return s.removeFile(asID(d.GetKey()))
 	case KindVolume:
 		s.removeVolume(asID(d.GetKey()))
+		return nil
+	case KindNodeFailure:
+		s.removeNodeFailure(d.GetKey())
 		return nil
 	case KindNode, KindService:
 		return s.removeOwner(d)

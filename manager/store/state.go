@@ -50,6 +50,7 @@ type state struct {
 	networks   table[*modelv1.Network]
 	files      table[*modelv1.File]
 	volumes    table[*modelv1.Volume]
+	failures   table[*modelv1.NodeFailure]
 	addresses  table[*AddressHolder]
 	answered   table[*logv1.CompletedRequest]
 	taskCounts table[*serviceTasks]
@@ -85,6 +86,7 @@ func newState() *state {
 		networks:   newTable(networkOrders()...),
 		files:      newTable(fileOrders()...),
 		volumes:    newTable(volumeOrders()...),
+		failures:   newTable(nodeFailureOrder),
 		addresses:  newTable(addressOrders()...),
 		answered:   newTable(answeredOrders()...),
 		taskCounts: newTable(serviceTaskOrders()...),
@@ -98,7 +100,7 @@ func (s *state) fork() *state {
 		nodes: s.nodes.fork(), members: s.members.fork(), services: s.services.fork(),
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
-		taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
+		failures: s.failures.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
 	}
 }
 

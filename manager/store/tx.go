@@ -31,6 +31,13 @@ func newTx(base *Snapshot) *Tx {
 	return &Tx{Snapshot: &Snapshot{state: view, clock: base.clock}, base: base, expected: make(map[string]bool)}
 }
 
+// Try returns the state that the transaction fn would leave. It changes nothing.
+func (s *Snapshot) Try(fn func(*Tx) error) (*Snapshot, error) {
+	tx := newTx(s)
+	err := fn(tx)
+	return tx.Snapshot, err
+}
+
 // finish returns the recorded unit.
 func (tx *Tx) finish() *logv1.Unit { return &tx.unit }
 

@@ -19,6 +19,8 @@ import (
 type Target struct {
 	Service *state.Service
 	Node    *state.Node
+	// Number is what the user has typed into the form so far, or nil.
+	Number *uint64
 }
 
 // Name returns the name of the service or the ref of the node.
@@ -110,4 +112,16 @@ func all(t Target) []*Action {
 // fixed returns the Plan function of an action whose effects follow from the state.
 func fixed(plan func(Target) Plan) func(context.Context, controlv1.ControlClient, Target) (Plan, error) {
 	return func(_ context.Context, _ controlv1.ControlClient, t Target) (Plan, error) { return plan(t), nil }
+}
+
+// previewed returns the effects that the managers have found.
+func previewed(found []*controlv1.Effect) (effects []Effect) {
+	for _, e := range found {
+		kind := Moves
+		if e.GetProblem() {
+			kind = Risk
+		}
+		effects = append(effects, Effect{kind, e.GetText()})
+	}
+	return effects
 }

@@ -22,18 +22,24 @@ var (
 	})
 )
 
-// availability returns the action that sets the availability of a node. value is the value of --availability.
+// availability returns the action that sets the availability of a node. value is the value of --availability. The last of
+// the effects is the one that lasts.
 func availability(label, name, value string, to modelv1.Availability, effects func(*state.Node) []Effect) *Action {
 	return &Action{
 		Name: name, Label: label, Need: rpcv1.Need_NEED_ADMIN,
 		applies: func(t Target) bool { return t.Node.Availability() != to },
-		Plan: fixed(func(t Target) Plan {
+		Plan: func(ctx context.Context, api controlv1.ControlClient, t Target) (Plan, error) {
 			n := t.Node
-			return Plan{
+			p := Plan{
 				Question: label + " " + n.Name + "?", Verb: label + " " + n.Name, Effects: effects(n),
 				Command: "ctl node update --availability " + value + " " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(),
 			}
-		}),
+			// Without an answer, as from an older manager, the effects are those that follow from the state.
+			if resp, err := api.PreviewNode(ctx, &controlv1.PreviewNodeRequest{Ref: formatter.ID(n.GetNode().GetId()), Availability: to}); err == nil {
+				p.Effects = append(previewed(resp.GetEffects()), p.Effects[len(p.Effects)-1])
+			}
+			return p, nil
+		},
 		Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
 			resp, err := api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{
 				RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum(),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -18,23 +19,28 @@ import (
 var scale = &Action{
 	Name: "scale", Label: "Scale", Need: rpcv1.Need_NEED_OPERATE,
 	applies: func(t Target) bool { return stays(t) && t.Service.Spec().GetReplicated() != nil },
-	Plan: fixed(func(t Target) Plan {
+	Plan: withPreview(setReplicas, func(t Target) Plan {
 		v, replicas := t.Service, t.Service.Spec().GetReplicated().GetReplicas()
+		if t.Number != nil {
+			replicas = *t.Number
+		}
 		return Plan{
 			Question: "Scale " + v.Name, Verb: "Scale", Command: fmt.Sprintf("ctl service scale %s=%d", v.Name, replicas),
 			Version: version(v), Number: replicas, NumberLabel: "Tasks",
 			Effects: []Effect{{Fact, summary.Service(v)}, {Fact, "The tasks that stay are not restarted."}},
 		}
 	}),
-	Do: update(func(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
-		req.Spec, err = spec.Scale(v.Spec(), f.Number)
-		return err
-	}),
+	Do: update(setReplicas),
+}
+
+func setReplicas(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
+	req.Spec, err = spec.Scale(v.Spec(), f.Number)
+	return err
 }
 
 var restart = &Action{
 	Name: "restart", Label: "Restart", Need: rpcv1.Need_NEED_OPERATE, applies: stays,
-	Plan: fixed(func(t Target) Plan {
+	Plan: withPreview(setForce, func(t Target) Plan {
 		v := t.Service
 		p := Plan{Question: "Restart " + v.Name + "?", Verb: "Restart", Command: "ctl service update --force " + v.Name, Version: version(v)}
 		p.Number = v.GetTemplate().GetForce() + 1 // from the form, so that a double click sends the same request twice
@@ -43,18 +49,20 @@ var restart = &Action{
 		}
 		return p
 	}),
-	Do: update(func(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) error {
-		req.Spec, req.Template = v.Spec(), &modelv1.TaskTemplate{}
-		proto.Merge(req.Template, v.GetTemplate())
-		req.Template.Force = f.Number
-		return nil
-	}),
+	Do: update(setForce),
+}
+
+func setForce(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) error {
+	req.Spec, req.Template = v.Spec(), &modelv1.TaskTemplate{}
+	proto.Merge(req.Template, v.GetTemplate())
+	req.Template.Force = f.Number
+	return nil
 }
 
 var rollBack = &Action{
 	Name: "rollback", Label: "Roll back", Need: rpcv1.Need_NEED_OPERATE,
 	applies: func(t Target) bool { return stays(t) && t.Service.GetPreviousTemplate() != nil },
-	Plan: fixed(func(t Target) Plan {
+	Plan: withPreview(setRollback, func(t Target) Plan {
 		v, to := t.Service, summary.Version(t.Service.GetPreviousTemplate().GetContainer().GetImage())
 		if to == summary.ServiceVersion(v) {
 			to = "its previous settings"
@@ -64,10 +72,12 @@ var rollBack = &Action{
 			Effects: replacement(v.Wanted()-len(v.In(state.Outdated)), v.Spec().GetRollback()),
 		}
 	}),
-	Do: update(func(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
-		req.Rollback = true
-		return nil
-	}),
+	Do: update(setRollback),
+}
+
+func setRollback(_ *state.Service, _ Form, req *controlv1.UpdateServiceRequest) error {
+	req.Rollback = true
+	return nil
 }
 
 var removeService = &Action{
@@ -123,9 +133,29 @@ func stays(t Target) bool { return !t.Service.GetService().GetRemoving() }
 
 func version(v *state.Service) uint64 { return v.GetService().GetMeta().GetVersion() }
 
+// An edit puts the change of a form into a request.
+type edit func(*state.Service, Form, *controlv1.UpdateServiceRequest) error
+
+// withPreview returns the Plan function of an action that changes a service. It adds the first step that the managers would
+// take, or why they would refuse. Without an answer, as from an older manager, it adds nothing.
+func withPreview(fill edit, plan func(Target) Plan) func(context.Context, controlv1.ControlClient, Target) (Plan, error) {
+	return func(ctx context.Context, api controlv1.ControlClient, t Target) (Plan, error) {
+		p := plan(t)
+		req := &controlv1.UpdateServiceRequest{Ref: t.Service.ID(), Version: p.Version}
+		if err := fill(t.Service, Form{Number: p.Number}, req); err != nil {
+			return p, err
+		}
+		resp, err := api.PreviewService(ctx, &controlv1.PreviewServiceRequest{Update: req})
+		if p.Effects = append(p.Effects, previewed(resp.GetEffects())...); errdefs.IsInvalidArgument(err) {
+			p.Effects = append(p.Effects, Effect{Risk, "The managers will refuse this: " + err.Error() + "."})
+		}
+		return p, nil
+	}
+}
+
 // update returns the Do function of an action that changes a service. If the service is not the one of the form, the
 // managers refuse the version.
-func update(fill func(*state.Service, Form, *controlv1.UpdateServiceRequest) error) func(context.Context, controlv1.ControlClient, Target, Form) ([]string, error) {
+func update(fill edit) func(context.Context, controlv1.ControlClient, Target, Form) ([]string, error) {
 	return func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
 		current, err := api.GetService(ctx, &controlv1.GetServiceRequest{Ref: t.Service.ID()}) // the target can be older than the form
 		if err != nil {

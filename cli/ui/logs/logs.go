@@ -7,6 +7,7 @@ import (
 	"context"
 	"strconv"
 
+	agentlogs "github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/ui/state"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -18,8 +19,10 @@ type Line struct {
 	At int64
 	// Service is the name of the service. Slot is the number of the slot, or the name of the node.
 	Service, Slot string
-	// Text is the result of Clean.
+	// Text is the result of [agentlogs.Readable].
 	Text string
+
+	written []byte // as the container wrote it
 }
 
 // A Reader reads the lines of some services. Each call continues after the lines of the last one, also at another
@@ -30,11 +33,11 @@ type Reader struct {
 	positions map[string]*localv1.LogPosition // by task id; the same as in req
 }
 
-// NewReader returns a reader for services, slots or tasks. It begins with the last tail lines of each task, but with
-// none before since.
-func NewReader(refs []string, since int64, tail int) *Reader {
+// NewReader returns a reader for services, slots or tasks. It begins with the last tail lines of each task that q
+// selects, but with none before since. Managers and nodes of older versions also send the other lines.
+func NewReader(refs []string, q Query, since int64, tail int) *Reader {
 	return &Reader{
-		req:   &controlv1.ReadServiceLogsRequest{Refs: refs, Since: since, Tail: new(uint64(tail))},
+		req:   &controlv1.ReadServiceLogsRequest{Refs: refs, Match: q.text, Since: since, Tail: new(uint64(tail))},
 		tasks: map[string]*controlv1.LogTask{}, positions: map[string]*localv1.LogPosition{},
 	}
 }
@@ -69,7 +72,7 @@ func (r *Reader) lines(m *controlv1.ReadServiceLogsResponse) (lines []Line) {
 		}
 		r.positions[id].After = max(r.positions[id].GetAfter(), l.GetTime(), 1) // 1: the line has no time
 		task := r.tasks[id]
-		line := Line{At: l.GetTime(), Service: task.GetServiceName(), Slot: task.GetNodeName(), Text: Clean(l.GetText())}
+		line := Line{At: l.GetTime(), Service: task.GetServiceName(), Slot: task.GetNodeName(), Text: agentlogs.Readable(l.GetText()), written: l.GetText()}
 		if task.GetSlot() != 0 {
 			line.Slot = strconv.FormatUint(task.GetSlot(), 10)
 		}

@@ -3,26 +3,7 @@ package logs
 import (
 	"strings"
 	"testing"
-	"unicode/utf8"
 )
-
-var lines = map[string]string{
-	"plain\r":                         "plain",
-	"\x1b[1;31merror\x1b[0m: no disk": "error: no disk",
-	"bad \xff byte":                   "bad \uFFFD byte",
-	`{"status":504,"msg":"too\nslow","path":"/a","why":"no route","empty":""}`: `too\nslow empty="" path=/a status=504 why="no route"`,
-	`{"message":"started","at":{"port":80}}`:                                   `started at={"port":80}`,
-	`{"level":"info"}`:                                                         `{"level":"info"}`,
-	`{"msg":"cut off`:                                                          `{"msg":"cut off`,
-}
-
-func TestCleanRemovesColoursAndPutsTheMessageFirst(t *testing.T) {
-	for line, want := range lines {
-		if got := Clean([]byte(line)); got != want {
-			t.Errorf("Clean(%q) = %q, want %q", line, got, want)
-		}
-	}
-}
 
 func TestOnlyWholeWordsMakeAnError(t *testing.T) {
 	for text, want := range map[string]bool{"level=ERROR x": true, "panic: x": true, "fatal": true, "0 errors": false, "terror": false} {
@@ -45,15 +26,10 @@ func TestASearchCountsAllMatchesAndKeepsTheLast(t *testing.T) {
 	}
 }
 
-func FuzzLine(f *testing.F) {
-	for line := range lines {
-		f.Add([]byte(line), "İ\xff(")
-	}
-	f.Fuzz(func(t *testing.T, line []byte, query string) {
-		text := Clean(line)
-		if !utf8.ValidString(text) {
-			t.Errorf("Clean(%q) = %q, which is no UTF-8", line, text)
-		}
+func FuzzQuery(f *testing.F) {
+	f.Add("a İ( b", "İ\xff(")
+	f.Fuzz(func(t *testing.T, text, query string) {
+		text = strings.ToValidUTF8(text, "\uFFFD")
 		for _, at := range NewQuery(query).Find(text) {
 			if found := text[at[0]:at[1]]; !strings.EqualFold(found, strings.ToValidUTF8(query, "\uFFFD")) {
 				t.Errorf("the query %q finds %q", query, found)

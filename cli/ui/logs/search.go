@@ -3,6 +3,8 @@ package logs
 import (
 	"regexp"
 	"strings"
+
+	agentlogs "github.com/skep-project/skep/agent/logs"
 )
 
 const (
@@ -13,18 +15,25 @@ const (
 )
 
 // A Query selects the lines that contain a text, whatever the case. The zero value selects all.
-type Query struct{ pattern *regexp.Regexp }
+type Query struct {
+	text    string
+	pattern *regexp.Regexp
+}
 
 // NewQuery returns the query for a text.
 func NewQuery(text string) Query {
 	if text == "" {
 		return Query{}
 	}
-	return Query{regexp.MustCompile("(?i)" + regexp.QuoteMeta(strings.ToValidUTF8(text, "\uFFFD")))}
+	text = strings.ToValidUTF8(text, "\uFFFD")
+	return Query{text, regexp.MustCompile("(?i)" + regexp.QuoteMeta(text))}
 }
 
 // Matches reports whether q selects a line.
-func (q Query) Matches(l Line) bool { return q.pattern == nil || q.pattern.MatchString(l.Text) }
+func (q Query) Matches(l Line) bool {
+	match := agentlogs.NewMatch(q.text)
+	return match.Selects([]byte(l.Text)) || match.Selects(l.written)
+}
 
 // Find returns the beginning and the end of each occurrence in a text.
 func (q Query) Find(text string) [][]int {

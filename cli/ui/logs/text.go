@@ -1,49 +1,6 @@
 package logs
 
-import (
-	"encoding/json"
-	"maps"
-	"regexp"
-	"slices"
-	"strings"
-)
-
-// colours matches the sequences with which programs colour their output.
-var colours = regexp.MustCompile("\x1b\\[[0-9;]*[A-Za-z]")
-
-// Clean returns a line as valid UTF-8 without colour codes. Of a JSON object with a message, it returns the message
-// and then key=value for each other field.
-func Clean(line []byte) string {
-	text := strings.TrimRight(strings.ToValidUTF8(string(line), "\uFFFD"), "\r")
-	if strings.Contains(text, "\x1b") {
-		text = colours.ReplaceAllString(text, "")
-	}
-	var fields map[string]json.RawMessage
-	if !strings.HasPrefix(text, "{") || json.Unmarshal([]byte(text), &fields) != nil {
-		return text
-	}
-	for _, key := range []string{"msg", "message"} {
-		var message string
-		if json.Unmarshal(fields[key], &message) == nil && message != "" {
-			delete(fields, key)
-			return strings.ReplaceAll(message, "\n", `\n`) + pairs(fields)
-		}
-	}
-	return text
-}
-
-// pairs formats fields as " key=value", sorted. A string without spaces loses its quotes.
-func pairs(fields map[string]json.RawMessage) string {
-	var b strings.Builder
-	for _, key := range slices.Sorted(maps.Keys(fields)) {
-		value := string(fields[key])
-		if len(value) > len(`""`) && value[0] == '"' && !strings.ContainsAny(value, ` \`) {
-			value = strings.Trim(value, `"`)
-		}
-		b.WriteString(" " + strings.ReplaceAll(key, "\n", `\n`) + "=" + value)
-	}
-	return b.String()
-}
+import "regexp"
 
 var errorWords = regexp.MustCompile(`(?i)\b(error|fatal|panic)\b`)
 

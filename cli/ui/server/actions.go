@@ -10,6 +10,7 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -53,14 +54,22 @@ func (s *Server) action(find finder, next func(http.ResponseWriter, *http.Reques
 	}
 }
 
-// offer shows the form of an action.
+// offer shows the form of an action. The script asks again with the parameter "number" while the user types.
 func (s *Server) offer(w http.ResponseWriter, r *http.Request, req view.Request, o view.Offer) {
+	if n, err := strconv.ParseUint(req.Query.Get("number"), 10, 64); err == nil {
+		o.Target.Number = &n
+	}
 	write(w, r, s.form(r, req, o))
 }
 
+// planTime limits how long a form waits for the effects that the managers find.
+const planTime = 3 * time.Second
+
 func (s *Server) form(r *http.Request, req view.Request, o view.Offer) *view.Page {
+	ctx, stop := context.WithTimeout(r.Context(), planTime)
+	defer stop()
 	var err error
-	if o.Plan, err = o.Action.Plan(r.Context(), s.Control, o.Target); err != nil {
+	if o.Plan, err = o.Action.Plan(ctx, s.Control, o.Target); err != nil {
 		o.Plan, o.Problem = action.Plan{Question: "The effects are not known."}, problem(err)
 	}
 	o.RequestID = conn.RequestID()

@@ -161,3 +161,22 @@ func FuzzForm(f *testing.F) {
 		}
 	})
 }
+
+func TestAFormShowsWhatTheManagersWouldDo(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		if page := s.get("/services/shop_web/scale?number=40"); !strings.Contains(page, "shop_web.40 waits") || !strings.Contains(page, "scale shop_web=40") {
+			t.Errorf("the form for 40 tasks lacks their preview:\n%s", page)
+		}
+		const guess, known = "if there is room", "shop_web.3 starts on w02."
+		if page := s.get("/nodes/w01/drain"); !strings.Contains(page, guess) {
+			t.Errorf("with an older manager, the form lacks %q:\n%s", guess, page)
+		}
+		s.swarm.Edit(func(s *uitest.Swarm) { s.NodeEffects = []*controlv1.Effect{{Text: known}} })
+		if page := s.get("/nodes/w01/drain"); strings.Contains(page, guess) || !strings.Contains(page, known) {
+			t.Errorf("the form lacks %q, or still guesses:\n%s", known, page)
+		}
+		if got := s.changes(); len(got) > 0 {
+			t.Errorf("the forms have made the changes %v", got)
+		}
+	})
+}

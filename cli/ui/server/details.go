@@ -1,7 +1,9 @@
 package server
 
 import (
+	"bytes"
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -26,11 +28,18 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 	var asking sync.WaitGroup
 	asking.Go(func() { d.Findings = explain(ctx, api, v.ID()) })
 	if failing := v.In(state.Failing); len(failing) > 0 {
-		reader := logs.NewReader([]string{formatter.ID(failing[0].Failure.GetTask().GetId())}, 0, lastOutputLines)
+		slot := failing[max(0, slices.IndexFunc(failing, isFirstFinding))]
+		reader := logs.NewReader([]string{formatter.ID(slot.Failure.GetTask().GetId())}, logs.Query{}, 0, lastOutputLines)
 		_, _ = reader.Read(ctx, api, func(lines []logs.Line) { d.LastOutput = append(d.LastOutput, lines...) })
 	}
 	asking.Wait()
 	return d
+}
+
+// isFirstFinding reports whether the likeliest cause of the trouble of a service is about a slot.
+func isFirstFinding(t *state.Slot) bool {
+	findings := t.Service.Findings
+	return len(findings) > 0 && slices.ContainsFunc(findings[0].GetTasks(), func(id []byte) bool { return bytes.Equal(id, t.Task.GetTask().GetId()) })
 }
 
 func nodeDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {

@@ -30,7 +30,7 @@ func (s *Server) readOutput(ctx context.Context, rt route, req view.Request) (ou
 	}
 	ctx, stop := context.WithTimeout(ctx, rt.patience)
 	defer stop()
-	reader := logs.NewReader(scope.Refs, since, scope.Tail)
+	reader := logs.NewReader(scope.Refs, scope.Query, since, scope.Tail)
 	err := s.Watcher.Call(ctx, func(ctx context.Context, api controlv1.ControlClient) (err error) {
 		out.Warnings, err = reader.Read(ctx, api, out.Add)
 		return err

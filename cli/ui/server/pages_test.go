@@ -231,3 +231,37 @@ func checkMarkup(t *testing.T, page string) {
 		t.Errorf("the page has invalid or control characters: %q", page)
 	}
 }
+
+func TestASearchSaysIfANodeHasSentOnlyItsLastLines(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		for _, want := range []string{"The nodes have searched the lines of shop", "at most the last"} {
+			if page := s.get("/logs?in=shop&q=10277"); !strings.Contains(page, want) || !strings.Contains(page, "The only match") {
+				t.Errorf("the page lacks %q, or the match:\n%s", want, page)
+			}
+			s.swarm.Edit(func(s *uitest.Swarm) { s.NoSearch = true })
+		}
+	})
+}
+
+func TestAStoredFailureIsShownOnceAndWithoutItsEvents(t *testing.T) {
+	serve(t, uitest.Healthy, func(s *site) {
+		const week = 7 * 24 * time.Hour
+		failure := func(name string, age time.Duration) *modelv1.NodeFailure {
+			return &modelv1.NodeFailure{
+				Meta: &modelv1.Meta{CreatedAt: uitest.Ago(age)}, Node: uitest.ID(name), Name: name, Reason: "no heartbeat from " + name,
+				LostAt: uitest.Ago(age + 10*time.Second), Tasks: 3, ReplacedAt: uitest.Ago(age - 2*time.Second),
+			}
+		}
+		s.swarm.Edit(func(s *uitest.Swarm) {
+			s.NodeFailures = []*modelv1.NodeFailure{failure("w02", time.Minute), failure("gone", week)}
+			s.Event(uitest.Ago(time.Minute), "node", "down", "w02", "no heartbeat from w02")
+		})
+		time.Sleep(10 * time.Second)
+		page := s.get("/events")
+		for text, want := range map[string]int{"No heartbeat from w02": 1, "No heartbeat from gone": 1, "22 Feb 2026": 1, "3 tasks ran elsewhere after 12.0 s": 2} {
+			if got := strings.Count(page, text); got != want {
+				t.Errorf("the page has %q %d times, want %d", text, got, want)
+			}
+		}
+	})
+}

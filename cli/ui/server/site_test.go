@@ -32,7 +32,7 @@ func serve(t *testing.T, build func() *uitest.Swarm, test func(*site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		swarm := build()
-		watcher := state.NewWatcher(swarm.List, true)
+		watcher := state.NewWatcher(swarm.List)
 		defer watcher.View()()
 		var running sync.WaitGroup
 		running.Go(func() { watcher.Run(t.Context()) })

@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/skep-project/skep/manager/audit"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -27,8 +25,11 @@ type Event struct {
 	// Index and At are the index and the time of the log entry.
 	Index uint64
 	At    int64
-	// By is the user who asked for the change. It is known only to admins.
-	By string
+}
+
+// User returns the name of the user who asked for the change, or "". Only admins get it.
+func (e Event) User() string {
+	return strings.Replace(strings.TrimPrefix(e.GetBy(), "user:"), "uid:0", "root", 1)
 }
 
 // Is reports whether the event has the type and one of the actions.
@@ -79,35 +80,6 @@ func readEvents(ctx context.Context, api controlv1.ControlClient, req *controlv1
 		}
 		return nil
 	})
-}
-
-// readPeople calls add with the users who changed services and nodes, by log index, until the stream ends. It updates
-// req, so that another manager can continue.
-func readPeople(ctx context.Context, api controlv1.ControlClient, req *controlv1.ReadAuditRequest, add func(map[uint64]string)) error {
-	return Receive(ctx, api.ReadAudit, req, func(m *controlv1.ReadAuditResponse) error {
-		people := map[uint64]string{}
-		for _, line := range m.GetLines() {
-			r, err := audit.Parse(line)
-			if err != nil {
-				return err
-			}
-			if name, isUser := strings.CutPrefix(r.Who, "user:"); isUser {
-				people[r.Index] = strings.Replace(name, "uid:0", "root", 1)
-			}
-		}
-		add(people)
-		req.After = max(req.GetAfter(), m.GetAt())
-		return nil
-	})
-}
-
-// addPeople records the callers of log entries. It keeps the newest maxEvents.
-func (f *facts) addPeople(people map[uint64]string) {
-	maps.Copy(people, f.people)
-	for _, index := range slices.Sorted(maps.Keys(people))[:max(0, len(people)-maxEvents)] {
-		delete(people, index)
-	}
-	f.people = people
 }
 
 // Receive opens a stream and calls handle for each message. It returns nil if the manager ends the stream.

@@ -19,8 +19,6 @@ const (
 	maxExplained = 5
 	// explainTime limits a call of Explain, and a list with pulls.
 	explainTime = 5 * time.Second
-	// sampleTime is how long the stream of usage stays open. A node sends values at once, and then every second.
-	sampleTime = 1500 * time.Millisecond
 )
 
 // readFindings returns the findings of the first services with trouble, by their ids.
@@ -65,44 +63,4 @@ func readPulls(ctx context.Context, api controlv1.ControlClient, s *Swarm) map[s
 		pulls[string(t.GetTask().GetId())] = t.GetPull()
 	}
 	return pulls
-}
-
-// A meter turns the counters of tasks into their usage since the last sample.
-type meter struct {
-	last map[string]*controlv1.TaskUsage // by task id
-}
-
-// sample returns the usage of all tasks, by their ids. A stream that stayed open would cost the manager a message for
-// each node and second.
-func (m *meter) sample(ctx context.Context, api controlv1.ControlClient) map[string]Usage {
-	ctx, stop := context.WithTimeout(ctx, sampleTime)
-	defer stop()
-	oldest, newest := map[string]*controlv1.TaskUsage{}, map[string]*controlv1.TaskUsage{}
-	_ = Receive(ctx, api.WatchStats, &controlv1.WatchStatsRequest{}, func(resp *controlv1.WatchStatsResponse) error {
-		for _, u := range resp.GetTasks() {
-			id := string(u.GetTask())
-			if newest[id] = u; oldest[id] == nil {
-				oldest[id] = u
-			}
-		}
-		return nil
-	})
-	usage := make(map[string]Usage, len(newest))
-	for id, to := range newest {
-		from := oldest[id]
-		if before := m.last[id]; before != nil && before.GetAt() < from.GetAt() {
-			from = before
-		}
-		usage[id] = usageBetween(from, to)
-	}
-	m.last = newest
-	return usage
-}
-
-func usageBetween(from, to *controlv1.TaskUsage) Usage {
-	u := Usage{Memory: to.GetMemory()}
-	if to.GetAt() > from.GetAt() && to.GetCpu() >= from.GetCpu() {
-		u.CPUs = float64(to.GetCpu()-from.GetCpu()) / float64(to.GetAt()-from.GetAt())
-	}
-	return u
 }

@@ -44,7 +44,9 @@ type Node struct {
 	Unreachable bool
 	// Slots are those whose current task is on the node.
 	Slots []*Slot
+	// Usage is what its tasks use. Host is nil if the node has not reported what all its programs use.
 	Usage Usage
+	Host  *HostUsage
 }
 
 // Status returns what the leader has recorded about the node.
@@ -82,7 +84,7 @@ func (s *Swarm) addNodes(f *facts) {
 	for _, v := range f.nodes {
 		node := v.GetNode()
 		n := &Node{NodeView: v, Name: cmp.Or(node.GetSpec().GetName(), node.GetDescription().GetHostname(), formatter.ShortID(node.GetId()))}
-		n.Unreachable = unreachable(v.GetManager(), f)
+		n.Unreachable, n.Host = unreachable(v.GetManager(), f), f.hostUsage[string(node.GetId())]
 		n.Presence = presence(n, s.AsOf)
 		s.Nodes, s.nodes[string(node.GetId())] = append(s.Nodes, n), n
 		uses[n.Name]++

@@ -16,7 +16,7 @@ type Recovery struct {
 	Node *Node
 	// LostAt is the time of the last contact with the node.
 	LostAt int64
-	// Down is when the leader gave the node up. It is 0 before that, and if the event is missing.
+	// Down is when the leader gave the node up. It is 0 before that, and if it is not known.
 	Down time.Duration
 	// Moves has an entry for each slot that had its task on the node, the first to run again first.
 	Moves []Move
@@ -49,6 +49,11 @@ func (s *Swarm) Recovery(n *Node) *Recovery {
 	r := &Recovery{Node: n, LostAt: n.Status().GetLostSince()}
 	if r.LostAt == 0 {
 		return r
+	}
+	for _, f := range s.NodeFailures {
+		if bytes.Equal(f.GetNode(), n.GetNode().GetId()) && f.GetLostAt() == r.LostAt {
+			r.Down = time.Duration(f.GetMeta().GetCreatedAt() - r.LostAt)
+		}
 	}
 	for _, e := range s.Events {
 		if e.Is("node", "down") && bytes.Equal(e.GetId(), n.GetNode().GetId()) && e.At >= r.LostAt {

@@ -21,14 +21,11 @@ const (
 	listsPause = 30 * time.Second
 	// listPausePerTask is the pause after a list for each task that it contained.
 	listPausePerTask = time.Millisecond
-	// usagePause and usagePausePerTask together are the pause between two samples of usage.
-	usagePause        = 3500 * time.Millisecond
-	usagePausePerTask = 10 * time.Millisecond
 	// explainPause is the pause between two reads of findings, and pullsPause that of pulls.
 	explainPause = 5 * time.Second
 	pullsPause   = 2 * time.Second
-	// auditPause is the pause after the stream of the audit trail has ended. The trail records each new one.
-	auditPause = time.Minute
+	// failuresPause is the pause between two lists of the failures of nodes.
+	failuresPause = 5 * time.Second
 	// listTime limits a read of the lists.
 	listTime = 30 * time.Second
 )
@@ -37,15 +34,14 @@ const (
 // from that manager, and start again when it changes.
 type session struct {
 	managers Managers
-	admin    bool
 
 	// Each channel wakes a loop.
 	changed, nodesChanged, listsChanged, troubleChanged chan struct{}
 
-	// These fields belong to one loop each, and continue at the next manager.
+	// events belongs to one loop, and continues at the next manager.
 	events *controlv1.WatchEventsRequest
-	audit  *controlv1.ReadAuditRequest
-	meter  meter
+
+	meter meter
 
 	mu       sync.Mutex // guards the fields below
 	facts    facts
@@ -62,9 +58,9 @@ type source struct {
 	left context.Context //nolint:containedctx // it ends the calls of other goroutines
 }
 
-func newSession(managers Managers, admin bool) *session {
+func newSession(managers Managers) *session {
 	signal := func() chan struct{} { return make(chan struct{}, 1) }
-	return &session{managers: managers, admin: admin, changed: signal(), nodesChanged: signal(), listsChanged: signal(), troubleChanged: signal()}
+	return &session{managers: managers, changed: signal(), nodesChanged: signal(), listsChanged: signal(), troubleChanged: signal()}
 }
 
 // update changes the facts.
@@ -126,13 +122,10 @@ func (s *session) follow(ctx context.Context, m conn.Manager) (leave func()) {
 		if s.events == nil {
 			f.eventsSince = f.now() - int64(EventAge)
 			s.events = &controlv1.WatchEventsRequest{Since: f.eventsSince, Filter: &controlv1.EventFilter{All: true}}
-			s.audit = &controlv1.ReadAuditRequest{Since: f.eventsSince, Tail: maxEvents, Follow: true, Filter: &controlv1.AuditFilter{
-				Did: []string{"CreateService", "UpdateService", "RemoveService", "BalanceServices", "UpdateNode", "RemoveNode", "UpdateCluster"}, Results: []string{"done"},
-			}}
 		}
 	})
 	var loops sync.WaitGroup
-	for _, loop := range []func(context.Context, controlv1.ControlClient){s.keepLists, s.keepEvents, s.keepUsage, s.keepFindings, s.keepPulls, s.keepPeople} {
+	for _, loop := range []func(context.Context, controlv1.ControlClient){s.keepLists, s.keepEvents, s.readUsage, s.keepUsage, s.keepFindings, s.keepPulls, s.keepFailures} {
 		loops.Go(func() { loop(ctx, m.API) })
 	}
 	return func() { cancel(); loops.Wait() }
@@ -236,21 +229,6 @@ func (s *session) markOutdated(e Event) {
 	}
 }
 
-func (s *session) keepUsage(ctx context.Context, api controlv1.ControlClient) {
-	for {
-		usage := s.meter.sample(ctx, api)
-		if ctx.Err() != nil {
-			return
-		}
-		s.update(func(f *facts) {
-			if f.contact == Live || len(usage) > 0 {
-				f.usage = usage
-			}
-		})
-		wait.Sleep(ctx, usagePause+time.Duration(len(usage))*usagePausePerTask)
-	}
-}
-
 // keepFindings asks at once when a service gets into trouble, and then at a slow pace.
 func (s *session) keepFindings(ctx context.Context, api controlv1.ControlClient) {
 	for shortest := time.Duration(0); pause(ctx, shortest, explainPause, s.troubleChanged); {
@@ -272,10 +250,10 @@ func (s *session) keepPulls(ctx context.Context, api controlv1.ControlClient) {
 	}
 }
 
-func (s *session) keepPeople(ctx context.Context, api controlv1.ControlClient) {
-	for ok := s.admin; ok; ok = wait.Sleep(ctx, auditPause) {
-		_ = readPeople(ctx, api, s.audit, func(people map[uint64]string) { // events are shown without names
-			s.update(func(f *facts) { f.addPeople(people) })
-		})
+func (s *session) keepFailures(ctx context.Context, api controlv1.ControlClient) {
+	for ok := true; ok; ok = wait.Sleep(ctx, failuresPause) {
+		if resp, err := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}); err == nil { // otherwise the events must do
+			s.update(func(f *facts) { f.nodeFailures = resp.GetFailures() })
+		}
 	}
 }

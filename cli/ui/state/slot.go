@@ -52,6 +52,8 @@ type Slot struct {
 	Phase Phase
 	// Failure is the last task that failed, if the phase is Failing.
 	Failure *controlv1.TaskView
+	// Wait is the time for which the slot still gets no next task, or 0.
+	Wait time.Duration
 	// Pull is the progress of the image pull, or nil.
 	Pull  *modelv1.PullProgress
 	Usage Usage
@@ -106,7 +108,7 @@ func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 	for _, t := range slots {
 		t.Task = t.Tasks[max(0, slices.IndexFunc(t.Tasks, holdsSlot))]
 		t.Node = s.NodeByID(t.Task.GetTask().GetNode())
-		t.Phase = t.phase(s.AsOf)
+		t.Phase, t.Wait = t.phase(s.AsOf), time.Duration(max(0, t.Task.GetNextAt()-s.AsOf))
 	}
 	slots = slices.DeleteFunc(slots, (*Slot).abandoned)
 	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })

@@ -60,6 +60,8 @@ type Swarm struct {
 	// Events are those of the last day, oldest first. Events before EventsSince can be missing.
 	Events      []Event
 	EventsSince int64
+	// NodeFailures are those that the managers have stored, the newest first. Older versions store none.
+	NodeFailures []*modelv1.NodeFailure
 
 	nodes    map[string]*Node    // by id
 	services map[string]*Service // by name
@@ -90,12 +92,13 @@ type facts struct {
 	clock    int64         // of the answering manager
 	nodes    []*controlv1.NodeView
 	lists
-	events      []Event
-	eventsSince int64
-	people      map[uint64]string                // callers by log index
-	usage       map[string]Usage                 // by task id
-	pulls       map[string]*modelv1.PullProgress // by task id
-	findings    map[string][]*controlv1.Finding  // by service id
+	events       []Event
+	eventsSince  int64
+	nodeFailures []*modelv1.NodeFailure
+	hostUsage    map[string]*HostUsage            // by node id
+	usage        map[string]Usage                 // by task id
+	pulls        map[string]*modelv1.PullProgress // by task id
+	findings     map[string][]*controlv1.Finding  // by service id
 }
 
 // now returns the log time of the last answer.
@@ -105,11 +108,8 @@ func (f *facts) now() int64 { return f.clock + f.logTimeAhead }
 func newSwarm(f *facts) *Swarm {
 	s := &Swarm{
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
-		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clone(f.events), EventsSince: f.eventsSince,
+		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
 		nodes: map[string]*Node{}, services: map[string]*Service{},
-	}
-	for i, e := range s.Events {
-		s.Events[i].By = f.people[e.Index]
 	}
 	s.addNodes(f)
 	s.addServices(f)

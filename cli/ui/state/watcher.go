@@ -23,7 +23,6 @@ const (
 // A Watcher keeps a Swarm current while it has viewers. Its calls do not depend on their number.
 type Watcher struct {
 	managers Managers
-	admin    bool
 	came     chan struct{} // wakes Run
 
 	mu       sync.Mutex // guards the fields below
@@ -34,9 +33,9 @@ type Watcher struct {
 	replaced chan struct{} // closed when swarm changes
 }
 
-// NewWatcher returns a watcher. If admin is true, it reads the names for Event.By from the audit trail.
-func NewWatcher(managers Managers, admin bool) *Watcher {
-	return &Watcher{managers: managers, admin: admin, came: make(chan struct{}, 1), lastLeft: time.Now(), replaced: make(chan struct{})}
+// NewWatcher returns a watcher.
+func NewWatcher(managers Managers) *Watcher {
+	return &Watcher{managers: managers, came: make(chan struct{}, 1), lastLeft: time.Now(), replaced: make(chan struct{})}
 }
 
 // Run reads the swarm until ctx ends, or until there has been no viewer for EndAfter.
@@ -58,7 +57,7 @@ func (w *Watcher) watch(ctx context.Context) {
 	defer running.Wait()
 	ctx, stop := context.WithCancel(rpc.Stale(ctx))
 	defer stop()
-	s := newSession(w.managers, w.admin)
+	s := newSession(w.managers)
 	running.Go(func() { s.run(ctx) })
 	defer w.publish(nil, nil)
 	for w.alone() < RestAfter && pause(ctx, publishPause, nodesPause, s.changed) {

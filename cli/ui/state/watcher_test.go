@@ -28,7 +28,7 @@ type viewer struct {
 func watch(t *testing.T, swarm func() *uitest.Swarm, test func(*viewer)) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &viewer{T: t, swarm: swarm(), ended: make(chan struct{})}
-		v.Watcher = state.NewWatcher(v.swarm.List, true)
+		v.Watcher = state.NewWatcher(v.swarm.List)
 		v.leave = v.View()
 		go func() { defer close(v.ended); v.Watcher.Run(t.Context()) }()
 		t.Cleanup(func() { <-v.ended })

@@ -212,31 +212,9 @@ func because(text string, e state.Event) string {
 	return text + ": " + strings.TrimPrefix(e.GetReason(), "task: ")
 }
 
-// A NodeFailure is a time in which a node was down. Its event is the beginning.
-type NodeFailure struct {
-	state.Event
-	Name string
-	// BackAt is 0 if the node has not returned.
-	BackAt int64
-}
-
-// NodeFailures returns the failures of nodes in the events, the newest first.
-func NodeFailures(s *state.Swarm) (failures []NodeFailure) {
-	back := map[string]int64{} // the next return of each node
-	for _, e := range slices.Backward(s.Events) {
-		switch id := string(e.GetId()); {
-		case e.Is("node", "ready"):
-			back[id] = e.At
-		case e.Is("node", "down"):
-			failures = append(failures, NodeFailure{Event: e, Name: e.GetName(), BackAt: back[id]})
-		}
-	}
-	return failures
-}
-
 // Events returns the first two lines about the last day. entries are those of all events of s.
 func Events(s *state.Swarm, entries []Entry) Lines {
-	failures := NodeFailures(s)
+	failures := recentFailures(s)
 	edits := state.Where(entries, func(e Entry) bool { return e.Kind == Edit })
 	if len(failures) == 0 {
 		l := Lines{First: "No node has failed " + eventsSince(s) + ".", Second: "Nothing was changed."}
@@ -247,7 +225,7 @@ func Events(s *state.Swarm, entries []Entry) Lines {
 	}
 	f := failures[0]
 	l := Lines{First: fmt.Sprintf("%s went down at %s.", f.Name, Minute(f.At))}
-	if n := s.NodeByID(f.GetId()); f.BackAt != 0 {
+	if n := s.NodeByID(f.Node); f.BackAt != 0 {
 		l.Second = "It was back after " + Age(time.Duration(f.BackAt-f.At)) + "."
 	} else if n != nil && n.Presence == state.Down {
 		l.Second = "It is still down. " + recovery(s.Recovery(n))

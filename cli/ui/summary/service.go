@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
@@ -150,6 +151,14 @@ func Slot(t *state.Slot) string {
 		return "completed"
 	}
 	return "running"
+}
+
+// SlotWithWait is Slot, followed by the time for which the slot still gets no next task.
+func SlotWithWait(t *state.Slot) string {
+	if t.Wait < time.Second || t.Phase == state.Lost && t.Node.Presence != state.Down {
+		return Slot(t)
+	}
+	return Slot(t) + "; next task in " + Age(t.Wait)
 }
 
 // step returns how far a slot is on its way to run.

@@ -244,7 +244,7 @@ func changes(s *state.Swarm) string {
 }
 
 func lastFailure(s *state.Swarm) string {
-	failures := NodeFailures(s)
+	failures := recentFailures(s)
 	if len(failures) == 0 {
 		return ""
 	}

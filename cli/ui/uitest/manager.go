@@ -7,10 +7,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -238,43 +240,73 @@ func (m *Manager) WatchEvents(ctx context.Context, q *controlv1.WatchEventsReque
 	})
 }
 
-// ReadAudit implements the Control service.
-func (m *Manager) ReadAudit(ctx context.Context, _ *controlv1.ReadAuditRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.ReadAuditResponse], error) {
-	sent := false
-	return open(ctx, m, "ReadAudit", true, func(s *Swarm) *controlv1.ReadAuditResponse {
-		if sent {
-			return nil
-		}
-		resp := &controlv1.ReadAuditResponse{}
-		for index, name := range s.People {
-			resp.Lines = append(resp.Lines, fmt.Appendf(nil, `{"seq":1,"index":%d,"who":"user:%s","did":"UpdateService","result":"done"}`, index, name))
-		}
-		sent = true
-		return resp
+// ListNodeFailures implements the Control service.
+func (m *Manager) ListNodeFailures(ctx context.Context, _ *controlv1.ListNodeFailuresRequest, _ ...grpc.CallOption) (*controlv1.ListNodeFailuresResponse, error) {
+	return call(ctx, m, "ListNodeFailures", func(s *Swarm) *controlv1.ListNodeFailuresResponse {
+		return &controlv1.ListNodeFailuresResponse{Failures: s.NodeFailures}
 	})
 }
 
-// WatchStats implements the Control service. It sends two values of each running task, which follow from its id.
-func (m *Manager) WatchStats(ctx context.Context, _ *controlv1.WatchStatsRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.WatchStatsResponse], error) {
-	second := uint64(0)
-	return open(ctx, m, "WatchStats", false, func(s *Swarm) *controlv1.WatchStatsResponse {
-		if second++; second > 2 {
-			return nil
-		}
-		resp := &controlv1.WatchStatsResponse{}
-		for _, view := range s.Tasks {
-			if t := view.GetTask(); t.GetStatus().GetState() == taskstate.Running {
-				size := uint64(t.GetService()[0])*4 + uint64(t.GetId()[0])
-				resp.Tasks = append(resp.Tasks, &controlv1.TaskUsage{Task: t.GetId(), At: int64(second) * 1e9, Cpu: second * size * 5e5, Memory: size * 1e6})
-			}
-		}
-		return resp
+// PreviewService implements the Control service. It knows only the tasks that a greater number of replicas adds.
+func (m *Manager) PreviewService(ctx context.Context, q *controlv1.PreviewServiceRequest, _ ...grpc.CallOption) (*controlv1.PreviewServiceResponse, error) {
+	current, err := m.GetService(ctx, &controlv1.GetServiceRequest{Ref: q.GetUpdate().GetRef()})
+	resp, spec := &controlv1.PreviewServiceResponse{}, q.GetUpdate().GetSpec()
+	if replicas := spec.GetReplicated().GetReplicas(); replicas > current.GetService().GetDesired() {
+		resp.Effects = []*controlv1.Effect{{Text: fmt.Sprintf("%s.%d waits: no node has enough memory.", spec.GetName(), replicas), Problem: true}}
+	}
+	return resp, err
+}
+
+// PreviewNode implements the Control service. Without NodeEffects, it answers like an older version.
+func (m *Manager) PreviewNode(ctx context.Context, _ *controlv1.PreviewNodeRequest, _ ...grpc.CallOption) (*controlv1.PreviewNodeResponse, error) {
+	resp, err := call(ctx, m, "PreviewNode", func(s *Swarm) *controlv1.PreviewNodeResponse {
+		return &controlv1.PreviewNodeResponse{Effects: s.NodeEffects}
 	})
+	if err == nil && len(resp.GetEffects()) == 0 {
+		err = errdefs.ErrNotImplemented
+	}
+	return resp, err
+}
+
+// WatchStats implements the Control service. It sends two values of each running task and of each node, which follow from
+// their ids.
+func (m *Manager) WatchStats(ctx context.Context, _ *controlv1.WatchStatsRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.WatchStatsResponse], error) {
+	var left []*controlv1.WatchStatsResponse
+	return open(ctx, m, "WatchStats", true, func(s *Swarm) (next *controlv1.WatchStatsResponse) {
+		if left == nil {
+			left = append(s.usage(1), s.usage(2)...)
+		}
+		if len(left) > 0 {
+			next, left = left[0], left[1:]
+		}
+		return next
+	})
+}
+
+// usage returns a message for each node, with its counters after some seconds.
+func (s *Swarm) usage(seconds uint64) (all []*controlv1.WatchStatsResponse) {
+	byNode := map[string]*controlv1.WatchStatsResponse{}
+	for _, view := range s.Nodes {
+		n, size := view.GetNode(), view.GetNode().GetDescription().GetResources()
+		byNode[string(n.GetId())] = &controlv1.WatchStatsResponse{Node: &controlv1.NodeUsage{
+			Node: n.GetId(), Cpu: seconds * 2e8, CpuTotal: seconds * uint64(size.GetNanoCpus()), Memory: 9e8, MemoryTotal: uint64(size.GetMemoryBytes()),
+			Disk: 2e10 + uint64(n.GetId()[0])*2e8, DiskTotal: 16e10,
+		}}
+		all = append(all, byNode[string(n.GetId())])
+	}
+	for _, view := range s.Tasks {
+		if t := view.GetTask(); t.GetStatus().GetState() == taskstate.Running {
+			m, size := byNode[string(t.GetNode())], uint64(t.GetService()[0])*4+uint64(t.GetId()[0])
+			u := &controlv1.TaskUsage{Task: t.GetId(), At: int64(seconds) * 1e9, Cpu: seconds * size * 5e5, Memory: size * 1e6}
+			m.Tasks, m.Node.Cpu, m.Node.Memory = append(m.Tasks, u), m.GetNode().GetCpu()+u.GetCpu(), m.GetNode().GetMemory()+u.GetMemory()
+		}
+	}
+	return all
 }
 
 // ReadServiceLogs implements the Control service. It knows only ids as refs, and no tail.
 func (m *Manager) ReadServiceLogs(ctx context.Context, q *controlv1.ReadServiceLogsRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.ReadServiceLogsResponse], error) {
-	after, refs, read := map[string]int64{}, q.GetRefs(), 0
+	after, refs, match, read := map[string]int64{}, q.GetRefs(), logs.NewMatch(q.GetMatch()), 0
 	for _, p := range q.GetPositions() {
 		after[string(p.GetTask())] = p.GetAfter()
 	}
@@ -290,7 +322,7 @@ func (m *Manager) ReadServiceLogs(ctx context.Context, q *controlv1.ReadServiceL
 			}
 		}
 		for _, l := range s.Lines[read:] {
-			if id := l.GetTask(); selected[string(id)] && l.GetTime() > after[string(id)] {
+			if id := l.GetTask(); selected[string(id)] && l.GetTime() > after[string(id)] && (s.NoSearch || match.Selects(l.GetText())) {
 				resp.Lines = append(resp.Lines, l)
 			}
 		}

@@ -52,11 +52,11 @@ func Healthy() *Swarm {
 }
 
 func (s *Swarm) addQuietDay() {
-	s.People[s.Event(Ago(21*time.Hour), "node", "update", "w03", "", "availability.new", "drain")] = "ops"
-	s.People[s.Event(Ago(20*time.Hour), "node", "update", "w03", "", "availability.new", "active")] = "ops"
+	s.Event(Ago(21*time.Hour), "node", "update", "w03", "", "availability.new", "drain").By = "user:ops"
+	s.Event(Ago(20*time.Hour), "node", "update", "w03", "", "availability.new", "active").By = "user:ops"
 	s.Event(Ago(11*time.Hour+25*time.Minute), "service", "run-completed", "shop_report", "", "run", "212")
-	s.People[s.Event(Ago(5*time.Hour), "service", "update", "monitoring_grafana", "", "replicas.old", "2", "replicas.new", "1")] = "ops"
-	s.People[s.Event(Ago(2*time.Hour), "service", "update", "shop_search", "", "revision.new", "2", "image.new", image("shop_search", "1.31.0"))] = "deploy"
+	s.Event(Ago(5*time.Hour), "service", "update", "monitoring_grafana", "", "replicas.old", "2", "replicas.new", "1").By = "user:ops"
+	s.Event(Ago(2*time.Hour), "service", "update", "shop_search", "", "revision.new", "2", "image.new", image("shop_search", "1.31.0")).By = "user:deploy"
 	s.Event(Ago(2*time.Hour-48*time.Second), "service", "update-completed", "shop_search", "")
 	s.Service("shop_search").Service.Meta.UpdatedAt = Ago(2 * time.Hour)
 	for i := range 60 {
@@ -85,7 +85,7 @@ func Failing() *Swarm {
 	v.PreviousTemplate = &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: v.GetTemplate().GetContainer().GetImage()}}
 	v.Template.Container.Image, v.Service.Target, v.Service.Meta.UpdatedAt = image("shop_web", "4.19.0"), 2, Ago(58*time.Second)
 	v.Service.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: Ago(58 * time.Second)}
-	s.People[s.Event(Ago(58*time.Second), "service", "update", "shop_web", "", "revision.new", "2", "image.new", image("shop_web", "4.19.0"))] = "deploy"
+	s.Event(Ago(58*time.Second), "service", "update", "shop_web", "", "revision.new", "2", "image.new", image("shop_web", "4.19.0")).By = "user:deploy"
 	for slot := range uint64(4) {
 		s.Replace("shop_web", slot+1, fmt.Sprint("w0", slot+1), taskstate.Running, Ago(time.Duration(52-5*slot)*time.Second))
 	}
@@ -157,7 +157,7 @@ func Large() *Swarm {
 		if i%10 == 1 {
 			v.Service.Spec.Ports = []*modelv1.PublishedPort{{Published: uint32(8000 + i), Target: 80}}
 		}
-		s.People[s.Event(Ago(time.Duration(400-i)*3*time.Minute+time.Hour), "service", "update", name, "", "revision.new", "1", "image.new", v.GetTemplate().GetContainer().GetImage())] = "deploy"
+		s.Event(Ago(time.Duration(400-i)*3*time.Minute+time.Hour), "service", "update", name, "", "revision.new", "1", "image.new", v.GetTemplate().GetContainer().GetImage()).By = "user:deploy"
 	}
 	for i := range 2000 {
 		s.Log(s.Task("team40_api", uint64(1+i%160)), Ago(time.Duration(2000-i)*400*time.Millisecond), fmt.Sprintf("GET /p/%d 200 %dms request=%x", i*811, i%97, ID(fmt.Sprint(i))))

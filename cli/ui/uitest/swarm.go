@@ -40,10 +40,14 @@ type Swarm struct {
 	Secrets  []*modelv1.File
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
-	// Events has one message for each log entry, and People the callers by their indexes.
-	Events []*controlv1.WatchEventsResponse
-	People map[uint64]string
-	Lines  []*localv1.LogLine
+	// Events has one message for each log entry.
+	Events       []*controlv1.WatchEventsResponse
+	NodeFailures []*modelv1.NodeFailure
+	// Lines are the logs. With NoSearch, a search gets all of them, as from an older version.
+	Lines    []*localv1.LogLine
+	NoSearch bool
+	// NodeEffects are the answer of PreviewNode.
+	NodeEffects []*controlv1.Effect
 	// Findings are the answers of Explain, by the name of the service or node.
 	Findings map[string][]*controlv1.Finding
 	// Managers contains the hosts, in the order in which a client knows them.
@@ -99,14 +103,14 @@ func (s *Swarm) Task(service string, slot uint64) *controlv1.TaskView {
 }
 
 // Event adds a log entry with one event. attributes are pairs of names and values.
-func (s *Swarm) Event(at int64, kind, action, name, reason string, attributes ...string) (index uint64) {
+func (s *Swarm) Event(at int64, kind, action, name, reason string, attributes ...string) *controlv1.Event {
 	e := &controlv1.Event{Type: kind, Action: action, Id: ID(name), Name: name, Reason: reason, Attributes: map[string]string{}}
 	for pair := range slices.Chunk(attributes, 2) {
 		e.Attributes[pair[0]] = pair[1]
 	}
 	s.index++
 	s.Events = append(s.Events, &controlv1.WatchEventsResponse{Index: s.index, At: at, Events: []*controlv1.Event{e}, Last: true})
-	return s.index
+	return e
 }
 
 // Log adds a line of a task. The times of a task's lines must grow.

@@ -32,7 +32,7 @@ func eventRows(entries []summary.Entry) (rows []eventRow) {
 	for _, e := range entries {
 		row := eventRow{Time: summary.Clock(e.At), Who: e.Who, Text: cut(e.Text, maxEventText), Icon: entryIcons[e.Kind]}
 		if e.Kind == summary.Edit {
-			row.By = e.By
+			row.By = e.User()
 		}
 		if n := len(e.Aftermath); n > 0 {
 			row.ID, row.FoldedNote = fmt.Sprintf("e-%d-%s", e.Index, formatter.ShortID(e.GetId())), summary.Count(n, "task")+" started after it"
@@ -201,7 +201,7 @@ func (p eventsPage) selects(e summary.Entry) bool {
 	if p.Kind == "changes" && e.Kind != summary.Edit || p.Kind == "failures" && e.Kind < summary.Warning {
 		return false
 	}
-	return contains(e.Who+" "+e.Text+" "+e.By, p.Query)
+	return contains(e.Who+" "+e.Text+" "+e.User(), p.Query)
 }
 
 // contains reports whether a text contains a part, whatever the case.
@@ -212,19 +212,25 @@ func contains(text, part string) bool {
 const today = "Today"
 
 func dayName(s *state.Swarm, at int64) string {
-	if at/int64(24*time.Hour) < s.Now/int64(24*time.Hour) {
+	switch days := s.Now/int64(24*time.Hour) - at/int64(24*time.Hour); {
+	case days <= 0:
+		return today
+	case days == 1:
 		return "Yesterday"
 	}
-	return today
+	return time.Unix(0, at).UTC().Format("2 Jan 2006")
 }
 
 func failureRows(s *state.Swarm) (rows []failureRow) {
 	for _, f := range atMost(summary.NodeFailures(s), maxRows) {
-		row := failureRow{Hex: hexDown, Node: f.Name, When: dayName(s, f.At) + " " + summary.Minute(f.At), Cause: formatter.Title(cut(f.GetReason(), maxEventText)), End: "Still down"}
+		row := failureRow{Hex: hexDown, Node: f.Name, When: dayName(s, f.At) + " " + summary.Minute(f.At), Cause: formatter.Title(cut(f.Reason, maxEventText)), End: "Still down"}
 		if f.BackAt != 0 {
 			row.Hex, row.End = hexReady, "Back after "+summary.Age(time.Duration(f.BackAt-f.At))
-		} else if s.NodeByID(f.GetId()) == nil {
+		} else if s.NodeByID(f.Node) == nil {
 			row.Hex, row.End = hexOff, "Removed"
+		}
+		if f.Took > 0 {
+			row.End += ". " + formatter.Count(f.Tasks, "task") + " ran elsewhere after " + summary.Seconds(f.Took)
 		}
 		rows = append(rows, row)
 	}

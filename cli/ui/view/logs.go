@@ -23,8 +23,8 @@ const (
 	// maxLine limits the characters of a line, and maxLogText the bytes of the lines with which a page begins.
 	maxLine    = 2000
 	maxLogText = 16 << 10
-	// searchLines and plainLines are the lines that all tasks together send for a search and without one. No task
-	// sends more than maxTail. Nodes cannot search yet, so all these lines cross the network.
+	// searchLines and plainLines are the matches that all tasks together send for a search, and the lines without one.
+	// No task sends more than maxTail.
 	searchLines = 50_000
 	plainLines  = 5000
 	maxTail     = 5000
@@ -225,8 +225,7 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 	h.Second = "At most the last " + summary.Count(scope.Tail, "line") + " of each task were read."
 	if query != "" {
 		h.First = matchesSentence(out)
-		h.Second = fmt.Sprintf("%s of %s %s searched: at most the last %s of each task, from the last %s.",
-			summary.Count(out.Read, "line"), where, summary.Verb(out.Read, "was", "were"), summary.Number(scope.Tail), age)
+		h.Second = searched(scope, out, where, age)
 		if out.Matched > 1 {
 			h.Second = "The first is from " + summary.Minute(out.FirstAt) + ". " + h.Second
 		}
@@ -235,6 +234,19 @@ func logsHead(scope LogScope, out *Output, query, age string) head {
 		h.Icon, h.Second = iconWarn, h.Second+" Lines are missing: "+cut(strings.Join(out.Warnings, "; "), maxOutputLine)
 	}
 	return h
+}
+
+// searched returns which lines a search has covered.
+func searched(scope LogScope, out *Output, where, age string) string {
+	if out.Read > out.Matched { // a manager or a node of an older version has sent its last lines
+		return fmt.Sprintf("%s of %s %s searched: at most the last %s of each task, from the last %s.",
+			summary.Count(out.Read, "line"), where, summary.Verb(out.Read, "was", "were"), summary.Number(scope.Tail), age)
+	}
+	text := fmt.Sprintf("The nodes have searched the lines of %s from the last %s.", where, age)
+	if out.Matched >= scope.Tail {
+		text += " At most the last " + summary.Number(scope.Tail) + " matches of each task are counted."
+	}
+	return text
 }
 
 func matchesSentence(out *Output) string {

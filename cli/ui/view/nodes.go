@@ -38,7 +38,9 @@ func newNodeRow(s *state.Swarm, n *state.Node) nodeRow {
 		ID: "n-" + n.Ref, Name: n.Name, Path: nodePath(n), Hex: hexReady, Absent: n.Absent(), Role: role(s, n), Tasks: summary.Number(summary.TasksUp(n)),
 		Address: n.GetNode().GetDescription().GetAddress(), Labels: cut(labels(n), maxLabels),
 	}
-	row.CPU, row.Memory = shares(n.Usage, n.Capacity())
+	if row.CPU, row.Memory = shares(n.Usage, n.Capacity()); n.Host != nil {
+		row.CPU, row.Memory = percentOf(n.Host.CPU, 1), percentOf(n.Host.Memory, 1)
+	}
 	if c := n.GetNode().GetCurrent(); c != nil {
 		row.Certificate = strings.TrimPrefix(summary.CertificateEnd(s, n), "expires in ")
 	}
@@ -123,10 +125,35 @@ type nodePage struct {
 	MoreSlots   string
 	Events      []eventRow
 	Machine     []setting
-	Capacity    struct{ CPUs, Memory string }
+	Gauges      []gauge
 	Certificate *certificate
 	Links       []nodeLinkRow
 	Command     string
+}
+
+// A gauge shows how much of a resource is used.
+type gauge struct {
+	Name, Note string
+	Used       percent
+}
+
+func gauges(n *state.Node) []gauge {
+	cpu, memory := shares(n.Usage, n.Capacity())
+	cpus, bytes := fmt.Sprintf("of %g", n.Capacity().CPUs), "of "+summary.Bytes(n.Capacity().Memory)
+	switch {
+	case n.Absent():
+		return nil
+	case n.Host == nil:
+		return []gauge{{"CPU", cpus + ", by tasks", cpu}, {"Memory", bytes + ", by tasks", memory}}
+	}
+	all := []gauge{
+		{"CPU", fmt.Sprintf("%s; tasks %d %%", cpus, cpu), percentOf(n.Host.CPU, 1)},
+		{"Memory", fmt.Sprintf("%s; tasks %d %%", bytes, memory), percentOf(n.Host.Memory, 1)},
+	}
+	if n.Host.DiskSize > 0 {
+		all = append(all, gauge{"Disk", "of " + summary.Bytes(n.Host.DiskSize), percentOf(n.Host.Disk, 1)})
+	}
+	return all
 }
 
 type certificate struct {
@@ -148,9 +175,8 @@ func Node(r Request) *Page {
 	entries := state.Where(summary.History(s.Events), func(e summary.Entry) bool { return e.Node == n.Name })
 	body := nodePage{
 		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: summary.Faults(s, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
-		Machine: machine(s, n), Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
+		Gauges: gauges(n), Machine: machine(s, n), Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
 	}
-	body.Capacity.CPUs, body.Capacity.Memory = fmt.Sprintf("%g", n.Capacity().CPUs), summary.Bytes(n.Capacity().Memory)
 	body.Slots, body.MoreSlots = slotRows(s, worstSlots(n.Slots))
 	h := head{Path: []link{{Text: "Nodes", Path: "/nodes"}}, Hex: body.Hex, First: n.Name, Second: summary.Node(s, n), Actions: r.actions(action.Target{Node: n})}
 	p := r.page("node", "/nodes", n.Name, h, body)

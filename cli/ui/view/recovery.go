@@ -96,7 +96,7 @@ func (sc scale) ticks() []tick {
 }
 
 func (sc scale) row(m state.Move, lost *state.Node) recoveryRow {
-	row := recoveryRow{Slot: link{Text: m.Name(), Path: servicePath(m.Service.Name)}, Icon: slotIcon(m.Slot), Text: summary.Slot(m.Slot)}
+	row := recoveryRow{Slot: link{Text: m.Name(), Path: servicePath(m.Service.Name)}, Icon: slotIcon(m.Slot), Text: summary.SlotWithWait(m.Slot)}
 	if m.Node != lost {
 		row.To = nodeLink(m.Node)
 	}

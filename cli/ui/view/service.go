@@ -121,7 +121,7 @@ func newUpdate(s *state.Swarm, v *state.Service, slots []slotRow) *update {
 	u := &update{Note: "started " + summary.Age(s.Since(v.GetService().GetUpdate().GetStartedAt())) + " ago", Slots: slots, New: "new", Old: "old"}
 	for _, e := range slices.Backward(s.Events) {
 		if e.Is("service", "update") && e.GetName() == v.Name && e.Attribute("revision.new") != "" {
-			u.Note = strings.TrimSuffix(u.Note+" by "+e.By, " by ")
+			u.Note = strings.TrimSuffix(u.Note+" by "+e.User(), " by ")
 			break
 		}
 	}
@@ -151,7 +151,7 @@ func slotRows(s *state.Swarm, slots []*state.Slot) (rows []slotRow, more string)
 func newSlotRow(s *state.Swarm, t *state.Slot) slotRow {
 	row := slotRow{
 		Label: t.Label, Name: t.Name(), Path: servicePath(t.Service.Name), Icon: slotIcon(t), Old: t.Phase == state.Outdated,
-		Text: formatter.Title(cut(summary.Slot(t), maxOutputLine)), Node: nodeLink(t.Node), Version: summary.Version(t.Task.GetImage()),
+		Text: formatter.Title(cut(summary.SlotWithWait(t), maxOutputLine)), Node: nodeLink(t.Node), Version: summary.Version(t.Task.GetImage()),
 		CPUs: cpus(t.Usage, 2), Memory: summary.Bytes(t.Usage.Memory), Since: summary.Age(s.Since(t.ChangedAt())),
 	}
 	if t.Phase == state.Lost {

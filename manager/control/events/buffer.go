@@ -121,7 +121,7 @@ func (c *Buffer) wake() {
 // size returns the approximate memory use of e in bytes.
 func (e *Entry) size() int {
 	v := e.Event
-	n := 300 + len(v.GetName()) + len(v.GetReason())
+	n := 300 + len(v.GetName()) + len(v.GetReason()) + len(v.GetBy())
 	for k, a := range v.GetAttributes() {
 		n += 64 + len(k) + len(a)
 	}

@@ -49,6 +49,8 @@ type eventBuilder struct {
 	index         uint64
 	at            int64
 	out           []bufferedEvent
+	// by is the user who has asked for the current change, or "".
+	by string
 	// lastDetails caches the last value, because most tasks of an index belong to one
 	// service.
 	lastDetails *taskDetails
@@ -59,6 +61,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 	s := &eventBuilder{before: before, after: after, index: after.Index(), at: after.LogTime().UnixNano()}
 	seen := make(map[id.ID]bool, len(changes)) // an object that changed twice gets one event for both changes
 	for _, c := range changes {
+		s.by = userOf(c.Initiator)
 		switch c.Kind {
 		case store.KindNote:
 			s.note(c.Note)
@@ -101,12 +104,20 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 	return s.out
 }
 
+// userOf returns the name of an initiator, or "" if it is a node or the swarm.
+func userOf(i *logv1.Initiator) string {
+	if !strings.HasPrefix(i.GetWho(), "user:") {
+		return ""
+	}
+	return cut(i.GetWho(), maxAttribute)
+}
+
 // add completes and appends an event for the object in e.
 func (s *eventBuilder) add(e Entry, action, reason string, attributes map[string]string) {
 	for k, v := range attributes {
 		attributes[k] = cut(v, maxAttribute)
 	}
-	e.Event.Action, e.Event.Reason, e.Event.Attributes = action, oneLine(reason), attributes
+	e.Event.Action, e.Event.Reason, e.Event.Attributes, e.Event.By = action, oneLine(reason), attributes, s.by
 	s.out = append(s.out, bufferedEvent{index: s.index, at: s.at, entry: &e})
 }
 

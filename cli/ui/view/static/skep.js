@@ -86,15 +86,20 @@ document.addEventListener("click", e => {
   else if ("follow" in t.dataset) { t.ariaPressed = t.ariaPressed !== "true"; if (t.ariaPressed === "true") log.scrollTop = log.scrollHeight; }
 });
 
-// Each action is a page. Its form is shown here as a dialog, and its command follows the number in it.
+// Each action is a page. Its form is shown here as a dialog, and its command and effects follow the number in it.
+const load = async url => new DOMParser().parseFromString(await (await fetch(url)).text(), "text/html");
 async function ask(url) {
-  const page = new DOMParser().parseFromString(await (await fetch(url)).text(), "text/html");
-  $("#action").replaceChildren(document.adoptNode($("#form", page)));
+  $("#action").replaceChildren(document.adoptNode($("#form", await load(url))));
   $("#action").showModal();
 }
 document.addEventListener("input", e => {
   const command = e.target.name === "number" && $(".cmd code", e.target.form);
-  if (command) command.textContent = command.textContent.replace(/\d*$/, e.target.value);
+  if (!command) return;
+  const { form, value } = e.target;
+  command.textContent = command.textContent.replace(/\d*$/, value);
+  load(`${form.action}?number=${encodeURIComponent(value)}`).then(page => {
+    if (e.target.value === value) $(".effects", form).replaceChildren(...$(".effects", page).children);
+  }).catch(() => $(".effects", form).replaceChildren());
 });
 
 async function copy(text, button) {

@@ -2674,6 +2674,326 @@ func (x *UpdateNodeResponse) GetUnchanged() bool {
 	return false
 }
 
+type PreviewNodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ref           string                 `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	Availability  v1.Availability        `protobuf:"varint,2,opt,name=availability,proto3,enum=skep.model.v1.Availability" json:"availability,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewNodeRequest) Reset() {
+	*x = PreviewNodeRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewNodeRequest) ProtoMessage() {}
+
+func (x *PreviewNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewNodeRequest.ProtoReflect.Descriptor instead.
+func (*PreviewNodeRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *PreviewNodeRequest) GetRef() string {
+	if x != nil {
+		return x.Ref
+	}
+	return ""
+}
+
+func (x *PreviewNodeRequest) GetAvailability() v1.Availability {
+	if x != nil {
+		return x.Availability
+	}
+	return v1.Availability(0)
+}
+
+type PreviewNodeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Effects       []*Effect              `protobuf:"bytes,1,rep,name=effects,proto3" json:"effects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewNodeResponse) Reset() {
+	*x = PreviewNodeResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewNodeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewNodeResponse) ProtoMessage() {}
+
+func (x *PreviewNodeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewNodeResponse.ProtoReflect.Descriptor instead.
+func (*PreviewNodeResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *PreviewNodeResponse) GetEffects() []*Effect {
+	if x != nil {
+		return x.Effects
+	}
+	return nil
+}
+
+type PreviewServiceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its request_id is ignored.
+	Update        *UpdateServiceRequest `protobuf:"bytes,1,opt,name=update,proto3" json:"update,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewServiceRequest) Reset() {
+	*x = PreviewServiceRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewServiceRequest) ProtoMessage() {}
+
+func (x *PreviewServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewServiceRequest.ProtoReflect.Descriptor instead.
+func (*PreviewServiceRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *PreviewServiceRequest) GetUpdate() *UpdateServiceRequest {
+	if x != nil {
+		return x.Update
+	}
+	return nil
+}
+
+type PreviewServiceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Effects       []*Effect              `protobuf:"bytes,1,rep,name=effects,proto3" json:"effects,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PreviewServiceResponse) Reset() {
+	*x = PreviewServiceResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PreviewServiceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PreviewServiceResponse) ProtoMessage() {}
+
+func (x *PreviewServiceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PreviewServiceResponse.ProtoReflect.Descriptor instead.
+func (*PreviewServiceResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *PreviewServiceResponse) GetEffects() []*Effect {
+	if x != nil {
+		return x.Effects
+	}
+	return nil
+}
+
+// Effect is what the first step of a change would do to some tasks. Empty list: no task would start or stop.
+type Effect struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One sentence, for example "web.3 and web.4 start on dev02."
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// The tasks would not run.
+	Problem       bool `protobuf:"varint,2,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Effect) Reset() {
+	*x = Effect{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Effect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Effect) ProtoMessage() {}
+
+func (x *Effect) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Effect.ProtoReflect.Descriptor instead.
+func (*Effect) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *Effect) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Effect) GetProblem() bool {
+	if x != nil {
+		return x.Problem
+	}
+	return false
+}
+
+type ListNodeFailuresRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListNodeFailuresRequest) Reset() {
+	*x = ListNodeFailuresRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListNodeFailuresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListNodeFailuresRequest) ProtoMessage() {}
+
+func (x *ListNodeFailuresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListNodeFailuresRequest.ProtoReflect.Descriptor instead.
+func (*ListNodeFailuresRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{43}
+}
+
+type ListNodeFailuresResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Failures      []*v1.NodeFailure      `protobuf:"bytes,1,rep,name=failures,proto3" json:"failures,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListNodeFailuresResponse) Reset() {
+	*x = ListNodeFailuresResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListNodeFailuresResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListNodeFailuresResponse) ProtoMessage() {}
+
+func (x *ListNodeFailuresResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListNodeFailuresResponse.ProtoReflect.Descriptor instead.
+func (*ListNodeFailuresResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ListNodeFailuresResponse) GetFailures() []*v1.NodeFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
 type RemoveNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	RequestId     []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -2685,7 +3005,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	mi := &file_skep_control_v1_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2697,7 +3017,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[38]
+	mi := &file_skep_control_v1_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2710,7 +3030,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{38}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RemoveNodeRequest) GetRequestId() []byte {
@@ -2744,7 +3064,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	mi := &file_skep_control_v1_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2756,7 +3076,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[39]
+	mi := &file_skep_control_v1_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2769,7 +3089,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{39}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RemoveNodeResponse) GetId() []byte {
@@ -2804,7 +3124,7 @@ type CreateServiceRequest struct {
 
 func (x *CreateServiceRequest) Reset() {
 	*x = CreateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	mi := &file_skep_control_v1_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2816,7 +3136,7 @@ func (x *CreateServiceRequest) String() string {
 func (*CreateServiceRequest) ProtoMessage() {}
 
 func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[40]
+	mi := &file_skep_control_v1_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2829,7 +3149,7 @@ func (x *CreateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceRequest.ProtoReflect.Descriptor instead.
 func (*CreateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{40}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *CreateServiceRequest) GetRequestId() []byte {
@@ -2888,7 +3208,7 @@ type NetworkRef struct {
 
 func (x *NetworkRef) Reset() {
 	*x = NetworkRef{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	mi := &file_skep_control_v1_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3220,7 @@ func (x *NetworkRef) String() string {
 func (*NetworkRef) ProtoMessage() {}
 
 func (x *NetworkRef) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[41]
+	mi := &file_skep_control_v1_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3233,7 @@ func (x *NetworkRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkRef.ProtoReflect.Descriptor instead.
 func (*NetworkRef) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{41}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NetworkRef) GetRef() string {
@@ -2940,7 +3260,7 @@ type CreateServiceResponse struct {
 
 func (x *CreateServiceResponse) Reset() {
 	*x = CreateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	mi := &file_skep_control_v1_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2952,7 +3272,7 @@ func (x *CreateServiceResponse) String() string {
 func (*CreateServiceResponse) ProtoMessage() {}
 
 func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[42]
+	mi := &file_skep_control_v1_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2965,7 +3285,7 @@ func (x *CreateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateServiceResponse.ProtoReflect.Descriptor instead.
 func (*CreateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{42}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreateServiceResponse) GetId() []byte {
@@ -3008,7 +3328,7 @@ type ServiceView struct {
 
 func (x *ServiceView) Reset() {
 	*x = ServiceView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3340,7 @@ func (x *ServiceView) String() string {
 func (*ServiceView) ProtoMessage() {}
 
 func (x *ServiceView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[43]
+	mi := &file_skep_control_v1_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3353,7 @@ func (x *ServiceView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceView.ProtoReflect.Descriptor instead.
 func (*ServiceView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{43}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ServiceView) GetService() *v1.Service {
@@ -3113,7 +3433,7 @@ type NetworkSummary struct {
 
 func (x *NetworkSummary) Reset() {
 	*x = NetworkSummary{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3445,7 @@ func (x *NetworkSummary) String() string {
 func (*NetworkSummary) ProtoMessage() {}
 
 func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[44]
+	mi := &file_skep_control_v1_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3458,7 @@ func (x *NetworkSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSummary.ProtoReflect.Descriptor instead.
 func (*NetworkSummary) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{44}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NetworkSummary) GetId() []byte {
@@ -3179,7 +3499,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[45]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3191,7 +3511,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[45]
+	mi := &file_skep_control_v1_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3204,7 +3524,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{45}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListServicesRequest) GetFilter() *Filter {
@@ -3232,7 +3552,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[46]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3244,7 +3564,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[46]
+	mi := &file_skep_control_v1_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3257,7 +3577,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{46}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceView {
@@ -3283,7 +3603,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[47]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3295,7 +3615,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[47]
+	mi := &file_skep_control_v1_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3308,7 +3628,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{47}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GetServiceRequest) GetRef() string {
@@ -3327,7 +3647,7 @@ type GetServiceResponse struct {
 
 func (x *GetServiceResponse) Reset() {
 	*x = GetServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[48]
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3659,7 @@ func (x *GetServiceResponse) String() string {
 func (*GetServiceResponse) ProtoMessage() {}
 
 func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[48]
+	mi := &file_skep_control_v1_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3672,7 @@ func (x *GetServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceResponse.ProtoReflect.Descriptor instead.
 func (*GetServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{48}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *GetServiceResponse) GetService() *ServiceView {
@@ -3393,7 +3713,7 @@ type UpdateServiceRequest struct {
 
 func (x *UpdateServiceRequest) Reset() {
 	*x = UpdateServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[49]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3725,7 @@ func (x *UpdateServiceRequest) String() string {
 func (*UpdateServiceRequest) ProtoMessage() {}
 
 func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[49]
+	mi := &file_skep_control_v1_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3418,7 +3738,7 @@ func (x *UpdateServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceRequest.ProtoReflect.Descriptor instead.
 func (*UpdateServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{49}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UpdateServiceRequest) GetRequestId() []byte {
@@ -3511,7 +3831,7 @@ type UpdateServiceResponse struct {
 
 func (x *UpdateServiceResponse) Reset() {
 	*x = UpdateServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3843,7 @@ func (x *UpdateServiceResponse) String() string {
 func (*UpdateServiceResponse) ProtoMessage() {}
 
 func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[50]
+	mi := &file_skep_control_v1_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3856,7 @@ func (x *UpdateServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateServiceResponse.ProtoReflect.Descriptor instead.
 func (*UpdateServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{50}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UpdateServiceResponse) GetId() []byte {
@@ -3577,7 +3897,7 @@ type RemoveServiceRequest struct {
 
 func (x *RemoveServiceRequest) Reset() {
 	*x = RemoveServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +3909,7 @@ func (x *RemoveServiceRequest) String() string {
 func (*RemoveServiceRequest) ProtoMessage() {}
 
 func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[51]
+	mi := &file_skep_control_v1_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +3922,7 @@ func (x *RemoveServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{51}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemoveServiceRequest) GetRequestId() []byte {
@@ -3628,7 +3948,7 @@ type RemoveServiceResponse struct {
 
 func (x *RemoveServiceResponse) Reset() {
 	*x = RemoveServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3640,7 +3960,7 @@ func (x *RemoveServiceResponse) String() string {
 func (*RemoveServiceResponse) ProtoMessage() {}
 
 func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[52]
+	mi := &file_skep_control_v1_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3653,7 +3973,7 @@ func (x *RemoveServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveServiceResponse.ProtoReflect.Descriptor instead.
 func (*RemoveServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{52}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RemoveServiceResponse) GetId() []byte {
@@ -3673,7 +3993,7 @@ type CreateNetworkRequest struct {
 
 func (x *CreateNetworkRequest) Reset() {
 	*x = CreateNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3685,7 +4005,7 @@ func (x *CreateNetworkRequest) String() string {
 func (*CreateNetworkRequest) ProtoMessage() {}
 
 func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[53]
+	mi := &file_skep_control_v1_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3698,7 +4018,7 @@ func (x *CreateNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkRequest.ProtoReflect.Descriptor instead.
 func (*CreateNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{53}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateNetworkRequest) GetRequestId() []byte {
@@ -3726,7 +4046,7 @@ type CreateNetworkResponse struct {
 
 func (x *CreateNetworkResponse) Reset() {
 	*x = CreateNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +4058,7 @@ func (x *CreateNetworkResponse) String() string {
 func (*CreateNetworkResponse) ProtoMessage() {}
 
 func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[54]
+	mi := &file_skep_control_v1_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3751,7 +4071,7 @@ func (x *CreateNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateNetworkResponse.ProtoReflect.Descriptor instead.
 func (*CreateNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{54}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateNetworkResponse) GetId() []byte {
@@ -3778,7 +4098,7 @@ type ListNetworksRequest struct {
 
 func (x *ListNetworksRequest) Reset() {
 	*x = ListNetworksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3790,7 +4110,7 @@ func (x *ListNetworksRequest) String() string {
 func (*ListNetworksRequest) ProtoMessage() {}
 
 func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[55]
+	mi := &file_skep_control_v1_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3803,7 +4123,7 @@ func (x *ListNetworksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksRequest.ProtoReflect.Descriptor instead.
 func (*ListNetworksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{55}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListNetworksRequest) GetFilter() *Filter {
@@ -3832,7 +4152,7 @@ type ListNetworksResponse struct {
 
 func (x *ListNetworksResponse) Reset() {
 	*x = ListNetworksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +4164,7 @@ func (x *ListNetworksResponse) String() string {
 func (*ListNetworksResponse) ProtoMessage() {}
 
 func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[56]
+	mi := &file_skep_control_v1_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +4177,7 @@ func (x *ListNetworksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNetworksResponse.ProtoReflect.Descriptor instead.
 func (*ListNetworksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{56}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListNetworksResponse) GetNetworks() []*v1.Network {
@@ -3883,7 +4203,7 @@ type GetNetworkRequest struct {
 
 func (x *GetNetworkRequest) Reset() {
 	*x = GetNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3895,7 +4215,7 @@ func (x *GetNetworkRequest) String() string {
 func (*GetNetworkRequest) ProtoMessage() {}
 
 func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[57]
+	mi := &file_skep_control_v1_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3908,7 +4228,7 @@ func (x *GetNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkRequest.ProtoReflect.Descriptor instead.
 func (*GetNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{57}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetNetworkRequest) GetRef() string {
@@ -3927,7 +4247,7 @@ type GetNetworkResponse struct {
 
 func (x *GetNetworkResponse) Reset() {
 	*x = GetNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3939,7 +4259,7 @@ func (x *GetNetworkResponse) String() string {
 func (*GetNetworkResponse) ProtoMessage() {}
 
 func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[58]
+	mi := &file_skep_control_v1_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3952,7 +4272,7 @@ func (x *GetNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNetworkResponse.ProtoReflect.Descriptor instead.
 func (*GetNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{58}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GetNetworkResponse) GetNetwork() *v1.Network {
@@ -3972,7 +4292,7 @@ type RemoveNetworkRequest struct {
 
 func (x *RemoveNetworkRequest) Reset() {
 	*x = RemoveNetworkRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4304,7 @@ func (x *RemoveNetworkRequest) String() string {
 func (*RemoveNetworkRequest) ProtoMessage() {}
 
 func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[59]
+	mi := &file_skep_control_v1_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4317,7 @@ func (x *RemoveNetworkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{59}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RemoveNetworkRequest) GetRequestId() []byte {
@@ -4023,7 +4343,7 @@ type RemoveNetworkResponse struct {
 
 func (x *RemoveNetworkResponse) Reset() {
 	*x = RemoveNetworkResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4035,7 +4355,7 @@ func (x *RemoveNetworkResponse) String() string {
 func (*RemoveNetworkResponse) ProtoMessage() {}
 
 func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[60]
+	mi := &file_skep_control_v1_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4048,7 +4368,7 @@ func (x *RemoveNetworkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNetworkResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNetworkResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{60}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *RemoveNetworkResponse) GetId() []byte {
@@ -4070,7 +4390,7 @@ type CreateSecretRequest struct {
 
 func (x *CreateSecretRequest) Reset() {
 	*x = CreateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +4402,7 @@ func (x *CreateSecretRequest) String() string {
 func (*CreateSecretRequest) ProtoMessage() {}
 
 func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[61]
+	mi := &file_skep_control_v1_control_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +4415,7 @@ func (x *CreateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretRequest.ProtoReflect.Descriptor instead.
 func (*CreateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{61}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CreateSecretRequest) GetRequestId() []byte {
@@ -4128,7 +4448,7 @@ type CreateSecretResponse struct {
 
 func (x *CreateSecretResponse) Reset() {
 	*x = CreateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4460,7 @@ func (x *CreateSecretResponse) String() string {
 func (*CreateSecretResponse) ProtoMessage() {}
 
 func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[62]
+	mi := &file_skep_control_v1_control_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4473,7 @@ func (x *CreateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSecretResponse.ProtoReflect.Descriptor instead.
 func (*CreateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{62}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CreateSecretResponse) GetId() []byte {
@@ -4173,7 +4493,7 @@ type ListSecretsRequest struct {
 
 func (x *ListSecretsRequest) Reset() {
 	*x = ListSecretsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4505,7 @@ func (x *ListSecretsRequest) String() string {
 func (*ListSecretsRequest) ProtoMessage() {}
 
 func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[63]
+	mi := &file_skep_control_v1_control_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4518,7 @@ func (x *ListSecretsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsRequest.ProtoReflect.Descriptor instead.
 func (*ListSecretsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{63}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListSecretsRequest) GetFilter() *Filter {
@@ -4229,7 +4549,7 @@ type ListSecretsResponse struct {
 
 func (x *ListSecretsResponse) Reset() {
 	*x = ListSecretsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4241,7 +4561,7 @@ func (x *ListSecretsResponse) String() string {
 func (*ListSecretsResponse) ProtoMessage() {}
 
 func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[64]
+	mi := &file_skep_control_v1_control_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4254,7 +4574,7 @@ func (x *ListSecretsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSecretsResponse.ProtoReflect.Descriptor instead.
 func (*ListSecretsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{64}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListSecretsResponse) GetSecrets() []*v1.File {
@@ -4287,7 +4607,7 @@ type GetSecretRequest struct {
 
 func (x *GetSecretRequest) Reset() {
 	*x = GetSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4299,7 +4619,7 @@ func (x *GetSecretRequest) String() string {
 func (*GetSecretRequest) ProtoMessage() {}
 
 func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[65]
+	mi := &file_skep_control_v1_control_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4312,7 +4632,7 @@ func (x *GetSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretRequest.ProtoReflect.Descriptor instead.
 func (*GetSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{65}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetSecretRequest) GetRef() string {
@@ -4333,7 +4653,7 @@ type GetSecretResponse struct {
 
 func (x *GetSecretResponse) Reset() {
 	*x = GetSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4345,7 +4665,7 @@ func (x *GetSecretResponse) String() string {
 func (*GetSecretResponse) ProtoMessage() {}
 
 func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[66]
+	mi := &file_skep_control_v1_control_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4358,7 +4678,7 @@ func (x *GetSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSecretResponse.ProtoReflect.Descriptor instead.
 func (*GetSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{66}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetSecretResponse) GetSecret() *v1.File {
@@ -4391,7 +4711,7 @@ type UpdateSecretRequest struct {
 
 func (x *UpdateSecretRequest) Reset() {
 	*x = UpdateSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4403,7 +4723,7 @@ func (x *UpdateSecretRequest) String() string {
 func (*UpdateSecretRequest) ProtoMessage() {}
 
 func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[67]
+	mi := &file_skep_control_v1_control_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4416,7 +4736,7 @@ func (x *UpdateSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{67}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UpdateSecretRequest) GetRequestId() []byte {
@@ -4463,7 +4783,7 @@ type UpdateSecretResponse struct {
 
 func (x *UpdateSecretResponse) Reset() {
 	*x = UpdateSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4475,7 +4795,7 @@ func (x *UpdateSecretResponse) String() string {
 func (*UpdateSecretResponse) ProtoMessage() {}
 
 func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[68]
+	mi := &file_skep_control_v1_control_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4488,7 +4808,7 @@ func (x *UpdateSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSecretResponse.ProtoReflect.Descriptor instead.
 func (*UpdateSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{68}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *UpdateSecretResponse) GetId() []byte {
@@ -4508,7 +4828,7 @@ type RemoveSecretRequest struct {
 
 func (x *RemoveSecretRequest) Reset() {
 	*x = RemoveSecretRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +4840,7 @@ func (x *RemoveSecretRequest) String() string {
 func (*RemoveSecretRequest) ProtoMessage() {}
 
 func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[69]
+	mi := &file_skep_control_v1_control_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +4853,7 @@ func (x *RemoveSecretRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretRequest.ProtoReflect.Descriptor instead.
 func (*RemoveSecretRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{69}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RemoveSecretRequest) GetRequestId() []byte {
@@ -4561,7 +4881,7 @@ type RemoveSecretResponse struct {
 
 func (x *RemoveSecretResponse) Reset() {
 	*x = RemoveSecretResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4893,7 @@ func (x *RemoveSecretResponse) String() string {
 func (*RemoveSecretResponse) ProtoMessage() {}
 
 func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[70]
+	mi := &file_skep_control_v1_control_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4906,7 @@ func (x *RemoveSecretResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSecretResponse.ProtoReflect.Descriptor instead.
 func (*RemoveSecretResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{70}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RemoveSecretResponse) GetId() []byte {
@@ -4615,7 +4935,7 @@ type CreateConfigRequest struct {
 
 func (x *CreateConfigRequest) Reset() {
 	*x = CreateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4627,7 +4947,7 @@ func (x *CreateConfigRequest) String() string {
 func (*CreateConfigRequest) ProtoMessage() {}
 
 func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[71]
+	mi := &file_skep_control_v1_control_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4640,7 +4960,7 @@ func (x *CreateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigRequest.ProtoReflect.Descriptor instead.
 func (*CreateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{71}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateConfigRequest) GetRequestId() []byte {
@@ -4673,7 +4993,7 @@ type CreateConfigResponse struct {
 
 func (x *CreateConfigResponse) Reset() {
 	*x = CreateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +5005,7 @@ func (x *CreateConfigResponse) String() string {
 func (*CreateConfigResponse) ProtoMessage() {}
 
 func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[72]
+	mi := &file_skep_control_v1_control_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +5018,7 @@ func (x *CreateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateConfigResponse.ProtoReflect.Descriptor instead.
 func (*CreateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{72}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CreateConfigResponse) GetId() []byte {
@@ -4718,7 +5038,7 @@ type ListConfigsRequest struct {
 
 func (x *ListConfigsRequest) Reset() {
 	*x = ListConfigsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4730,7 +5050,7 @@ func (x *ListConfigsRequest) String() string {
 func (*ListConfigsRequest) ProtoMessage() {}
 
 func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[73]
+	mi := &file_skep_control_v1_control_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4743,7 +5063,7 @@ func (x *ListConfigsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsRequest.ProtoReflect.Descriptor instead.
 func (*ListConfigsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{73}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListConfigsRequest) GetFilter() *Filter {
@@ -4774,7 +5094,7 @@ type ListConfigsResponse struct {
 
 func (x *ListConfigsResponse) Reset() {
 	*x = ListConfigsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +5106,7 @@ func (x *ListConfigsResponse) String() string {
 func (*ListConfigsResponse) ProtoMessage() {}
 
 func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[74]
+	mi := &file_skep_control_v1_control_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +5119,7 @@ func (x *ListConfigsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListConfigsResponse.ProtoReflect.Descriptor instead.
 func (*ListConfigsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{74}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListConfigsResponse) GetConfigs() []*v1.File {
@@ -4832,7 +5152,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4844,7 +5164,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[75]
+	mi := &file_skep_control_v1_control_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4857,7 +5177,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{75}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetConfigRequest) GetRef() string {
@@ -4878,7 +5198,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +5210,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[76]
+	mi := &file_skep_control_v1_control_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5223,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{76}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *GetConfigResponse) GetConfig() *v1.File {
@@ -4934,7 +5254,7 @@ type UpdateConfigRequest struct {
 
 func (x *UpdateConfigRequest) Reset() {
 	*x = UpdateConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4946,7 +5266,7 @@ func (x *UpdateConfigRequest) String() string {
 func (*UpdateConfigRequest) ProtoMessage() {}
 
 func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[77]
+	mi := &file_skep_control_v1_control_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4959,7 +5279,7 @@ func (x *UpdateConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigRequest.ProtoReflect.Descriptor instead.
 func (*UpdateConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{77}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *UpdateConfigRequest) GetRequestId() []byte {
@@ -4999,7 +5319,7 @@ type UpdateConfigResponse struct {
 
 func (x *UpdateConfigResponse) Reset() {
 	*x = UpdateConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5011,7 +5331,7 @@ func (x *UpdateConfigResponse) String() string {
 func (*UpdateConfigResponse) ProtoMessage() {}
 
 func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[78]
+	mi := &file_skep_control_v1_control_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5024,7 +5344,7 @@ func (x *UpdateConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfigResponse.ProtoReflect.Descriptor instead.
 func (*UpdateConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{78}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *UpdateConfigResponse) GetId() []byte {
@@ -5044,7 +5364,7 @@ type RemoveConfigRequest struct {
 
 func (x *RemoveConfigRequest) Reset() {
 	*x = RemoveConfigRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5056,7 +5376,7 @@ func (x *RemoveConfigRequest) String() string {
 func (*RemoveConfigRequest) ProtoMessage() {}
 
 func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[79]
+	mi := &file_skep_control_v1_control_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5069,7 +5389,7 @@ func (x *RemoveConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigRequest.ProtoReflect.Descriptor instead.
 func (*RemoveConfigRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{79}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RemoveConfigRequest) GetRequestId() []byte {
@@ -5097,7 +5417,7 @@ type RemoveConfigResponse struct {
 
 func (x *RemoveConfigResponse) Reset() {
 	*x = RemoveConfigResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5429,7 @@ func (x *RemoveConfigResponse) String() string {
 func (*RemoveConfigResponse) ProtoMessage() {}
 
 func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[80]
+	mi := &file_skep_control_v1_control_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5442,7 @@ func (x *RemoveConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveConfigResponse.ProtoReflect.Descriptor instead.
 func (*RemoveConfigResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{80}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RemoveConfigResponse) GetId() []byte {
@@ -5156,7 +5476,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5168,7 +5488,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[81]
+	mi := &file_skep_control_v1_control_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5181,7 +5501,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{81}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ResolveImageRequest) GetImage() string {
@@ -5225,7 +5545,7 @@ type ResolveImageResponse struct {
 
 func (x *ResolveImageResponse) Reset() {
 	*x = ResolveImageResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5237,7 +5557,7 @@ func (x *ResolveImageResponse) String() string {
 func (*ResolveImageResponse) ProtoMessage() {}
 
 func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[82]
+	mi := &file_skep_control_v1_control_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5250,7 +5570,7 @@ func (x *ResolveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageResponse.ProtoReflect.Descriptor instead.
 func (*ResolveImageResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{82}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ResolveImageResponse) GetImage() string {
@@ -5286,14 +5606,17 @@ type TaskView struct {
 	StateSince int64 `protobuf:"varint,8,opt,name=state_since,json=stateSince,proto3" json:"state_since,omitempty"`
 	// Template of the task, with the values that its node has for the placeholders. Absent: not requested, or the
 	// caller has the role discovery.
-	Template      *v1.TaskTemplate `protobuf:"bytes,9,opt,name=template,proto3" json:"template,omitempty"`
+	Template *v1.TaskTemplate `protobuf:"bytes,9,opt,name=template,proto3" json:"template,omitempty"`
+	// Log time before which the slot gets no next task: the end of the restart delay, or of the lease of an exclusive
+	// task on a lost node. Only ListTasks sets it. 0: the slot does not wait for a time.
+	NextAt        int64 `protobuf:"varint,10,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TaskView) Reset() {
 	*x = TaskView{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5628,7 @@ func (x *TaskView) String() string {
 func (*TaskView) ProtoMessage() {}
 
 func (x *TaskView) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[83]
+	mi := &file_skep_control_v1_control_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5641,7 @@ func (x *TaskView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskView.ProtoReflect.Descriptor instead.
 func (*TaskView) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{83}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *TaskView) GetTask() *v1.Task {
@@ -5384,6 +5707,13 @@ func (x *TaskView) GetTemplate() *v1.TaskTemplate {
 	return nil
 }
 
+func (x *TaskView) GetNextAt() int64 {
+	if x != nil {
+		return x.NextAt
+	}
+	return 0
+}
+
 type ListTasksRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *Filter                `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -5398,7 +5728,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5740,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[84]
+	mi := &file_skep_control_v1_control_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5753,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{84}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListTasksRequest) GetFilter() *Filter {
@@ -5467,7 +5797,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5479,7 +5809,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[85]
+	mi := &file_skep_control_v1_control_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5492,7 +5822,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{85}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListTasksResponse) GetTasks() []*TaskView {
@@ -5529,7 +5859,7 @@ type WatchServiceRequest struct {
 
 func (x *WatchServiceRequest) Reset() {
 	*x = WatchServiceRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5541,7 +5871,7 @@ func (x *WatchServiceRequest) String() string {
 func (*WatchServiceRequest) ProtoMessage() {}
 
 func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[86]
+	mi := &file_skep_control_v1_control_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5554,7 +5884,7 @@ func (x *WatchServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceRequest.ProtoReflect.Descriptor instead.
 func (*WatchServiceRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{86}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *WatchServiceRequest) GetRef() string {
@@ -5604,7 +5934,7 @@ type WatchServiceResponse struct {
 
 func (x *WatchServiceResponse) Reset() {
 	*x = WatchServiceResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5616,7 +5946,7 @@ func (x *WatchServiceResponse) String() string {
 func (*WatchServiceResponse) ProtoMessage() {}
 
 func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[87]
+	mi := &file_skep_control_v1_control_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +5959,7 @@ func (x *WatchServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchServiceResponse.ProtoReflect.Descriptor instead.
 func (*WatchServiceResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{87}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *WatchServiceResponse) GetIndex() uint64 {
@@ -5704,7 +6034,7 @@ type WatchEventsRequest struct {
 
 func (x *WatchEventsRequest) Reset() {
 	*x = WatchEventsRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +6046,7 @@ func (x *WatchEventsRequest) String() string {
 func (*WatchEventsRequest) ProtoMessage() {}
 
 func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[88]
+	mi := &file_skep_control_v1_control_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +6059,7 @@ func (x *WatchEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsRequest.ProtoReflect.Descriptor instead.
 func (*WatchEventsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{88}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *WatchEventsRequest) GetAfter() uint64 {
@@ -5781,7 +6111,7 @@ type EventFilter struct {
 
 func (x *EventFilter) Reset() {
 	*x = EventFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5793,7 +6123,7 @@ func (x *EventFilter) String() string {
 func (*EventFilter) ProtoMessage() {}
 
 func (x *EventFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[89]
+	mi := &file_skep_control_v1_control_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5806,7 +6136,7 @@ func (x *EventFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventFilter.ProtoReflect.Descriptor instead.
 func (*EventFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{89}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *EventFilter) GetTypes() []string {
@@ -5870,7 +6200,7 @@ type WatchEventsResponse struct {
 
 func (x *WatchEventsResponse) Reset() {
 	*x = WatchEventsResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5882,7 +6212,7 @@ func (x *WatchEventsResponse) String() string {
 func (*WatchEventsResponse) ProtoMessage() {}
 
 func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[90]
+	mi := &file_skep_control_v1_control_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5895,7 +6225,7 @@ func (x *WatchEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchEventsResponse.ProtoReflect.Descriptor instead.
 func (*WatchEventsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{90}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *WatchEventsResponse) GetIndex() uint64 {
@@ -5948,14 +6278,17 @@ type Event struct {
 	// task.
 	Attributes map[string]string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Reason for the change, as text. May be empty.
-	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The user who asked for the change, as the audit trail names it: "user:alice". Empty: the swarm has made the change
+	// by itself, the event is one of a task, or the caller is no admin.
+	By            string `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5967,7 +6300,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[91]
+	mi := &file_skep_control_v1_control_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5980,7 +6313,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{91}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Event) GetType() string {
@@ -6025,6 +6358,13 @@ func (x *Event) GetReason() string {
 	return ""
 }
 
+func (x *Event) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // IssuedUser is a user's certificate, with the data that a client stores together with
 // it.
 type IssuedUser struct {
@@ -6042,7 +6382,7 @@ type IssuedUser struct {
 
 func (x *IssuedUser) Reset() {
 	*x = IssuedUser{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6054,7 +6394,7 @@ func (x *IssuedUser) String() string {
 func (*IssuedUser) ProtoMessage() {}
 
 func (x *IssuedUser) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[92]
+	mi := &file_skep_control_v1_control_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6067,7 +6407,7 @@ func (x *IssuedUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedUser.ProtoReflect.Descriptor instead.
 func (*IssuedUser) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{92}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *IssuedUser) GetCluster() []byte {
@@ -6120,7 +6460,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6132,7 +6472,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[93]
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6145,7 +6485,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{93}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -6192,7 +6532,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6544,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[94]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6217,7 +6557,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{94}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -6236,7 +6576,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6588,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[95]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6601,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{95}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -6284,7 +6624,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6636,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[96]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6309,7 +6649,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{96}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -6342,7 +6682,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6354,7 +6694,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[97]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6367,7 +6707,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{97}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -6386,7 +6726,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6398,7 +6738,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[98]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6411,7 +6751,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{98}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -6431,7 +6771,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6783,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[99]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6796,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{99}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -6482,7 +6822,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +6834,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6507,7 +6847,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -6530,7 +6870,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6542,7 +6882,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6555,7 +6895,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -6595,7 +6935,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6607,7 +6947,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6620,7 +6960,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -6640,7 +6980,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6652,7 +6992,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6665,7 +7005,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -6691,7 +7031,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6703,7 +7043,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6716,7 +7056,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -6734,7 +7074,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6746,7 +7086,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6759,7 +7099,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 type ListManagersResponse struct {
@@ -6773,7 +7113,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +7125,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +7138,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -6839,7 +7179,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6851,7 +7191,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6864,7 +7204,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -6958,7 +7298,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6970,7 +7310,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6983,7 +7323,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -7016,7 +7356,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7368,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7381,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -7065,7 +7405,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7417,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7430,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -7124,7 +7464,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7136,7 +7476,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7149,7 +7489,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -7170,7 +7510,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7182,7 +7522,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7195,7 +7535,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -7222,7 +7562,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7234,7 +7574,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7247,7 +7587,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -7273,7 +7613,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7285,7 +7625,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7298,7 +7638,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -7318,7 +7658,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7330,7 +7670,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7343,7 +7683,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -7371,7 +7711,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7383,7 +7723,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7396,7 +7736,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -7423,7 +7763,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7775,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7788,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -7476,7 +7816,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7488,7 +7828,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7501,7 +7841,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -7526,7 +7866,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7538,7 +7878,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +7891,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 type GetUnlockKeyResponse struct {
@@ -7568,7 +7908,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7580,7 +7920,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7593,7 +7933,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -7626,7 +7966,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7978,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7991,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -7671,7 +8011,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7683,7 +8023,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7696,7 +8036,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -7735,7 +8075,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7747,7 +8087,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7760,7 +8100,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -7831,7 +8171,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7843,7 +8183,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7856,7 +8196,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -7906,7 +8246,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7918,7 +8258,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7931,7 +8271,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -7975,7 +8315,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7987,7 +8327,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8000,7 +8340,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8044,7 +8384,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8056,7 +8396,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8069,7 +8409,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -8118,7 +8458,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -8332,7 +8672,22 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x12UpdateNodeResponse\x12-\n" +
 	"\x04node\x18\x01 \x01(\v2\x19.skep.control.v1.NodeViewR\x04node\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x1c\n" +
-	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"Z\n" +
+	"\tunchanged\x18\x03 \x01(\bR\tunchanged\"g\n" +
+	"\x12PreviewNodeRequest\x12\x10\n" +
+	"\x03ref\x18\x01 \x01(\tR\x03ref\x12?\n" +
+	"\favailability\x18\x02 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\"H\n" +
+	"\x13PreviewNodeResponse\x121\n" +
+	"\aeffects\x18\x01 \x03(\v2\x17.skep.control.v1.EffectR\aeffects\"V\n" +
+	"\x15PreviewServiceRequest\x12=\n" +
+	"\x06update\x18\x01 \x01(\v2%.skep.control.v1.UpdateServiceRequestR\x06update\"K\n" +
+	"\x16PreviewServiceResponse\x121\n" +
+	"\aeffects\x18\x01 \x03(\v2\x17.skep.control.v1.EffectR\aeffects\"6\n" +
+	"\x06Effect\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\bR\aproblem\"\x19\n" +
+	"\x17ListNodeFailuresRequest\"R\n" +
+	"\x18ListNodeFailuresResponse\x126\n" +
+	"\bfailures\x18\x01 \x03(\v2\x1a.skep.model.v1.NodeFailureR\bfailures\"Z\n" +
 	"\x11RemoveNodeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -8514,7 +8869,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
-	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xdc\x02\n" +
+	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xf5\x02\n" +
 	"\bTaskView\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.skep.model.v1.TaskR\x04task\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1b\n" +
@@ -8525,7 +8880,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fnode_address\x18\a \x01(\tR\vnodeAddress\x12\x1f\n" +
 	"\vstate_since\x18\b \x01(\x03R\n" +
 	"stateSince\x127\n" +
-	"\btemplate\x18\t \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\"\xa2\x01\n" +
+	"\btemplate\x18\t \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12\x17\n" +
+	"\anext_at\x18\n" +
+	" \x01(\x03R\x06nextAt\"\xa2\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +
@@ -8568,7 +8925,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12.\n" +
 	"\x06events\x18\x03 \x03(\v2\x16.skep.control.v1.EventR\x06events\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\x14\n" +
-	"\x05reset\x18\x05 \x01(\bR\x05reset\"\xf6\x01\n" +
+	"\x05reset\x18\x05 \x01(\bR\x05reset\"\x86\x02\n" +
 	"\x05Event\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x0e\n" +
@@ -8577,7 +8934,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x05 \x03(\v2&.skep.control.v1.Event.AttributesEntryR\n" +
 	"attributes\x12\x16\n" +
-	"\x06reason\x18\x06 \x01(\tR\x06reason\x1a=\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x0e\n" +
+	"\x02by\x18\a \x01(\tR\x02by\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x01\n" +
@@ -8730,7 +9088,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\fR\x04root\x12\x1c\n" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
-	"\amanager\x18\x14 \x01(\fR\amanager2\xb1E\n" +
+	"\amanager\x18\x14 \x01(\fR\amanager2\xecH\n" +
 	"\aControl\x12|\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"%\xa2\xbb\x18!\n" +
@@ -8752,7 +9110,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x18\x01(\x012%check the container network of a node\x12q\n" +
 	"\n" +
 	"UpdateNode\x12\".skep.control.v1.UpdateNodeRequest\x1a#.skep.control.v1.UpdateNodeResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x10\x01(\x032\rchange a node\x12q\n" +
+	"\x01\x05\x10\x01(\x032\rchange a node\x12\x8b\x01\n" +
+	"\vPreviewNode\x12#.skep.control.v1.PreviewNodeRequest\x1a$.skep.control.v1.PreviewNodeResponse\"1\xa2\xbb\x18-\n" +
+	"\x01\x05\x18\x01(\x032$see what a change of a node would do\x12\x90\x01\n" +
+	"\x10ListNodeFailures\x12(.skep.control.v1.ListNodeFailuresRequest\x1a).skep.control.v1.ListNodeFailuresResponse\"'\xa2\xbb\x18#\n" +
+	"\x01\x05\x18\x01(\x012\x1alist the failures of nodes\x12q\n" +
 	"\n" +
 	"RemoveNode\x12\".skep.control.v1.RemoveNodeRequest\x1a#.skep.control.v1.RemoveNodeResponse\"\x1a\xa2\xbb\x18\x16\n" +
 	"\x01\x05\x10\x01(\x032\rremove a node\x12}\n" +
@@ -8764,7 +9126,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"GetService\x12\".skep.control.v1.GetServiceRequest\x1a#.skep.control.v1.GetServiceResponse\"\x1a\xa2\xbb\x18\x16\n" +
 	"\x01\x05\x18\x01(\a2\rsee a service\x12}\n" +
 	"\rUpdateService\x12%.skep.control.v1.UpdateServiceRequest\x1a&.skep.control.v1.UpdateServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10change a service\x12}\n" +
+	"\x01\x05\x10\x01(\x022\x10change a service\x12\x97\x01\n" +
+	"\x0ePreviewService\x12&.skep.control.v1.PreviewServiceRequest\x1a'.skep.control.v1.PreviewServiceResponse\"4\xa2\xbb\x180\n" +
+	"\x01\x05\x18\x01(\x022'see what a change of a service would do\x12}\n" +
 	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x10remove a service\x12\x83\x01\n" +
 	"\x0fBalanceServices\x12'.skep.control.v1.BalanceServicesRequest\x1a(.skep.control.v1.BalanceServicesResponse\"\x1d\xa2\xbb\x18\x19\n" +
@@ -8906,7 +9270,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 132)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ManagerStatus_Reachability)(0),   // 0: skep.control.v1.ManagerStatus.Reachability
 	(*GetRootRequest)(nil),            // 1: skep.control.v1.GetRootRequest
@@ -8947,428 +9311,447 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*CheckNodeNetworkResponse)(nil),  // 36: skep.control.v1.CheckNodeNetworkResponse
 	(*UpdateNodeRequest)(nil),         // 37: skep.control.v1.UpdateNodeRequest
 	(*UpdateNodeResponse)(nil),        // 38: skep.control.v1.UpdateNodeResponse
-	(*RemoveNodeRequest)(nil),         // 39: skep.control.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),        // 40: skep.control.v1.RemoveNodeResponse
-	(*CreateServiceRequest)(nil),      // 41: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                // 42: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),     // 43: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),               // 44: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),            // 45: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),       // 46: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),      // 47: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),         // 48: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),        // 49: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),      // 50: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),     // 51: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),      // 52: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),     // 53: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),      // 54: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),     // 55: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),       // 56: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),      // 57: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),         // 58: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),        // 59: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),      // 60: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),     // 61: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),       // 62: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),      // 63: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),        // 64: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),       // 65: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),          // 66: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),         // 67: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),       // 68: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),      // 69: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),       // 70: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),      // 71: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),       // 72: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),      // 73: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),        // 74: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),       // 75: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),          // 76: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 77: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),       // 78: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),      // 79: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),       // 80: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),      // 81: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),       // 82: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),      // 83: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                  // 84: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),          // 85: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 86: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),       // 87: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),      // 88: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),        // 89: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),               // 90: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),       // 91: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                     // 92: skep.control.v1.Event
-	(*IssuedUser)(nil),                // 93: skep.control.v1.IssuedUser
-	(*CreateUserRequest)(nil),         // 94: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),        // 95: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),          // 96: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 97: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),            // 98: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),           // 99: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),         // 100: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),        // 101: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),        // 102: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),       // 103: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),          // 104: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),         // 105: skep.control.v1.RenewUserResponse
-	(*ListManagersRequest)(nil),       // 106: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),      // 107: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),        // 108: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 109: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),         // 110: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 111: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),           // 112: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),          // 113: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),        // 114: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 115: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),         // 116: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),        // 117: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),         // 118: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),        // 119: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),       // 120: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),      // 121: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),    // 122: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),   // 123: skep.control.v1.RotateUnlockKeyResponse
-	(*ReadAuditRequest)(nil),          // 124: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),               // 125: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),         // 126: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                 // 127: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                 // 128: skep.control.v1.AuditSeal
-	nil,                               // 129: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                               // 130: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                               // 131: skep.control.v1.Event.AttributesEntry
-	nil,                               // 132: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),        // 133: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),           // 134: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),        // 135: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),           // 136: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                 // 137: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),          // 138: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),             // 139: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                // 140: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),            // 141: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                      // 142: skep.model.v1.Role
-	(*v1.Node)(nil),                   // 143: skep.model.v1.Node
-	(v1.Membership)(0),                // 144: skep.model.v1.Membership
-	(v1.TaskState)(0),                 // 145: skep.model.v1.TaskState
-	(*VolumeView)(nil),                // 146: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),  // 147: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),              // 148: skep.model.v1.Availability
-	(*v1.ServiceSpec)(nil),            // 149: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),           // 150: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),           // 151: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                // 152: skep.model.v1.Service
-	(*v1.NetworkSpec)(nil),            // 153: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                // 154: skep.model.v1.Network
-	(*v1.FileSpec)(nil),               // 155: skep.model.v1.FileSpec
-	(*v1.File)(nil),                   // 156: skep.model.v1.File
-	(*FileUser)(nil),                  // 157: skep.control.v1.FileUser
-	(*v1.Task)(nil),                   // 158: skep.model.v1.Task
-	(*v1.PullProgress)(nil),           // 159: skep.model.v1.PullProgress
-	(*v1.User)(nil),                   // 160: skep.model.v1.User
-	(*v12.ManagerList)(nil),           // 161: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                  // 162: skep.model.v1.UserRole
-	(*v1.JoinToken)(nil),              // 163: skep.model.v1.JoinToken
-	(*BalanceServicesRequest)(nil),    // 164: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),            // 165: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),       // 166: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),       // 167: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),          // 168: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),       // 169: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 170: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),        // 171: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),       // 172: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),               // 173: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),           // 174: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),             // 175: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),          // 176: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),     // 177: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),      // 178: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),         // 179: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),    // 180: skep.control.v1.ReadServiceLogsRequest
-	(*BalanceServicesResponse)(nil),   // 181: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),           // 182: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),      // 183: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),      // 184: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),         // 185: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),      // 186: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),        // 187: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),       // 188: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),      // 189: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),              // 190: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),          // 191: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),            // 192: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),         // 193: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),    // 194: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),     // 195: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),        // 196: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),   // 197: skep.control.v1.ReadServiceLogsResponse
+	(*PreviewNodeRequest)(nil),        // 39: skep.control.v1.PreviewNodeRequest
+	(*PreviewNodeResponse)(nil),       // 40: skep.control.v1.PreviewNodeResponse
+	(*PreviewServiceRequest)(nil),     // 41: skep.control.v1.PreviewServiceRequest
+	(*PreviewServiceResponse)(nil),    // 42: skep.control.v1.PreviewServiceResponse
+	(*Effect)(nil),                    // 43: skep.control.v1.Effect
+	(*ListNodeFailuresRequest)(nil),   // 44: skep.control.v1.ListNodeFailuresRequest
+	(*ListNodeFailuresResponse)(nil),  // 45: skep.control.v1.ListNodeFailuresResponse
+	(*RemoveNodeRequest)(nil),         // 46: skep.control.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),        // 47: skep.control.v1.RemoveNodeResponse
+	(*CreateServiceRequest)(nil),      // 48: skep.control.v1.CreateServiceRequest
+	(*NetworkRef)(nil),                // 49: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),     // 50: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),               // 51: skep.control.v1.ServiceView
+	(*NetworkSummary)(nil),            // 52: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),       // 53: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),      // 54: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),         // 55: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),        // 56: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),      // 57: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),     // 58: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),      // 59: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),     // 60: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),      // 61: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),     // 62: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),       // 63: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),      // 64: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),         // 65: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),        // 66: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),      // 67: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),     // 68: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),       // 69: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),      // 70: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),        // 71: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),       // 72: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),          // 73: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),         // 74: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),       // 75: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),      // 76: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),       // 77: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),      // 78: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),       // 79: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),      // 80: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),        // 81: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),       // 82: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),          // 83: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),         // 84: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),       // 85: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),      // 86: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),       // 87: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),      // 88: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),       // 89: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),      // 90: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                  // 91: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),          // 92: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 93: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),       // 94: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),      // 95: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),        // 96: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),               // 97: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),       // 98: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                     // 99: skep.control.v1.Event
+	(*IssuedUser)(nil),                // 100: skep.control.v1.IssuedUser
+	(*CreateUserRequest)(nil),         // 101: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),        // 102: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),          // 103: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 104: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),            // 105: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),           // 106: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),         // 107: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),        // 108: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),        // 109: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),       // 110: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),          // 111: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),         // 112: skep.control.v1.RenewUserResponse
+	(*ListManagersRequest)(nil),       // 113: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),      // 114: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),        // 115: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 116: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),         // 117: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 118: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),           // 119: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),          // 120: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),        // 121: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 122: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),         // 123: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),        // 124: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),         // 125: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),        // 126: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),       // 127: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),      // 128: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),    // 129: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),   // 130: skep.control.v1.RotateUnlockKeyResponse
+	(*ReadAuditRequest)(nil),          // 131: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),               // 132: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),         // 133: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                 // 134: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                 // 135: skep.control.v1.AuditSeal
+	nil,                               // 136: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                               // 137: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                               // 138: skep.control.v1.Event.AttributesEntry
+	nil,                               // 139: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),        // 140: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),           // 141: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),        // 142: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),           // 143: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                 // 144: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),          // 145: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),             // 146: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                // 147: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),            // 148: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                      // 149: skep.model.v1.Role
+	(*v1.Node)(nil),                   // 150: skep.model.v1.Node
+	(v1.Membership)(0),                // 151: skep.model.v1.Membership
+	(v1.TaskState)(0),                 // 152: skep.model.v1.TaskState
+	(*VolumeView)(nil),                // 153: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),  // 154: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),              // 155: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),            // 156: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),            // 157: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),           // 158: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),           // 159: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                // 160: skep.model.v1.Service
+	(*v1.NetworkSpec)(nil),            // 161: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                // 162: skep.model.v1.Network
+	(*v1.FileSpec)(nil),               // 163: skep.model.v1.FileSpec
+	(*v1.File)(nil),                   // 164: skep.model.v1.File
+	(*FileUser)(nil),                  // 165: skep.control.v1.FileUser
+	(*v1.Task)(nil),                   // 166: skep.model.v1.Task
+	(*v1.PullProgress)(nil),           // 167: skep.model.v1.PullProgress
+	(*v1.User)(nil),                   // 168: skep.model.v1.User
+	(*v12.ManagerList)(nil),           // 169: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                  // 170: skep.model.v1.UserRole
+	(*v1.JoinToken)(nil),              // 171: skep.model.v1.JoinToken
+	(*BalanceServicesRequest)(nil),    // 172: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),            // 173: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),       // 174: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),       // 175: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),          // 176: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),       // 177: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 178: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),        // 179: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),       // 180: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),               // 181: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),           // 182: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),             // 183: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),          // 184: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),     // 185: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),      // 186: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),         // 187: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),    // 188: skep.control.v1.ReadServiceLogsRequest
+	(*BalanceServicesResponse)(nil),   // 189: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),           // 190: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),      // 191: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),      // 192: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),         // 193: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),      // 194: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),        // 195: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),       // 196: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),      // 197: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),              // 198: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),          // 199: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),            // 200: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),         // 201: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),    // 202: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),     // 203: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),        // 204: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),   // 205: skep.control.v1.ReadServiceLogsResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	6,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	133, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	134, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	135, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	136, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	140, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	141, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	142, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	143, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	137, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	136, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	138, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	136, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	139, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	144, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	143, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	145, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	143, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	146, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	3,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	136, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	143, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	3,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	140, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	147, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	15,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	16,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	16,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	141, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	139, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	140, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	142, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	142, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	143, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	148, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	146, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	147, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	149, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	149, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	150, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	26,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	0,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	29,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	142, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	144, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	145, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	149, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	151, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	152, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	25,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	29,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	146, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	153, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	25,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	147, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	129, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	142, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	148, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	130, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	154, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	136, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	149, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	155, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	137, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	25,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	149, // 44: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	150, // 45: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	151, // 46: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	42,  // 47: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	152, // 48: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	150, // 49: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	150, // 50: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	45,  // 51: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	29,  // 52: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 53: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	44,  // 54: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	44,  // 55: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	149, // 56: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	150, // 57: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	151, // 58: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	42,  // 59: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	153, // 60: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	29,  // 61: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 62: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	154, // 63: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	154, // 64: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	155, // 65: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	29,  // 66: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 67: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	156, // 68: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	157, // 69: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	156, // 70: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	157, // 71: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	155, // 72: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	155, // 73: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	29,  // 74: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 75: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	156, // 76: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	157, // 77: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	156, // 78: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	157, // 79: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	155, // 80: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	151, // 81: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	158, // 82: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	159, // 83: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	150, // 84: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	29,  // 85: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 86: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	84,  // 87: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	44,  // 88: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	84,  // 89: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	90,  // 90: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	92,  // 91: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	131, // 92: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	160, // 93: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	161, // 94: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	162, // 95: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	93,  // 96: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	28,  // 97: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	160, // 98: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	160, // 99: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	93,  // 100: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	93,  // 101: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	161, // 102: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	142, // 103: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	132, // 104: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	163, // 105: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 106: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	163, // 107: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	163, // 108: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	125, // 109: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	127, // 110: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	128, // 111: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	13,  // 112: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 113: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 114: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 115: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 116: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 117: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 118: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 119: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 120: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 121: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	41,  // 122: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	46,  // 123: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	48,  // 124: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	50,  // 125: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	52,  // 126: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	164, // 127: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	165, // 128: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	54,  // 129: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	56,  // 130: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	58,  // 131: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	60,  // 132: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	62,  // 133: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	64,  // 134: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	66,  // 135: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	68,  // 136: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	166, // 137: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	70,  // 138: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	167, // 139: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 140: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	168, // 141: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	169, // 142: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	170, // 143: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	171, // 144: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	72,  // 145: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	74,  // 146: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	76,  // 147: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	78,  // 148: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	172, // 149: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	80,  // 150: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	82,  // 151: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	85,  // 152: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	173, // 153: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	174, // 154: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	175, // 155: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	176, // 156: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	177, // 157: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	178, // 158: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	179, // 159: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	87,  // 160: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	180, // 161: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	94,  // 162: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	96,  // 163: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	98,  // 164: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	100, // 165: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	102, // 166: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	104, // 167: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	106, // 168: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	108, // 169: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	110, // 170: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	112, // 171: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	114, // 172: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	116, // 173: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	118, // 174: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	89,  // 175: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	120, // 176: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	122, // 177: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	124, // 178: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 179: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 180: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 181: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 182: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 183: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 184: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 185: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 186: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 187: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 188: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 189: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 190: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 191: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 192: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 193: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	43,  // 194: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	47,  // 195: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	49,  // 196: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	51,  // 197: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	53,  // 198: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	181, // 199: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	182, // 200: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	55,  // 201: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	57,  // 202: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	59,  // 203: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	61,  // 204: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	63,  // 205: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	65,  // 206: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	67,  // 207: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	69,  // 208: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	183, // 209: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	71,  // 210: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	184, // 211: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 212: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	185, // 213: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	186, // 214: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	187, // 215: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	188, // 216: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	73,  // 217: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	75,  // 218: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	77,  // 219: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	79,  // 220: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	189, // 221: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	81,  // 222: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	83,  // 223: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	86,  // 224: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	190, // 225: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	191, // 226: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	192, // 227: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	193, // 228: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	194, // 229: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	195, // 230: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	196, // 231: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	88,  // 232: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	197, // 233: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	95,  // 234: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	97,  // 235: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	99,  // 236: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	101, // 237: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	103, // 238: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	105, // 239: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	107, // 240: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	109, // 241: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	111, // 242: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	113, // 243: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	115, // 244: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	117, // 245: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	119, // 246: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	91,  // 247: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	121, // 248: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	123, // 249: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	126, // 250: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 251: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 252: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 253: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 254: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 255: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	184, // [184:256] is the sub-list for method output_type
-	112, // [112:184] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	155, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	43,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
+	57,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	43,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
+	156, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	157, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	158, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	159, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	49,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	160, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	158, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	158, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	52,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	29,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	51,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	51,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	157, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	158, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	159, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	49,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	161, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	29,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	162, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	162, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	163, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	29,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	164, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	165, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	164, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	165, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	163, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	163, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	29,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	164, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	165, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	164, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	165, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	163, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	159, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	166, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	167, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	158, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	29,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	28,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	91,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	51,  // 93: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	91,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	97,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	99,  // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	138, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	168, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	169, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	170, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	100, // 101: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	28,  // 102: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	168, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	168, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	100, // 105: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	100, // 106: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	169, // 107: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	149, // 108: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	139, // 109: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	171, // 110: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	28,  // 111: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	171, // 112: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	171, // 113: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	132, // 114: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	134, // 115: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	135, // 116: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	13,  // 117: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 118: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 119: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 120: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 121: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 122: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 123: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 124: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 125: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 126: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	44,  // 127: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	46,  // 128: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	48,  // 129: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	53,  // 130: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	55,  // 131: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	57,  // 132: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	41,  // 133: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	59,  // 134: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	172, // 135: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	173, // 136: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	61,  // 137: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	63,  // 138: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	65,  // 139: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	67,  // 140: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	69,  // 141: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	71,  // 142: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	73,  // 143: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	75,  // 144: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	174, // 145: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	77,  // 146: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	175, // 147: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 148: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	176, // 149: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	177, // 150: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	178, // 151: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	179, // 152: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	79,  // 153: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	81,  // 154: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	83,  // 155: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	85,  // 156: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	180, // 157: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	87,  // 158: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	89,  // 159: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	92,  // 160: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	181, // 161: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	182, // 162: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	183, // 163: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	184, // 164: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	185, // 165: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	186, // 166: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	187, // 167: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	94,  // 168: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	188, // 169: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	101, // 170: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	103, // 171: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	105, // 172: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	107, // 173: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	109, // 174: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	111, // 175: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	113, // 176: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	115, // 177: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	117, // 178: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	119, // 179: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	121, // 180: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	123, // 181: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	125, // 182: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	96,  // 183: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	127, // 184: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	129, // 185: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	131, // 186: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 187: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 188: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 189: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 190: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 191: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	14,  // 192: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 193: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 194: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 195: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 196: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 197: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 198: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 199: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 200: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 201: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	45,  // 202: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	47,  // 203: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	50,  // 204: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	54,  // 205: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	56,  // 206: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	58,  // 207: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	42,  // 208: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	60,  // 209: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	189, // 210: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	190, // 211: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	62,  // 212: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	64,  // 213: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	66,  // 214: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	68,  // 215: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	70,  // 216: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	72,  // 217: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	74,  // 218: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	76,  // 219: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	191, // 220: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	78,  // 221: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	192, // 222: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 223: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	193, // 224: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	194, // 225: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	195, // 226: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	196, // 227: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	80,  // 228: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	82,  // 229: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	84,  // 230: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	86,  // 231: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	197, // 232: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	88,  // 233: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	90,  // 234: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	93,  // 235: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	198, // 236: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	199, // 237: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	200, // 238: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	201, // 239: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	202, // 240: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	203, // 241: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	204, // 242: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	95,  // 243: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	205, // 244: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	102, // 245: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	104, // 246: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	106, // 247: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	108, // 248: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	110, // 249: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	112, // 250: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	114, // 251: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	116, // 252: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	118, // 253: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	120, // 254: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	122, // 255: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	124, // 256: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	126, // 257: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	98,  // 258: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	128, // 259: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	130, // 260: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	133, // 261: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 262: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 263: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 264: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 265: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 266: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	192, // [192:267] is the sub-list for method output_type
+	117, // [117:192] is the sub-list for method input_type
+	117, // [117:117] is the sub-list for extension type_name
+	117, // [117:117] is the sub-list for extension extendee
+	0,   // [0:117] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -9388,14 +9771,14 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_top_proto_init()
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[88].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[95].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   132,
+			NumMessages:   139,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,11 +36,14 @@ const (
 	Control_GetNode_FullMethodName           = "/skep.control.v1.Control/GetNode"
 	Control_CheckNodeNetwork_FullMethodName  = "/skep.control.v1.Control/CheckNodeNetwork"
 	Control_UpdateNode_FullMethodName        = "/skep.control.v1.Control/UpdateNode"
+	Control_PreviewNode_FullMethodName       = "/skep.control.v1.Control/PreviewNode"
+	Control_ListNodeFailures_FullMethodName  = "/skep.control.v1.Control/ListNodeFailures"
 	Control_RemoveNode_FullMethodName        = "/skep.control.v1.Control/RemoveNode"
 	Control_CreateService_FullMethodName     = "/skep.control.v1.Control/CreateService"
 	Control_ListServices_FullMethodName      = "/skep.control.v1.Control/ListServices"
 	Control_GetService_FullMethodName        = "/skep.control.v1.Control/GetService"
 	Control_UpdateService_FullMethodName     = "/skep.control.v1.Control/UpdateService"
+	Control_PreviewService_FullMethodName    = "/skep.control.v1.Control/PreviewService"
 	Control_RemoveService_FullMethodName     = "/skep.control.v1.Control/RemoveService"
 	Control_BalanceServices_FullMethodName   = "/skep.control.v1.Control/BalanceServices"
 	Control_Explain_FullMethodName           = "/skep.control.v1.Control/Explain"
@@ -119,11 +122,18 @@ type ControlClient interface {
 	// reach a destination. If the node does not answer, the call fails with FAILED_PRECONDITION.
 	CheckNodeNetwork(ctx context.Context, in *CheckNodeNetworkRequest, opts ...grpc.CallOption) (*CheckNodeNetworkResponse, error)
 	UpdateNode(ctx context.Context, in *UpdateNodeRequest, opts ...grpc.CallOption) (*UpdateNodeResponse, error)
+	// Returns what UpdateNode would do to tasks, and changes nothing.
+	PreviewNode(ctx context.Context, in *PreviewNodeRequest, opts ...grpc.CallOption) (*PreviewNodeResponse, error)
+	// Returns the last 100 times that nodes were down, the newest first. The list is empty below feature level 3.
+	ListNodeFailures(ctx context.Context, in *ListNodeFailuresRequest, opts ...grpc.CallOption) (*ListNodeFailuresResponse, error)
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 	CreateService(ctx context.Context, in *CreateServiceRequest, opts ...grpc.CallOption) (*CreateServiceResponse, error)
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
 	GetService(ctx context.Context, in *GetServiceRequest, opts ...grpc.CallOption) (*GetServiceResponse, error)
 	UpdateService(ctx context.Context, in *UpdateServiceRequest, opts ...grpc.CallOption) (*UpdateServiceResponse, error)
+	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
+	// manager would ignore a field such as dry_run and make the change.
+	PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error)
 	RemoveService(ctx context.Context, in *RemoveServiceRequest, opts ...grpc.CallOption) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -342,6 +352,26 @@ func (c *controlClient) UpdateNode(ctx context.Context, in *UpdateNodeRequest, o
 	return out, nil
 }
 
+func (c *controlClient) PreviewNode(ctx context.Context, in *PreviewNodeRequest, opts ...grpc.CallOption) (*PreviewNodeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewNodeResponse)
+	err := c.cc.Invoke(ctx, Control_PreviewNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ListNodeFailures(ctx context.Context, in *ListNodeFailuresRequest, opts ...grpc.CallOption) (*ListNodeFailuresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListNodeFailuresResponse)
+	err := c.cc.Invoke(ctx, Control_ListNodeFailures_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlClient) RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveNodeResponse)
@@ -386,6 +416,16 @@ func (c *controlClient) UpdateService(ctx context.Context, in *UpdateServiceRequ
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpdateServiceResponse)
 	err := c.cc.Invoke(ctx, Control_UpdateService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PreviewServiceResponse)
+	err := c.cc.Invoke(ctx, Control_PreviewService_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1071,11 +1111,18 @@ type ControlServer interface {
 	// reach a destination. If the node does not answer, the call fails with FAILED_PRECONDITION.
 	CheckNodeNetwork(context.Context, *CheckNodeNetworkRequest) (*CheckNodeNetworkResponse, error)
 	UpdateNode(context.Context, *UpdateNodeRequest) (*UpdateNodeResponse, error)
+	// Returns what UpdateNode would do to tasks, and changes nothing.
+	PreviewNode(context.Context, *PreviewNodeRequest) (*PreviewNodeResponse, error)
+	// Returns the last 100 times that nodes were down, the newest first. The list is empty below feature level 3.
+	ListNodeFailures(context.Context, *ListNodeFailuresRequest) (*ListNodeFailuresResponse, error)
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	CreateService(context.Context, *CreateServiceRequest) (*CreateServiceResponse, error)
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
 	GetService(context.Context, *GetServiceRequest) (*GetServiceResponse, error)
 	UpdateService(context.Context, *UpdateServiceRequest) (*UpdateServiceResponse, error)
+	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
+	// manager would ignore a field such as dry_run and make the change.
+	PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error)
 	RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -1231,6 +1278,12 @@ func (UnimplementedControlServer) CheckNodeNetwork(context.Context, *CheckNodeNe
 func (UnimplementedControlServer) UpdateNode(context.Context, *UpdateNodeRequest) (*UpdateNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateNode not implemented")
 }
+func (UnimplementedControlServer) PreviewNode(context.Context, *PreviewNodeRequest) (*PreviewNodeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PreviewNode not implemented")
+}
+func (UnimplementedControlServer) ListNodeFailures(context.Context, *ListNodeFailuresRequest) (*ListNodeFailuresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListNodeFailures not implemented")
+}
 func (UnimplementedControlServer) RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveNode not implemented")
 }
@@ -1245,6 +1298,9 @@ func (UnimplementedControlServer) GetService(context.Context, *GetServiceRequest
 }
 func (UnimplementedControlServer) UpdateService(context.Context, *UpdateServiceRequest) (*UpdateServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateService not implemented")
+}
+func (UnimplementedControlServer) PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PreviewService not implemented")
 }
 func (UnimplementedControlServer) RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveService not implemented")
@@ -1603,6 +1659,42 @@ func _Control_UpdateNode_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Control_PreviewNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewNodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).PreviewNode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_PreviewNode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).PreviewNode(ctx, req.(*PreviewNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ListNodeFailures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListNodeFailuresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ListNodeFailures(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ListNodeFailures_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ListNodeFailures(ctx, req.(*ListNodeFailuresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Control_RemoveNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemoveNodeRequest)
 	if err := dec(in); err != nil {
@@ -1689,6 +1781,24 @@ func _Control_UpdateService_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).UpdateService(ctx, req.(*UpdateServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_PreviewService_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PreviewServiceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).PreviewService(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_PreviewService_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).PreviewService(ctx, req.(*PreviewServiceRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2692,6 +2802,14 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Control_UpdateNode_Handler,
 		},
 		{
+			MethodName: "PreviewNode",
+			Handler:    _Control_PreviewNode_Handler,
+		},
+		{
+			MethodName: "ListNodeFailures",
+			Handler:    _Control_ListNodeFailures_Handler,
+		},
+		{
 			MethodName: "RemoveNode",
 			Handler:    _Control_RemoveNode_Handler,
 		},
@@ -2710,6 +2828,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "UpdateService",
 			Handler:    _Control_UpdateService_Handler,
+		},
+		{
+			MethodName: "PreviewService",
+			Handler:    _Control_PreviewService_Handler,
 		},
 		{
 			MethodName: "RemoveService",

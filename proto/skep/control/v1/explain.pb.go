@@ -137,7 +137,11 @@ type Finding struct {
 	// Facts that led to the cause, one per line.
 	Evidence []string `protobuf:"bytes,2,rep,name=evidence,proto3" json:"evidence,omitempty"`
 	// Command that corrects the cause or shows more about it.
-	Command       string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	Command string `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"`
+	// Log time at which the managers take their next step by themselves, for example start the next task. 0: none is due.
+	Until int64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
+	// Ids of the first 100 tasks that the finding is about. Empty: it is about the service or a node.
+	Tasks         [][]byte `protobuf:"bytes,5,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,6 +197,20 @@ func (x *Finding) GetCommand() string {
 	return ""
 }
 
+func (x *Finding) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *Finding) GetTasks() [][]byte {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
 var File_skep_control_v1_explain_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_explain_proto_rawDesc = "" +
@@ -203,11 +221,13 @@ const file_skep_control_v1_explain_proto_rawDesc = "" +
 	"\x0fExplainResponse\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x124\n" +
 	"\bfindings\x18\x02 \x03(\v2\x18.skep.control.v1.FindingR\bfindings\x12$\n" +
-	"\x0elog_time_ahead\x18\x03 \x01(\x03R\flogTimeAhead\"U\n" +
+	"\x0elog_time_ahead\x18\x03 \x01(\x03R\flogTimeAhead\"\x81\x01\n" +
 	"\aFinding\x12\x14\n" +
 	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x1a\n" +
 	"\bevidence\x18\x02 \x03(\tR\bevidence\x12\x18\n" +
-	"\acommand\x18\x03 \x01(\tR\acommandB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\acommand\x18\x03 \x01(\tR\acommand\x12\x14\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\x12\x14\n" +
+	"\x05tasks\x18\x05 \x03(\fR\x05tasksB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_explain_proto_rawDescOnce sync.Once

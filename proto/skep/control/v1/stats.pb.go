@@ -24,7 +24,12 @@ const (
 type WatchStatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Tasks as in ExecStart, or services. Empty: all running tasks.
-	Refs          []string `protobuf:"bytes,1,rep,name=refs,proto3" json:"refs,omitempty"`
+	Refs []string `protobuf:"bytes,1,rep,name=refs,proto3" json:"refs,omitempty"`
+	// Pause between two values of a node in nanoseconds, from a second to ten minutes. The second value always follows
+	// after a second, so that rates are known. 0: a second, which is also what older versions send.
+	Interval int64 `protobuf:"varint,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	// Also send what the hosts of all ready nodes use.
+	Nodes         bool `protobuf:"varint,3,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -66,14 +71,30 @@ func (x *WatchStatsRequest) GetRefs() []string {
 	return nil
 }
 
-// WatchStatsResponse contains new values of one node. The managers send it every second for
+func (x *WatchStatsRequest) GetInterval() int64 {
+	if x != nil {
+		return x.Interval
+	}
+	return 0
+}
+
+func (x *WatchStatsRequest) GetNodes() bool {
+	if x != nil {
+		return x.Nodes
+	}
+	return false
+}
+
+// WatchStatsResponse contains new values of one node. The managers send it once in each interval for
 // each node.
 type WatchStatsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Tasks []*TaskUsage           `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	// The running tasks, and the nodes that do not answer. Sent first, and again
 	// when a field changes.
-	Targets       *StatsTargets `protobuf:"bytes,2,opt,name=targets,proto3" json:"targets,omitempty"`
+	Targets *StatsTargets `protobuf:"bytes,2,opt,name=targets,proto3" json:"targets,omitempty"`
+	// Absent: not requested, or the node has an older version.
+	Node          *NodeUsage `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,6 +143,109 @@ func (x *WatchStatsResponse) GetTargets() *StatsTargets {
 	return nil
 }
 
+func (x *WatchStatsResponse) GetNode() *NodeUsage {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+// NodeUsage is what all programs of a host use.
+type NodeUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  []byte                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Processor time since the host has started, in nanoseconds: the used part, and all of it.
+	Cpu      uint64 `protobuf:"varint,2,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	CpuTotal uint64 `protobuf:"varint,3,opt,name=cpu_total,json=cpuTotal,proto3" json:"cpu_total,omitempty"`
+	// Memory in bytes, without what the kernel can free for programs.
+	Memory      uint64 `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
+	MemoryTotal uint64 `protobuf:"varint,5,opt,name=memory_total,json=memoryTotal,proto3" json:"memory_total,omitempty"`
+	// Bytes of the file system with the images. Both are 0 if it is not known.
+	Disk          uint64 `protobuf:"varint,6,opt,name=disk,proto3" json:"disk,omitempty"`
+	DiskTotal     uint64 `protobuf:"varint,7,opt,name=disk_total,json=diskTotal,proto3" json:"disk_total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeUsage) Reset() {
+	*x = NodeUsage{}
+	mi := &file_skep_control_v1_stats_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeUsage) ProtoMessage() {}
+
+func (x *NodeUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_stats_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeUsage.ProtoReflect.Descriptor instead.
+func (*NodeUsage) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NodeUsage) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *NodeUsage) GetCpu() uint64 {
+	if x != nil {
+		return x.Cpu
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetCpuTotal() uint64 {
+	if x != nil {
+		return x.CpuTotal
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetMemory() uint64 {
+	if x != nil {
+		return x.Memory
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetMemoryTotal() uint64 {
+	if x != nil {
+		return x.MemoryTotal
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetDisk() uint64 {
+	if x != nil {
+		return x.Disk
+	}
+	return 0
+}
+
+func (x *NodeUsage) GetDiskTotal() uint64 {
+	if x != nil {
+		return x.DiskTotal
+	}
+	return 0
+}
+
 type StatsTargets struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Tasks []*StatsTarget         `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
@@ -133,7 +257,7 @@ type StatsTargets struct {
 
 func (x *StatsTargets) Reset() {
 	*x = StatsTargets{}
-	mi := &file_skep_control_v1_stats_proto_msgTypes[2]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -145,7 +269,7 @@ func (x *StatsTargets) String() string {
 func (*StatsTargets) ProtoMessage() {}
 
 func (x *StatsTargets) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_stats_proto_msgTypes[2]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -158,7 +282,7 @@ func (x *StatsTargets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsTargets.ProtoReflect.Descriptor instead.
 func (*StatsTargets) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{2}
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *StatsTargets) GetTasks() []*StatsTarget {
@@ -187,7 +311,7 @@ type StatsTarget struct {
 
 func (x *StatsTarget) Reset() {
 	*x = StatsTarget{}
-	mi := &file_skep_control_v1_stats_proto_msgTypes[3]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -199,7 +323,7 @@ func (x *StatsTarget) String() string {
 func (*StatsTarget) ProtoMessage() {}
 
 func (x *StatsTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_stats_proto_msgTypes[3]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -212,7 +336,7 @@ func (x *StatsTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatsTarget.ProtoReflect.Descriptor instead.
 func (*StatsTarget) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{3}
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StatsTarget) GetTask() []byte {
@@ -260,7 +384,7 @@ type TaskUsage struct {
 
 func (x *TaskUsage) Reset() {
 	*x = TaskUsage{}
-	mi := &file_skep_control_v1_stats_proto_msgTypes[4]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -272,7 +396,7 @@ func (x *TaskUsage) String() string {
 func (*TaskUsage) ProtoMessage() {}
 
 func (x *TaskUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_stats_proto_msgTypes[4]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -285,7 +409,7 @@ func (x *TaskUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskUsage.ProtoReflect.Descriptor instead.
 func (*TaskUsage) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{4}
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TaskUsage) GetTask() []byte {
@@ -358,17 +482,20 @@ func (x *TaskUsage) GetProcesses() uint64 {
 	return 0
 }
 
-// NodeStatsRequest asks a node for the usage of its tasks. The node answers every second.
+// NodeStatsRequest asks a node for the usage of its tasks. The node answers once in each interval.
 type NodeStatsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tasks         [][]byte               `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Tasks [][]byte               `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	// As in WatchStatsRequest.
+	Interval      int64 `protobuf:"varint,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	Node          bool  `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatsRequest) Reset() {
 	*x = NodeStatsRequest{}
-	mi := &file_skep_control_v1_stats_proto_msgTypes[5]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +507,7 @@ func (x *NodeStatsRequest) String() string {
 func (*NodeStatsRequest) ProtoMessage() {}
 
 func (x *NodeStatsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_stats_proto_msgTypes[5]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +520,7 @@ func (x *NodeStatsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatsRequest.ProtoReflect.Descriptor instead.
 func (*NodeStatsRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{5}
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NodeStatsRequest) GetTasks() [][]byte {
@@ -403,16 +530,31 @@ func (x *NodeStatsRequest) GetTasks() [][]byte {
 	return nil
 }
 
+func (x *NodeStatsRequest) GetInterval() int64 {
+	if x != nil {
+		return x.Interval
+	}
+	return 0
+}
+
+func (x *NodeStatsRequest) GetNode() bool {
+	if x != nil {
+		return x.Node
+	}
+	return false
+}
+
 type NodeStatsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tasks         []*TaskUsage           `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	Node          *NodeUsage             `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatsResponse) Reset() {
 	*x = NodeStatsResponse{}
-	mi := &file_skep_control_v1_stats_proto_msgTypes[6]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -424,7 +566,7 @@ func (x *NodeStatsResponse) String() string {
 func (*NodeStatsResponse) ProtoMessage() {}
 
 func (x *NodeStatsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_stats_proto_msgTypes[6]
+	mi := &file_skep_control_v1_stats_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -437,7 +579,7 @@ func (x *NodeStatsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatsResponse.ProtoReflect.Descriptor instead.
 func (*NodeStatsResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{6}
+	return file_skep_control_v1_stats_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeStatsResponse) GetTasks() []*TaskUsage {
@@ -447,16 +589,35 @@ func (x *NodeStatsResponse) GetTasks() []*TaskUsage {
 	return nil
 }
 
+func (x *NodeStatsResponse) GetNode() *NodeUsage {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
 var File_skep_control_v1_stats_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\"'\n" +
+	"\x1bskep/control/v1/stats.proto\x12\x0fskep.control.v1\"Y\n" +
 	"\x11WatchStatsRequest\x12\x12\n" +
-	"\x04refs\x18\x01 \x03(\tR\x04refs\"\x7f\n" +
+	"\x04refs\x18\x01 \x03(\tR\x04refs\x12\x1a\n" +
+	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x14\n" +
+	"\x05nodes\x18\x03 \x01(\bR\x05nodes\"\xaf\x01\n" +
 	"\x12WatchStatsResponse\x120\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.control.v1.TaskUsageR\x05tasks\x127\n" +
-	"\atargets\x18\x02 \x01(\v2\x1d.skep.control.v1.StatsTargetsR\atargets\"\xc8\x01\n" +
+	"\atargets\x18\x02 \x01(\v2\x1d.skep.control.v1.StatsTargetsR\atargets\x12.\n" +
+	"\x04node\x18\x03 \x01(\v2\x1a.skep.control.v1.NodeUsageR\x04node\"\xbc\x01\n" +
+	"\tNodeUsage\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\fR\x04node\x12\x10\n" +
+	"\x03cpu\x18\x02 \x01(\x04R\x03cpu\x12\x1b\n" +
+	"\tcpu_total\x18\x03 \x01(\x04R\bcpuTotal\x12\x16\n" +
+	"\x06memory\x18\x04 \x01(\x04R\x06memory\x12!\n" +
+	"\fmemory_total\x18\x05 \x01(\x04R\vmemoryTotal\x12\x12\n" +
+	"\x04disk\x18\x06 \x01(\x04R\x04disk\x12\x1d\n" +
+	"\n" +
+	"disk_total\x18\a \x01(\x04R\tdiskTotal\"\xc8\x01\n" +
 	"\fStatsTargets\x122\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1c.skep.control.v1.StatsTargetR\x05tasks\x12G\n" +
 	"\bfailures\x18\x02 \x03(\v2+.skep.control.v1.StatsTargets.FailuresEntryR\bfailures\x1a;\n" +
@@ -478,11 +639,14 @@ const file_skep_control_v1_stats_proto_rawDesc = "" +
 	"\x04read\x18\b \x01(\x04R\x04read\x12\x18\n" +
 	"\awritten\x18\t \x01(\x04R\awritten\x12\x1c\n" +
 	"\tprocesses\x18\n" +
-	" \x01(\x04R\tprocesses\"(\n" +
+	" \x01(\x04R\tprocesses\"X\n" +
 	"\x10NodeStatsRequest\x12\x14\n" +
-	"\x05tasks\x18\x01 \x03(\fR\x05tasks\"E\n" +
+	"\x05tasks\x18\x01 \x03(\fR\x05tasks\x12\x1a\n" +
+	"\binterval\x18\x02 \x01(\x03R\binterval\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\bR\x04node\"u\n" +
 	"\x11NodeStatsResponse\x120\n" +
-	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.control.v1.TaskUsageR\x05tasksB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.control.v1.TaskUsageR\x05tasks\x12.\n" +
+	"\x04node\x18\x02 \x01(\v2\x1a.skep.control.v1.NodeUsageR\x04nodeB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_stats_proto_rawDescOnce sync.Once
@@ -496,28 +660,31 @@ func file_skep_control_v1_stats_proto_rawDescGZIP() []byte {
 	return file_skep_control_v1_stats_proto_rawDescData
 }
 
-var file_skep_control_v1_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_skep_control_v1_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_skep_control_v1_stats_proto_goTypes = []any{
 	(*WatchStatsRequest)(nil),  // 0: skep.control.v1.WatchStatsRequest
 	(*WatchStatsResponse)(nil), // 1: skep.control.v1.WatchStatsResponse
-	(*StatsTargets)(nil),       // 2: skep.control.v1.StatsTargets
-	(*StatsTarget)(nil),        // 3: skep.control.v1.StatsTarget
-	(*TaskUsage)(nil),          // 4: skep.control.v1.TaskUsage
-	(*NodeStatsRequest)(nil),   // 5: skep.control.v1.NodeStatsRequest
-	(*NodeStatsResponse)(nil),  // 6: skep.control.v1.NodeStatsResponse
-	nil,                        // 7: skep.control.v1.StatsTargets.FailuresEntry
+	(*NodeUsage)(nil),          // 2: skep.control.v1.NodeUsage
+	(*StatsTargets)(nil),       // 3: skep.control.v1.StatsTargets
+	(*StatsTarget)(nil),        // 4: skep.control.v1.StatsTarget
+	(*TaskUsage)(nil),          // 5: skep.control.v1.TaskUsage
+	(*NodeStatsRequest)(nil),   // 6: skep.control.v1.NodeStatsRequest
+	(*NodeStatsResponse)(nil),  // 7: skep.control.v1.NodeStatsResponse
+	nil,                        // 8: skep.control.v1.StatsTargets.FailuresEntry
 }
 var file_skep_control_v1_stats_proto_depIdxs = []int32{
-	4, // 0: skep.control.v1.WatchStatsResponse.tasks:type_name -> skep.control.v1.TaskUsage
-	2, // 1: skep.control.v1.WatchStatsResponse.targets:type_name -> skep.control.v1.StatsTargets
-	3, // 2: skep.control.v1.StatsTargets.tasks:type_name -> skep.control.v1.StatsTarget
-	7, // 3: skep.control.v1.StatsTargets.failures:type_name -> skep.control.v1.StatsTargets.FailuresEntry
-	4, // 4: skep.control.v1.NodeStatsResponse.tasks:type_name -> skep.control.v1.TaskUsage
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 0: skep.control.v1.WatchStatsResponse.tasks:type_name -> skep.control.v1.TaskUsage
+	3, // 1: skep.control.v1.WatchStatsResponse.targets:type_name -> skep.control.v1.StatsTargets
+	2, // 2: skep.control.v1.WatchStatsResponse.node:type_name -> skep.control.v1.NodeUsage
+	4, // 3: skep.control.v1.StatsTargets.tasks:type_name -> skep.control.v1.StatsTarget
+	8, // 4: skep.control.v1.StatsTargets.failures:type_name -> skep.control.v1.StatsTargets.FailuresEntry
+	5, // 5: skep.control.v1.NodeStatsResponse.tasks:type_name -> skep.control.v1.TaskUsage
+	2, // 6: skep.control.v1.NodeStatsResponse.node:type_name -> skep.control.v1.NodeUsage
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_stats_proto_init() }
@@ -531,7 +698,7 @@ func file_skep_control_v1_stats_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_stats_proto_rawDesc), len(file_skep_control_v1_stats_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

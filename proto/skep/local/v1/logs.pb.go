@@ -37,7 +37,10 @@ type ReadLogsRequest struct {
 	// Number of lines from the end of each task's log. Not set: all lines.
 	Tail *uint64 `protobuf:"varint,5,opt,name=tail,proto3,oneof" json:"tail,omitempty"`
 	// Continue with new lines.
-	Follow        bool `protobuf:"varint,6,opt,name=follow,proto3" json:"follow,omitempty"`
+	Follow bool `protobuf:"varint,6,opt,name=follow,proto3" json:"follow,omitempty"`
+	// Only lines that contain this text, whatever the case; at most 1,024 bytes. Colour codes do not count, and a JSON
+	// object with a message also matches as "MESSAGE KEY=VALUE…". tail then counts the matches. Empty: all lines.
+	Match         string `protobuf:"bytes,7,opt,name=match,proto3" json:"match,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -112,6 +115,13 @@ func (x *ReadLogsRequest) GetFollow() bool {
 		return x.Follow
 	}
 	return false
+}
+
+func (x *ReadLogsRequest) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
 }
 
 // LogPosition is a position in the log of a task.
@@ -306,14 +316,15 @@ var File_skep_local_v1_logs_proto protoreflect.FileDescriptor
 
 const file_skep_local_v1_logs_proto_rawDesc = "" +
 	"\n" +
-	"\x18skep/local/v1/logs.proto\x12\rskep.local.v1\"\xc5\x01\n" +
+	"\x18skep/local/v1/logs.proto\x12\rskep.local.v1\"\xdb\x01\n" +
 	"\x0fReadLogsRequest\x120\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x1a.skep.local.v1.LogPositionR\x05tasks\x12\x1a\n" +
 	"\bservices\x18\x02 \x03(\tR\bservices\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\x12\x14\n" +
 	"\x05until\x18\x04 \x01(\x03R\x05until\x12\x17\n" +
 	"\x04tail\x18\x05 \x01(\x04H\x00R\x04tail\x88\x01\x01\x12\x16\n" +
-	"\x06follow\x18\x06 \x01(\bR\x06followB\a\n" +
+	"\x06follow\x18\x06 \x01(\bR\x06follow\x12\x14\n" +
+	"\x05match\x18\a \x01(\tR\x05matchB\a\n" +
 	"\x05_tail\"7\n" +
 	"\vLogPosition\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x14\n" +

@@ -29,20 +29,21 @@ const (
 type Kind int32
 
 const (
-	Kind_KIND_UNSPECIFIED Kind = 0
-	Kind_KIND_CLUSTER     Kind = 1
-	Kind_KIND_NODE        Kind = 2
-	Kind_KIND_MEMBER      Kind = 3
-	Kind_KIND_SERVICE     Kind = 4
-	Kind_KIND_REVISION    Kind = 5
-	Kind_KIND_TASK        Kind = 6
-	Kind_KIND_CLAIM       Kind = 7
-	Kind_KIND_USER        Kind = 8
-	Kind_KIND_TOKEN       Kind = 9
-	Kind_KIND_NETWORK     Kind = 10
-	Kind_KIND_SECRET      Kind = 11
-	Kind_KIND_CONFIG      Kind = 12
-	Kind_KIND_VOLUME      Kind = 13
+	Kind_KIND_UNSPECIFIED  Kind = 0
+	Kind_KIND_CLUSTER      Kind = 1
+	Kind_KIND_NODE         Kind = 2
+	Kind_KIND_MEMBER       Kind = 3
+	Kind_KIND_SERVICE      Kind = 4
+	Kind_KIND_REVISION     Kind = 5
+	Kind_KIND_TASK         Kind = 6
+	Kind_KIND_CLAIM        Kind = 7
+	Kind_KIND_USER         Kind = 8
+	Kind_KIND_TOKEN        Kind = 9
+	Kind_KIND_NETWORK      Kind = 10
+	Kind_KIND_SECRET       Kind = 11
+	Kind_KIND_CONFIG       Kind = 12
+	Kind_KIND_VOLUME       Kind = 13
+	Kind_KIND_NODE_FAILURE Kind = 14
 	// Not an object in the state: watches use this kind for an Event.
 	Kind_KIND_NOTE Kind = 30
 	// Not an object in the state: watches use this kind for new records in the audit trail.
@@ -66,26 +67,28 @@ var (
 		11: "KIND_SECRET",
 		12: "KIND_CONFIG",
 		13: "KIND_VOLUME",
+		14: "KIND_NODE_FAILURE",
 		30: "KIND_NOTE",
 		31: "KIND_AUDIT",
 	}
 	Kind_value = map[string]int32{
-		"KIND_UNSPECIFIED": 0,
-		"KIND_CLUSTER":     1,
-		"KIND_NODE":        2,
-		"KIND_MEMBER":      3,
-		"KIND_SERVICE":     4,
-		"KIND_REVISION":    5,
-		"KIND_TASK":        6,
-		"KIND_CLAIM":       7,
-		"KIND_USER":        8,
-		"KIND_TOKEN":       9,
-		"KIND_NETWORK":     10,
-		"KIND_SECRET":      11,
-		"KIND_CONFIG":      12,
-		"KIND_VOLUME":      13,
-		"KIND_NOTE":        30,
-		"KIND_AUDIT":       31,
+		"KIND_UNSPECIFIED":  0,
+		"KIND_CLUSTER":      1,
+		"KIND_NODE":         2,
+		"KIND_MEMBER":       3,
+		"KIND_SERVICE":      4,
+		"KIND_REVISION":     5,
+		"KIND_TASK":         6,
+		"KIND_CLAIM":        7,
+		"KIND_USER":         8,
+		"KIND_TOKEN":        9,
+		"KIND_NETWORK":      10,
+		"KIND_SECRET":       11,
+		"KIND_CONFIG":       12,
+		"KIND_VOLUME":       13,
+		"KIND_NODE_FAILURE": 14,
+		"KIND_NOTE":         30,
+		"KIND_AUDIT":        31,
 	}
 )
 
@@ -1335,6 +1338,7 @@ type Operation struct {
 	//	*Operation_NodeNumber
 	//	*Operation_PutFile
 	//	*Operation_PutVolume
+	//	*Operation_PutNodeFailure
 	//	*Operation_Note
 	//	*Operation_LeaseEnded
 	Op            isOperation_Op `protobuf_oneof:"op"`
@@ -1577,6 +1581,15 @@ func (x *Operation) GetPutVolume() *v1.Volume {
 	return nil
 }
 
+func (x *Operation) GetPutNodeFailure() *v1.NodeFailure {
+	if x != nil {
+		if x, ok := x.Op.(*Operation_PutNodeFailure); ok {
+			return x.PutNodeFailure
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetNote() *Event {
 	if x != nil {
 		if x, ok := x.Op.(*Operation_Note); ok {
@@ -1689,6 +1702,10 @@ type Operation_PutVolume struct {
 	PutVolume *v1.Volume `protobuf:"bytes,22,opt,name=put_volume,json=putVolume,proto3,oneof"`
 }
 
+type Operation_PutNodeFailure struct {
+	PutNodeFailure *v1.NodeFailure `protobuf:"bytes,23,opt,name=put_node_failure,json=putNodeFailure,proto3,oneof"`
+}
+
 type Operation_Note struct {
 	Note *Event `protobuf:"bytes,30,opt,name=note,proto3,oneof"`
 }
@@ -1740,6 +1757,8 @@ func (*Operation_NodeNumber) isOperation_Op() {}
 func (*Operation_PutFile) isOperation_Op() {}
 
 func (*Operation_PutVolume) isOperation_Op() {}
+
+func (*Operation_PutNodeFailure) isOperation_Op() {}
 
 func (*Operation_Note) isOperation_Op() {}
 
@@ -2453,6 +2472,7 @@ type Record struct {
 	//	*Record_ReleasedAddress
 	//	*Record_File
 	//	*Record_Volume
+	//	*Record_NodeFailure
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2648,6 +2668,15 @@ func (x *Record) GetVolume() *v1.Volume {
 	return nil
 }
 
+func (x *Record) GetNodeFailure() *v1.NodeFailure {
+	if x != nil {
+		if x, ok := x.Record.(*Record_NodeFailure); ok {
+			return x.NodeFailure
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -2721,6 +2750,10 @@ type Record_Volume struct {
 	Volume *v1.Volume `protobuf:"bytes,17,opt,name=volume,proto3,oneof"`
 }
 
+type Record_NodeFailure struct {
+	NodeFailure *v1.NodeFailure `protobuf:"bytes,18,opt,name=node_failure,json=nodeFailure,proto3,oneof"`
+}
+
 func (*Record_Header) isRecord_Record() {}
 
 func (*Record_Cluster) isRecord_Record() {}
@@ -2754,6 +2787,8 @@ func (*Record_ReleasedAddress) isRecord_Record() {}
 func (*Record_File) isRecord_Record() {}
 
 func (*Record_Volume) isRecord_Record() {}
+
+func (*Record_NodeFailure) isRecord_Record() {}
 
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
@@ -3374,7 +3409,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x19skep/model/v1/model.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3468,7 +3503,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xb6\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xfe\n" +
 	"\n" +
 	"\tOperation\x129\n" +
 	"\vput_cluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\n" +
@@ -3501,7 +3536,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"nodeNumber\x120\n" +
 	"\bput_file\x18\x15 \x01(\v2\x13.skep.model.v1.FileH\x00R\aputFile\x126\n" +
 	"\n" +
-	"put_volume\x18\x16 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\tputVolume\x12(\n" +
+	"put_volume\x18\x16 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\tputVolume\x12F\n" +
+	"\x10put_node_failure\x18\x17 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\x0eputNodeFailure\x12(\n" +
 	"\x04note\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x04note\x12:\n" +
 	"\vlease_ended\x18\x1f \x01(\v2\x17.skep.log.v1.LeaseEndedH\x00R\n" +
 	"leaseEndedB\x04\n" +
@@ -3556,7 +3592,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"attributes\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd8\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\a\n" +
 	"\x06Record\x125\n" +
 	"\x06header\x18\x01 \x01(\v2\x1b.skep.log.v1.SnapshotHeaderH\x00R\x06header\x122\n" +
 	"\acluster\x18\x02 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\acluster\x12)\n" +
@@ -3575,7 +3611,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\anetwork\x18\x0e \x01(\v2\x16.skep.model.v1.NetworkH\x00R\anetwork\x12I\n" +
 	"\x10released_address\x18\x0f \x01(\v2\x1c.skep.log.v1.ReleasedAddressH\x00R\x0freleasedAddress\x12)\n" +
 	"\x04file\x18\x10 \x01(\v2\x13.skep.model.v1.FileH\x00R\x04file\x12/\n" +
-	"\x06volume\x18\x11 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\x06volumeB\b\n" +
+	"\x06volume\x18\x11 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\x06volume\x12?\n" +
+	"\fnode_failure\x18\x12 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\vnodeFailureB\b\n" +
 	"\x06record\"Y\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x14\n" +
@@ -3621,7 +3658,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\araft_id\x18\x01 \x01(\x04R\x06raftId\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x04R\x04last*\x95\x02\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last*\xac\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_CLUSTER\x10\x01\x12\r\n" +
@@ -3639,7 +3676,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x12\x0f\n" +
 	"\vKIND_SECRET\x10\v\x12\x0f\n" +
 	"\vKIND_CONFIG\x10\f\x12\x0f\n" +
-	"\vKIND_VOLUME\x10\r\x12\r\n" +
+	"\vKIND_VOLUME\x10\r\x12\x15\n" +
+	"\x11KIND_NODE_FAILURE\x10\x0e\x12\r\n" +
 	"\tKIND_NOTE\x10\x1e\x12\x0e\n" +
 	"\n" +
 	"KIND_AUDIT\x10\x1fB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
@@ -3712,11 +3750,12 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 	(*v1.JoinToken)(nil),       // 50: skep.model.v1.JoinToken
 	(*v1.Network)(nil),         // 51: skep.model.v1.Network
 	(*v1.File)(nil),            // 52: skep.model.v1.File
-	(*LeaseEnded)(nil),         // 53: skep.log.v1.LeaseEnded
-	(*v1.TaskStatus)(nil),      // 54: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),      // 55: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil), // 56: skep.model.v1.NodeDescription
-	(v1.Role)(0),               // 57: skep.model.v1.Role
+	(*v1.NodeFailure)(nil),     // 53: skep.model.v1.NodeFailure
+	(*LeaseEnded)(nil),         // 54: skep.log.v1.LeaseEnded
+	(*v1.TaskStatus)(nil),      // 55: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),      // 56: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil), // 57: skep.model.v1.NodeDescription
+	(v1.Role)(0),               // 58: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -3761,42 +3800,44 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	25, // 39: skep.log.v1.Operation.node_number:type_name -> skep.log.v1.NodeNumber
 	52, // 40: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
 	41, // 41: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
-	26, // 42: skep.log.v1.Operation.note:type_name -> skep.log.v1.Event
-	53, // 43: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
-	0,  // 44: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	39, // 45: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	54, // 46: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 47: skep.log.v1.Reports.seen:type_name -> skep.log.v1.TaskObservation
-	39, // 48: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	54, // 49: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	55, // 50: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	56, // 51: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	57, // 52: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 53: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 54: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	42, // 55: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	43, // 56: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	44, // 57: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	45, // 58: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	46, // 59: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	47, // 60: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	48, // 61: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 62: skep.log.v1.Record.answered:type_name -> skep.log.v1.CompletedRequest
-	30, // 63: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	49, // 64: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	50, // 65: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	51, // 66: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 67: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	52, // 68: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 69: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	40, // 70: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 71: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 72: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	73, // [73:73] is the sub-list for method output_type
-	73, // [73:73] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	53, // 42: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
+	26, // 43: skep.log.v1.Operation.note:type_name -> skep.log.v1.Event
+	54, // 44: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
+	0,  // 45: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	39, // 46: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	55, // 47: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 48: skep.log.v1.Reports.seen:type_name -> skep.log.v1.TaskObservation
+	39, // 49: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	55, // 50: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	56, // 51: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	57, // 52: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	58, // 53: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 54: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 55: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	42, // 56: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	43, // 57: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	44, // 58: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	45, // 59: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	46, // 60: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	47, // 61: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	48, // 62: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 63: skep.log.v1.Record.answered:type_name -> skep.log.v1.CompletedRequest
+	30, // 64: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	49, // 65: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	50, // 66: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	51, // 67: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 68: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	52, // 69: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	41, // 70: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	53, // 71: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	40, // 72: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 73: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 74: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	75, // [75:75] is the sub-list for method output_type
+	75, // [75:75] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }
@@ -3830,6 +3871,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_NodeNumber)(nil),
 		(*Operation_PutFile)(nil),
 		(*Operation_PutVolume)(nil),
+		(*Operation_PutNodeFailure)(nil),
 		(*Operation_Note)(nil),
 		(*Operation_LeaseEnded)(nil),
 	}
@@ -3853,6 +3895,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Record_ReleasedAddress)(nil),
 		(*Record_File)(nil),
 		(*Record_Volume)(nil),
+		(*Record_NodeFailure)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1,0 +1,62 @@
+package summary
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/skep-project/skep/cli/ui/state"
+)
+
+// A NodeFailure is a time in which a node was down.
+type NodeFailure struct {
+	Node         []byte
+	Name, Reason string
+	// At is when the leader gave the node up. BackAt is 0 if the node has not returned.
+	At, BackAt int64
+	// Tasks is the number of tasks that ran on other nodes after Took, counted from the last contact. Both are 0 if that is
+	// not known.
+	Tasks uint64
+	Took  time.Duration
+}
+
+// NodeFailures returns the failures of nodes, the newest first: those that the managers have stored, and those that only
+// the events have.
+func NodeFailures(s *state.Swarm) []NodeFailure {
+	failures := failuresInEvents(s)
+	for _, stored := range s.NodeFailures {
+		f := NodeFailure{Node: stored.GetNode(), Name: stored.GetName(), Reason: stored.GetReason(), At: stored.GetMeta().GetCreatedAt(), BackAt: stored.GetBackAt()}
+		if at := stored.GetReplacedAt(); at != 0 {
+			f.Tasks, f.Took = stored.GetTasks(), time.Duration(at-stored.GetLostAt())
+		}
+		same := slices.IndexFunc(failures, func(e NodeFailure) bool {
+			return bytes.Equal(e.Node, f.Node) && stored.GetLostAt() <= e.At && e.At <= f.At
+		})
+		if same < 0 {
+			failures = append(failures, f)
+		} else {
+			failures[same].Tasks, failures[same].Took = f.Tasks, f.Took
+		}
+	}
+	slices.SortStableFunc(failures, func(a, b NodeFailure) int { return cmp.Compare(b.At, a.At) })
+	return failures
+}
+
+func failuresInEvents(s *state.Swarm) (failures []NodeFailure) {
+	back := map[string]int64{} // the next return of each node
+	for _, e := range slices.Backward(s.Events) {
+		switch id := string(e.GetId()); {
+		case e.Is("node", "ready"):
+			back[id] = e.At
+		case e.Is("node", "down"):
+			failures = append(failures, NodeFailure{Node: e.GetId(), Name: e.GetName(), Reason: e.GetReason(), At: e.At, BackAt: back[id]})
+		}
+	}
+	return failures
+}
+
+// recentFailures returns the failures of the last day, the newest first.
+func recentFailures(s *state.Swarm) []NodeFailure {
+	return state.Where(NodeFailures(s), func(f NodeFailure) bool { return s.Since(f.At) < state.EventAge })
+}

@@ -1,0 +1,124 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxNodeFailures limits the recorded failures. Beyond it, the oldest are deleted.
+const maxNodeFailures = 100
+
+// ListNodeFailures returns the last times that nodes were down.
+func (s *Server) ListNodeFailures(context.Context, *controlv1.ListNodeFailuresRequest) (*controlv1.ListNodeFailuresResponse, error) {
+	return &controlv1.ListNodeFailuresResponse{Failures: s.snapshot().NodeFailures()}, nil
+}
+
+// RecordNodeFailures writes which nodes are down, when their tasks ran again, and when they returned. The events have the
+// same facts, but only in memory.
+func RecordNodeFailures(ctx context.Context, db *store.DB) error {
+	if snap := db.Snapshot(); snap.FeatureLevel() < featurelevel.Third || len(changedFailures(snap)) == 0 {
+		return nil
+	}
+	_, err := db.Update(ctx, nil, func(tx *store.Tx) (err error) {
+		for _, f := range changedFailures(tx.Base()) {
+			err = errors.Join(err, tx.PutNodeFailure(f))
+		}
+		all := tx.NodeFailures()
+		for _, f := range all[min(len(all), maxNodeFailures):] {
+			err = errors.Join(err, tx.Delete(store.KindNodeFailure, f.GetId()))
+		}
+		return err
+	})
+	return err
+}
+
+// changedFailures returns the records that are missing or outdated.
+func changedFailures(snap *store.Snapshot) (changed []*modelv1.NodeFailure) {
+	recorded := snap.NodeFailures()
+	for _, f := range recorded {
+		if next := advanceFailure(snap, f); next != f {
+			changed = append(changed, next)
+		}
+	}
+	var missing []*modelv1.NodeFailure
+	for n := range snap.Nodes() {
+		lost := n.GetStatus().GetLostSince()
+		dropped := len(recorded) >= maxNodeFailures && lost <= recorded[len(recorded)-1].GetLostAt()
+		if isDown(n) && lost != 0 && !dropped && snap.Version(store.KindNodeFailure, failureID(n)) == 0 {
+			missing = append(missing, newFailure(snap, n))
+		}
+	}
+	slices.SortStableFunc(missing, func(a, b *modelv1.NodeFailure) int { return cmp.Compare(b.GetLostAt(), a.GetLostAt()) })
+	return append(changed, missing[:min(len(missing), maxNodeFailures)]...)
+}
+
+// failureID returns the id of the present failure of a node.
+func failureID(n *modelv1.Node) []byte {
+	sum := sha256.Sum256(binary.AppendVarint(slices.Clone(n.GetId()), n.GetStatus().GetLostSince()))
+	return sum[:id.Size]
+}
+
+func newFailure(snap *store.Snapshot, n *modelv1.Node) *modelv1.NodeFailure {
+	f := &modelv1.NodeFailure{Id: failureID(n), Node: n.GetId(), Name: nodeName(n), Reason: n.GetStatus().GetMessage(), LostAt: n.GetStatus().GetLostSince()}
+	lost := interruptedTasks(snap, f)
+	f.Tasks, f.ReplacedAt = uint64(len(lost)), replacedAt(snap, lost)
+	return f
+}
+
+// advanceFailure returns a copy of f with what has happened since, or f itself.
+func advanceFailure(snap *store.Snapshot, f *modelv1.NodeFailure) *modelv1.NodeFailure {
+	n := snap.Node(idOf(f.GetNode()))
+	if n == nil || f.GetBackAt() != 0 {
+		return f
+	}
+	next := proto.CloneOf(f)
+	if lost := n.GetStatus().GetLostSince(); isReady(n) || lost > f.GetLostAt() {
+		next.BackAt = cmp.Or(lost, now(snap))
+	} else if f.GetReplacedAt() == 0 && f.GetTasks() > 0 {
+		next.ReplacedAt = replacedAt(snap, interruptedTasks(snap, f))
+	}
+	if proto.Equal(next, f) {
+		return f
+	}
+	return next
+}
+
+// interruptedTasks returns the tasks that should run on the node of f when the contact ended, and that another node can replace.
+func interruptedTasks(snap *store.Snapshot, f *modelv1.NodeFailure) (tasks []*store.Task) {
+	for t := range snap.TasksByNode(idOf(f.GetNode())) {
+		if t.Slot != 0 && !t.Terminal() && t.Desired != taskstate.Remove && (t.Desired <= taskstate.Running || t.DesiredAt >= f.GetLostAt()) {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+// replacedAt returns when the last slot of the lost tasks ran again, or 0 if one of them does not yet.
+func replacedAt(snap *store.Snapshot, lost []*store.Task) (last int64) {
+	for _, t := range lost {
+		at := int64(0)
+		for next := range snap.TasksBySlot(t.Service, t.Slot) {
+			if at == 0 && next.Node != t.Node && next.CreatedIndex > t.CreatedIndex && (next.Observed == taskstate.Running || next.Observed == taskstate.Complete) {
+				at = next.ObservedAt
+			}
+		}
+		if at == 0 {
+			return 0
+		}
+		last = max(last, at)
+	}
+	return last
+}

@@ -1,0 +1,84 @@
+package control
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// failures runs the step of the leader, checks that a second one writes nothing, and returns the list.
+func (w *world) failures() []*modelv1.NodeFailure {
+	w.Helper()
+	var indexes [2]uint64
+	for i := range indexes {
+		if err := RecordNodeFailures(w.Context(), w.cfg.DB); err != nil {
+			w.Fatal(err)
+		}
+		indexes[i] = w.snapshot().Index()
+	}
+	resp, err := w.ListNodeFailures(w.ctx(), &controlv1.ListNodeFailuresRequest{})
+	if err != nil || indexes[0] != indexes[1] {
+		w.Fatalf("got %v and the indexes %v, want no second entry", err, indexes)
+	}
+	return resp.GetFailures()
+}
+
+func (w *world) raiseToThird() {
+	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
+}
+
+func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		ready := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}
+		for n := range byte(3) {
+			w.observe(n+1, ready)
+		}
+		w.threeWebs(nil)
+		w.settle(nil)
+		lost := now(w.snapshot())
+		w.markDown(3, lost)
+		if got := w.failures(); len(got) != 0 {
+			t.Fatalf("below feature level 3: got %v, want no record", got)
+		}
+		w.raiseToThird()
+		if got := w.failures(); len(got) != 1 || got[0].GetName() != "dev03" || got[0].GetLostAt() != lost || got[0].GetTasks() != 1 || got[0].GetReplacedAt() != 0 {
+			t.Fatalf("after the loss: got %v, want dev03 with one task that is not replaced", got)
+		}
+		w.log.Advance(12 * time.Second)
+		w.settle(nil)
+		if got := w.failures()[0]; time.Duration(got.GetReplacedAt()-lost) < 12*time.Second || got.GetBackAt() != 0 {
+			t.Fatalf("after the replacement: got %v, want it after 12 s, and no return", got)
+		}
+		w.observe(3, ready)
+		if got := w.failures()[0]; got.GetBackAt() < got.GetReplacedAt() {
+			t.Fatalf("after the return: got %v", got)
+		}
+		w.settle(nil) // the node stops its old task
+		w.log.Advance(time.Minute)
+		w.markDown(3, now(w.snapshot()))
+		if got := w.failures(); len(got) != 2 || got[0].GetBackAt() != 0 || got[0].GetTasks() != 0 || got[1].GetLostAt() != lost {
+			t.Fatalf("after a second loss: got %v, want the new failure before the old one", got)
+		}
+	})
+}
+
+func TestOnlyTheNewestFailuresStayAlsoIfMoreNodesAreDown(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.raiseToThird()
+	for n := byte(2); n < 2+maxNodeFailures+20; n++ {
+		w.node(n, worker)
+		w.markDown(n, int64(n))
+		if n == 50 {
+			w.failures()
+		}
+	}
+	if got := w.failures(); len(got) != maxNodeFailures || got[0].GetLostAt() != maxNodeFailures+21 || got[len(got)-1].GetLostAt() != 22 {
+		t.Errorf("got %d failures from %v to %v, want the last %d", len(got), got[0], got[len(got)-1], maxNodeFailures)
+	}
+}

@@ -1,0 +1,143 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/reconcile"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// PreviewService returns what an update of a service would do to its tasks. It runs the code of UpdateService and of the
+// reconcile loop on a copy of the state.
+func (s *Server) PreviewService(_ context.Context, msg *controlv1.PreviewServiceRequest) (*controlv1.PreviewServiceResponse, error) {
+	snap := s.snapshot()
+	v, err := service(snap, msg.GetUpdate().GetRef())
+	if err != nil {
+		return nil, err
+	}
+	x := idOf(v.GetId())
+	after, err := snap.Try(func(tx *store.Tx) error {
+		_, _, err := applyUpdate(tx, x, msg.GetUpdate())
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &controlv1.PreviewServiceResponse{Effects: effectsOf(after, []id.ID{x}, func(reconcile.Step) bool { return true })}, nil
+}
+
+// PreviewNode returns what another availability of a node would do to tasks.
+func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequest) (*controlv1.PreviewNodeResponse, error) {
+	update := &controlv1.UpdateNodeRequest{Ref: msg.GetRef(), Availability: msg.GetAvailability().Enum()}
+	if err := checkNodeUpdate(update); err != nil {
+		return nil, err
+	}
+	snap := s.snapshot()
+	x, err := idOrError(s.node(ctx, snap, msg.GetRef()))
+	if err != nil {
+		return nil, err
+	}
+	after, err := snap.Try(func(tx *store.Tx) error {
+		_, _, err := s.editNode(tx, x, update)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var services []id.ID
+	for v := range after.Services() {
+		services = append(services, idOf(v.GetId()))
+	}
+	onNode := func(step reconcile.Step) bool { return step.Node == x || step.Stopped != nil && step.Stopped.Node == x }
+	return &controlv1.PreviewNodeResponse{Effects: effectsOf(after, services, onNode)}, nil
+}
+
+// An outcome is what becomes of a task. one and many follow the names of the tasks.
+type outcome struct {
+	one, many string
+	problem   bool
+}
+
+// maxEffects limits the sentences of a preview. The last one counts the tasks of the others.
+const maxEffects = 12
+
+// effectsOf returns a sentence for each outcome of the selected steps, the problems first.
+func effectsOf(snap *store.Snapshot, services []id.ID, selects func(reconcile.Step) bool) (effects []*controlv1.Effect) {
+	var outcomes []outcome
+	tasks, preview := map[outcome][]string{}, reconcile.NewPreview(snap)
+	for _, x := range services {
+		for _, step := range preview.Steps(x) {
+			if !selects(step) {
+				continue
+			}
+			o := outcomeOf(snap, preview, step)
+			if tasks[o] = append(tasks[o], stepName(snap, step)); len(tasks[o]) == 1 {
+				outcomes = append(outcomes, o)
+			}
+		}
+	}
+	problems := slices.DeleteFunc(slices.Clone(outcomes), func(o outcome) bool { return !o.problem })
+	more := 0
+	for i, o := range append(problems, slices.DeleteFunc(outcomes, func(o outcome) bool { return o.problem })...) {
+		if i < maxEffects {
+			effects = append(effects, &controlv1.Effect{Text: rpc.OneLine(o.sentence(tasks[o]), maxFaultText), Problem: o.problem})
+		} else {
+			more += len(tasks[o])
+		}
+	}
+	if more > 0 {
+		effects = append(effects, &controlv1.Effect{Text: fmt.Sprintf("Further tasks that start or stop: %d.", more)})
+	}
+	return effects
+}
+
+func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.Step) outcome {
+	noNode := func(reason string) outcome { return outcome{"waits: " + reason, "wait: " + reason, true} }
+	switch {
+	case step.Starts && step.Node.IsZero():
+		return noNode(step.Reason)
+	case step.Starts:
+		node := nodeName(snap.Node(step.Node))
+		return outcome{one: "starts on " + node, many: "start on " + node}
+	case step.Slot == 0 || step.Desired == taskstate.Remove:
+		return outcome{one: "stops", many: "stop"}
+	}
+	// The next task gets its node when this one has ended and left its room.
+	refusals, all := preview.Refusals(step.Service, snap.Service(step.Service).GetTarget(), step.Slot)
+	if all && !slices.ContainsFunc(refusals, func(r reconcile.Refusal) bool { return r.Node == step.Stopped.Node && r.LacksResources }) {
+		return noNode(strings.Join(refusalLines(refusals), "; "))
+	}
+	return outcome{one: "stops, and then its next task starts", many: "stop, and then their next tasks start"}
+}
+
+// stepName returns "service.slot", or the name of a global service.
+func stepName(snap *store.Snapshot, step reconcile.Step) string {
+	name := cmp.Or(snap.Service(step.Service).GetSpec().GetName(), step.Service.Short())
+	if step.Slot == 0 {
+		return name
+	}
+	return name + "." + strconv.FormatUint(step.Slot, 10)
+}
+
+// maxNamedTasks limits the names in a sentence. It counts the others.
+const maxNamedTasks = 4
+
+func (o outcome) sentence(names []string) string {
+	last := len(names) - 1
+	switch {
+	case last == 0:
+		return names[0] + " " + o.one + "."
+	case last < maxNamedTasks:
+		return strings.Join(names[:last], ", ") + " and " + names[last] + " " + o.many + "."
+	}
+	return fmt.Sprintf("%s and %d more %s.", strings.Join(names[:maxNamedTasks-1], ", "), len(names)-maxNamedTasks+1, o.many)
+}

@@ -1,0 +1,110 @@
+package control
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// newPreviewWorld returns three nodes with one task of web each. No node takes a second one.
+func newPreviewWorld(t *testing.T) *world {
+	w := newWorld(t, 3)
+	for n := range byte(3) {
+		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	}
+	w.threeWebs(func(req *controlv1.CreateServiceRequest) { req.Template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1} })
+	w.settle(nil)
+	return w
+}
+
+// effectsText returns the sentences, each problem with "!" before it.
+func effectsText(effects []*controlv1.Effect) string {
+	var all []string
+	for _, e := range effects {
+		all = append(all, map[bool]string{true: "!"}[e.GetProblem()]+e.GetText())
+	}
+	return strings.Join(all, " ")
+}
+
+func (w *world) previewWeb(change func(*controlv1.UpdateServiceRequest)) (string, error) {
+	v, before := w.view("web"), w.snapshot()
+	req := &controlv1.UpdateServiceRequest{Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: proto.CloneOf(v.GetService().GetSpec()), Template: proto.CloneOf(v.GetTemplate())}
+	change(req)
+	resp, err := w.PreviewService(w.ctx(), &controlv1.PreviewServiceRequest{Update: req})
+	if w.snapshot() != before || !proto.Equal(w.view("web"), v) {
+		w.Error("the preview has changed the state")
+	}
+	return effectsText(resp.GetEffects()), err
+}
+
+func scaleTo(replicas uint64) func(*controlv1.UpdateServiceRequest) {
+	return func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = replicas }
+}
+
+func TestAPreviewNamesTheTasksThatStartStopAndWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPreviewWorld(t)
+		w.node(4, worker)
+		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		for _, c := range []struct {
+			change     func(*controlv1.UpdateServiceRequest)
+			begin, end string
+		}{
+			{scaleTo(4), "web.4 starts on dev04.", ""},
+			{scaleTo(10), "!web.5, web.6, web.7 and 3 more wait: no suitable node", " web.4 starts on dev04."},
+			{scaleTo(0), "web.1, web.2 and web.3 stop.", ""},
+			{func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }, "web.", " stops, and then its next task starts."},
+			{func(req *controlv1.UpdateServiceRequest) {
+				req.Template.Placement.Constraints = []string{"node.labels.zone==a"}
+			}, "!web.", ""},
+		} {
+			if got, err := w.previewWeb(c.change); err != nil || !strings.HasPrefix(got, c.begin) || !strings.HasSuffix(got, c.end) {
+				t.Errorf("got %q, %v; want %q…%q", got, err, c.begin, c.end)
+			}
+		}
+		if got, err := w.previewWeb(scaleTo(3)); err != nil || got != "" {
+			t.Errorf("without a change: got %q, %v; want no effect", got, err)
+		}
+		if _, err := w.previewWeb(scaleTo(1 << 40)); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("too many replicas: got %v, want the refusal of the update", err)
+		}
+	})
+}
+
+func TestThePreviewOfADrainSaysWhetherATaskFindsANode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPreviewWorld(t)
+		preview := func(to modelv1.Availability) string {
+			resp, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: to})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return effectsText(resp.GetEffects())
+		}
+		var name string
+		for task := range w.snapshot().TasksByNode(num(2)) {
+			name = fmt.Sprint("web.", task.Slot)
+		}
+		if got := preview(modelv1.Availability_AVAILABILITY_PAUSE); got != "" {
+			t.Errorf("pause: got %q, want no effect", got)
+		}
+		if got := preview(modelv1.Availability_AVAILABILITY_DRAIN); !strings.HasPrefix(got, "!"+name+" waits: ") {
+			t.Errorf("drain without room: got %q, want that %s waits", got, name)
+		}
+		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.settle(nil)
+		if got, want := preview(modelv1.Availability_AVAILABILITY_ACTIVE), name+" starts on dev02."; got != want {
+			t.Errorf("activate: got %q, want %q", got, want)
+		}
+		if _, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02"}); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("without an availability: got %v, want a refusal", err)
+		}
+	})
+}
