@@ -152,8 +152,11 @@ func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView)
 func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *controlv1.VolumeView {
 	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: nodeName(n)}
 	view.Services, _ = volumeUsers(snap, n.GetId(), v)
-	if pinned := snap.VolumeByName(v.GetName()); pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId()) {
-		view.Pinned, view.Services = true, append(view.Services, servicesPinnedTo(snap, pinned)...)
+	pinned := snap.VolumeByName(v.GetName())
+	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
+	// The services also wait for the data on a host that has joined again, while the pin is on its former record.
+	if view.Pinned || succeeds(n, snap.Node(idOf(pinned.GetNode())), v.GetName(), pinned.GetId()) {
+		view.Services = append(view.Services, servicesPinnedTo(snap, pinned)...)
 		slices.Sort(view.Services)
 		view.Services = slices.Compact(view.Services)
 	}

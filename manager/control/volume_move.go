@@ -358,6 +358,9 @@ func (m *volumeMove) removeOld(ctx context.Context) (warnings []string) {
 		if v == nil || len(v.GetAlsoOn()) > 0 || bytes.Equal(n.GetId(), v.GetNode()) || !bytes.Equal(n.GetDescription().GetVolumes()[name], v.GetId()) {
 			continue
 		}
+		if live, _ := m.liveNode(ctx, snap, nodeName(n)); live != nil && live != n { // a former record of that host, whose name now means the live one
+			continue
+		}
 		if err := m.removeCopy(ctx, n, v); err != nil {
 			warnings = append(warnings, fmt.Sprintf("volume %s: node %s still has the old data (%v); delete it with: ctl volume rm %s/%s", name, nodeName(n), err, nodeName(n), name))
 		}

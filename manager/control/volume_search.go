@@ -47,6 +47,21 @@ type newPin struct {
 // changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
 // volumes of the service to the nodes that have their data. The warnings are about these volumes.
 func (s *Server) changeService(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
+	revised := false
+	a, aboutData, err := s.changeAndPin(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
+		err := fn(tx, x)
+		revised = tx.Service(x).GetTarget() != tx.Base().Service(x).GetTarget()
+		return err
+	})
+	snap := s.snapshot() // it shows which of the new pins have data, which decides the hints
+	if svc := snap.Service(a.object); err == nil && revised && svc != nil {
+		aboutData = append(pinWarnings(snap, svc), aboutData...)
+	}
+	return a, aboutData, err
+}
+
+// changeAndPin makes the change of changeService. The warnings are those of the search for data.
+func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
 	var service id.ID
 	var pins newPins
 	a, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {

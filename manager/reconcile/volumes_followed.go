@@ -71,7 +71,7 @@ func (f *Follower) Needs(name string, slots uint64) bool {
 // After a move of v, that task would seem to have had a volume of its own.
 func (f *Follower) UserBeforePin(v *modelv1.Volume) *store.Task {
 	for slot, t := range f.useOf(v).last {
-		if t.Node == idOf(v.GetNode()) && !slices.Contains(t.Volumes, idOf(v.GetId())) && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
+		if onHostOf(f.snap, t, v) && !slices.Contains(t.Volumes, idOf(v.GetId())) && slices.Contains(f.Volumes(f.service.GetTarget(), slot), v) {
 			return t
 		}
 	}
@@ -143,6 +143,9 @@ func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
 			pinned := f.snap.VolumeByName(name)
 			for _, t := range use.last {
 				use.own = use.own || f.keepsOwnData(t, pinned)
+				if slices.Contains(t.Volumes, idOf(pinned.GetId())) { // its revision has followed the pin since
+					use.elsewhere = slices.DeleteFunc(use.elsewhere, func(r uint64) bool { return r == t.Revision })
+				}
 			}
 		}
 	}
@@ -191,12 +194,14 @@ func (f *Follower) keepsOwnData(t *store.Task, v *modelv1.Volume) bool {
 // if v has moved away from there, if that host has joined again as the node of v, or if an operator has given up
 // that data by ending its pin.
 func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	if !v.GetMoved() && bytes.Equal(snap.Node(t.Node).GetDescription().GetVolumes()[v.GetName()], v.GetId()) {
-		return false
-	}
-	return !t.Node.IsZero() && t.Node != idOf(v.GetNode()) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
+	return !t.Node.IsZero() && !onHostOf(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
 		return x == idOf(v.GetId()) || snap.Volume(x) == nil
 	})
+}
+
+// onHostOf reports whether t is on the node of v, or on a former record of its host.
+func onHostOf(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
+	return t.Node == idOf(v.GetNode()) || !v.GetMoved() && bytes.Equal(snap.Node(t.Node).GetDescription().GetVolumes()[v.GetName()], v.GetId())
 }
 
 // followed returns the pinned volumes that a new task follows.

@@ -1,0 +1,149 @@
+package control
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// The host of a moved volume has joined again. The database waits for the data, which only the new node has.
+func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newRejoinWorld(t, true)
+		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.joinAs(4, "dev03", num(90))
+		w.pass(time.Minute)
+		w.wantPlaces("pending")
+		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, v := range list.GetVolumes() {
+			if len(v.GetServices()) == 0 {
+				t.Errorf("%s/%s is dangling (pinned: %v)", v.GetNodeName(), v.GetVolume().GetName(), v.GetPinned())
+			}
+		}
+		if err := w.removeVolume("dev03/data"); err == nil || len(w.nodes[4]) == 0 {
+			t.Errorf("volume rm dev03/data: %v; copies left: %d", err, len(w.nodes[4]))
+		}
+	})
+}
+
+// dev02 has joined again while it had the volume, which then moved to dev01. Now it moves back.
+func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
+	w := newMoveWorld(t)
+	w.node(4, worker)
+	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
+		Hostname: "dev02", FeatureLevel: 2, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
+	w.markDown(4, 1)
+	resp, err := w.move(newRequestID(), "dev02")
+	if err != nil || !resp.GetDone() {
+		t.Fatal(resp, err)
+	}
+	w.wantAt(2)
+	for _, text := range resp.GetWarnings() {
+		if _, ref, ok := strings.Cut(text, "ctl volume rm "); ok {
+			if got, _ := w.GetVolume(w.ctx(), &controlv1.GetVolumeRequest{Ref: ref}); got.GetVolume().GetPinned() {
+				t.Errorf("the warning %q names the only copy", text)
+			}
+		}
+	}
+}
+
+func TestAPinThatFoundDataIsNotCalledUnused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+		req := pinnedService("db", "data")
+		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev02"}}
+		resp, err := w.CreateService(w.ctx(), req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.wantPin("data", "dev03")
+		if got := strings.Join(resp.GetWarnings(), "\n"); strings.Contains(got, "volume unpin") || !strings.Contains(got, "volume move") {
+			t.Errorf("warnings:\n%s\nwant the move, not unpin", got)
+		}
+	})
+}
+
+// The host joins again, drained, so that its volume can be moved away.
+func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
+	for _, scale := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newPinWorld(t)
+			w.upgrade()
+			w.runBeforePin()
+			w.markDown(3, w.snapshot().Now().UnixNano())
+			w.wantPlaces("pending")
+			w.nodes[4] = slices.Clone(w.nodes[3])
+			delete(w.nodes, 3)
+			w.node(4, worker)
+			w.setAvailability("dev04", modelv1.Availability_AVAILABILITY_DRAIN)
+			w.reportData(4)
+			w.wantPlaces("pending")
+			if scale {
+				w.scale(0)
+			}
+			err := w.moveData()
+			if (err == nil) != scale {
+				t.Fatalf("scaled to 0: %v; got %v, want a refusal only without that", scale, err)
+			}
+			if err != nil {
+				w.wantPlaces("pending")
+				return
+			}
+			w.scale(1)
+			w.wantPlaces("dev02*")
+		})
+	}
+}
+
+// The service ran before the pin, and its task was replaced since, for example after a reboot.
+func TestAMoveAgainstAConstraintLetsTheServiceWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.upgrade()
+		w.create(plainService("data", 1, "node.hostname==dev03"))
+		w.wantPlaces("dev03")
+		w.pin("data")
+		for task := range w.snapshot().Tasks() {
+			w.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: task.ID.Bytes(), Node: task.Node.Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
+		}
+		w.settle(nil)
+		w.pass(time.Minute)
+		w.wantPlaces("dev03*")
+		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.wantPlaces("pending")
+		if err := w.moveData(); err != nil {
+			t.Fatal(err)
+		}
+		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
+		w.wantPlaces("pending")
+	})
+}
+
+// The steps are those of the manual for a lost node.
+func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.upgrade()
+		w.runBeforePin()
+		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.wantPlaces("pending")
+		w.scale(0)
+		w.unpin()
+		if err := w.createPin("dev02"); err != nil {
+			t.Fatal(err)
+		}
+		w.reportVolumes(2)
+		w.scale(1)
+		w.wantPlaces("dev02*")
+	})
+}
