@@ -56,6 +56,7 @@ type pace struct {
 	ask    time.Duration // how long clients and writers send requests
 	idle   time.Duration // how long an idle swarm is measured
 	settle time.Duration // pause before that measurement
+	view   time.Duration // how long viewers of the web page are measured; it contains their slowest call
 	ones   int           // number of services with one task
 	trials int           // number of leader losses
 	hosts  int           // number of losses of a host, or of a manager's vote
@@ -65,9 +66,9 @@ type pace struct {
 // together lose the leader twenty times.
 func paces(o options) pace {
 	if o.short {
-		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, ones: 2, trials: 1, hosts: 1}
+		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, view: 200 * time.Millisecond, ones: 2, trials: 1, hosts: 1}
 	}
-	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second,
+	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, view: 45 * time.Second,
 		ones: 20, trials: (20 + o.runs - 1) / o.runs, hosts: 2}
 }
 
