@@ -118,7 +118,10 @@ func readServices(ctx context.Context, api *conn.Conn, services []progress.Membe
 	if len(states) == 0 {
 		return states, nil
 	}
-	tasks, _, err := conn.ListTasks(ctx, api, filter, true)
+	tasks, now, err := conn.ListTasks(ctx, api, filter, true)
+	for _, state := range states {
+		state.Now = now
+	}
 	for _, t := range tasks {
 		if state := states[string(t.GetTask().GetService())]; state != nil {
 			state.Tasks = append(state.Tasks, t)

@@ -1,6 +1,7 @@
 package progress
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -40,7 +42,7 @@ type Group struct {
 }
 
 // Wait returns after every service has converged, or will not without a change. It returns the
-// latter. As for a single service, the tasks must stay up for the monitoring time.
+// latter. As for a single service, the tasks must stay up for the monitoring time, but the time before the call counts.
 func (g *Group) Wait(ctx context.Context, members []Member) ([]Failure, error) {
 	var all []*groupMember
 	for _, m := range members {
@@ -143,10 +145,27 @@ func (m *groupMember) update(state *controlv1.WatchServiceResponse, now time.Tim
 	}
 	m.view.Apply(state)
 	m.report = m.view.Report()
+	m.report.Monitored = m.report.Monitored || m.view.hasRunFor(m.view.monitor(), state.GetNow())
 	_, m.stable = m.stability.update(m.report, m.view.monitor(), now)
 	if m.err = m.report.Fault; m.err != nil {
 		m.stable = false
 	}
+}
+
+// hasRunFor reports whether no task of the service has changed its state for a time, at the log time now. A service that is
+// not replicated must be that old itself, because it wants no tasks until the leader has planned them.
+func (v *View) hasRunFor(d time.Duration, now int64) bool {
+	svc := v.service.GetService()
+	isOld := func(at int64) bool { return at != 0 && time.Duration(now-at) >= d }
+	if now == 0 || svc.GetSpec().GetReplicated() == nil && !isOld(svc.GetMeta().GetUpdatedAt()) {
+		return false
+	}
+	for _, t := range v.tasks {
+		if t.GetTask().GetDesired() <= taskstate.Running && t.GetUnknownSince() != 0 || !isOld(cmp.Or(t.GetStateSince(), t.GetTask().GetStatus().GetAt())) {
+			return false
+		}
+	}
+	return true
 }
 
 // state describes the progress in a few words, with or without that of image pulls.

@@ -134,3 +134,33 @@ func TestPlainOutputOfAGroupNamesEachReasonOnce(t *testing.T) {
 		t.Errorf("error %v, printed:\n%s\nwant:\n%s", r.err, r.printed, want)
 	}
 }
+
+func TestTheTimeThatTasksHaveRunCountsAsMonitored(t *testing.T) {
+	const begin = int64(time.Hour)
+	since := func(state modelv1.TaskState, age time.Duration) *controlv1.TaskView {
+		v := task(1, 1, taskstate.Running, state, "")
+		if v.Task.Status.At = begin - int64(age); state != taskstate.Running {
+			v.Task.Desired, v.Task.CreatedIndex = taskstate.Shutdown, 1
+		}
+		return v
+	}
+	global := service(0, 1, 1, 0)
+	global.Service.Spec.Mode, global.Service.Meta.UpdatedAt = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, begin
+	for name, c := range map[string]struct {
+		state *controlv1.WatchServiceResponse
+		want  time.Duration
+	}{
+		"an old task":          {completeMessage(service(1, 1, 1, 0), since(taskstate.Running, time.Minute), since(taskstate.Failed, 2*time.Minute)), 0},
+		"no replicas":          {completeMessage(service(0, 1, 1, 0)), 0},
+		"a young task":         {completeMessage(service(1, 1, 1, 0), since(taskstate.Running, 2*time.Second)), monitor - 2*time.Second},
+		"a new global service": {completeMessage(global), monitor},
+	} {
+		r := waitForGroup(t, func(at time.Duration) map[string]*controlv1.WatchServiceResponse {
+			c.state.Now = begin + int64(at)
+			return map[string]*controlv1.WatchServiceResponse{"1": c.state, "2": c.state}
+		})
+		if r.err != nil || len(r.failures) > 0 || r.took != c.want {
+			t.Errorf("%s: waited %v, got %v, %v; want success after %v", name, r.took, r.failures, r.err, c.want)
+		}
+	}
+}
