@@ -108,7 +108,7 @@ func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.
 	case step.Starts:
 		node := nodeName(snap.Node(step.Node))
 		return outcome{one: "starts on " + node, many: "start on " + node}
-	case step.Slot == 0 || step.Desired == taskstate.Remove:
+	case step.Desired == taskstate.Remove, step.Slot == 0 && step.Stopped.Revision == snap.Service(step.Service).GetTarget():
 		return outcome{one: "stops", many: "stop"}
 	}
 	// The next task gets its node when this one has ended and left its room.
@@ -119,10 +119,13 @@ func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.
 	return outcome{one: "stops, and then its next task starts", many: "stop, and then their next tasks start"}
 }
 
-// stepName returns "service.slot", or the name of a global service.
+// stepName returns "service.slot". Of a global service it returns the name, with the node of a task that stops.
 func stepName(snap *store.Snapshot, step reconcile.Step) string {
 	name := cmp.Or(snap.Service(step.Service).GetSpec().GetName(), step.Service.Short())
-	if step.Slot == 0 {
+	switch {
+	case step.Slot == 0 && step.Stopped != nil:
+		return name + "." + nodeName(snap.Node(step.Stopped.Node))
+	case step.Slot == 0:
 		return name
 	}
 	return name + "." + strconv.FormatUint(step.Slot, 10)

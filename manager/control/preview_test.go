@@ -13,13 +13,21 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// newPreviewWorld returns three nodes with one task of web each. No node takes a second one.
-func newPreviewWorld(t *testing.T) *world {
+// readyWorld returns three nodes that take tasks.
+func readyWorld(t *testing.T) *world {
 	w := newWorld(t, 3)
 	for n := range byte(3) {
 		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	}
-	w.threeWebs(func(req *controlv1.CreateServiceRequest) { req.Template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1} })
+	return w
+}
+
+// newPreviewWorld returns three nodes with one task of web each. No node takes a second one.
+func newPreviewWorld(t *testing.T) *world {
+	w := readyWorld(t)
+	w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+		req.Template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
+	})
 	w.settle(nil)
 	return w
 }
@@ -105,6 +113,26 @@ func TestThePreviewOfADrainSaysWhetherATaskFindsANode(t *testing.T) {
 		}
 		if _, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02"}); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("without an availability: got %v, want a refusal", err)
+		}
+	})
+}
+
+// Nine tasks on three nodes that take four each: after a drain, two of three find a node.
+func TestThePreviewOfADrainCountsTheRoomForAllTasks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := readyWorld(t)
+		w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+			req.Spec.GetReplicated().Replicas, req.Template.Placement = 9, &modelv1.Placement{MaxReplicasPerNode: 4}
+		})
+		w.settle(nil)
+		resp, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: modelv1.Availability_AVAILABILITY_DRAIN})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.settle(nil)
+		if got, running := effectsText(resp.GetEffects()), w.view("web").GetRunning(); running != 8 || !strings.HasPrefix(got, "!") || !strings.Contains(got, "starts on dev01") {
+			t.Errorf("the preview said %q, and then %d of 9 tasks ran; want that one waits, and the nodes of the others", got, running)
 		}
 	})
 }

@@ -201,7 +201,11 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	svc := p.round.snap.Service(service)
 	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
 	d := servicePlanner{round: p.round, service: svc, id: service, changed: make(map[id.ID]bool), tasks: slices.Collect(p.round.snap.TasksByService(service))}
-	d.planTasks(orchestrate.Plan(d.situation(&o)).Slots, &o)
+	slots := orchestrate.Plan(d.situation(&o)).Slots
+	if !o.global {
+		d.addSuccessorsOfDrained(slots)
+	}
+	d.planTasks(slots, &o)
 	for _, page := range d.pages.pages {
 		for _, plan := range page.GetMoves() {
 			if step := d.stepOf(page, plan); step.Starts || step.Stopped != nil {
@@ -211,6 +215,19 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	}
 	slices.SortStableFunc(steps, func(a, b Step) int { return cmp.Compare(a.Slot, b.Slot) })
 	return steps
+}
+
+// addSuccessorsOfDrained adds the tasks that a later round creates, when those on drained nodes have ended. They can be
+// placed now, because the room that those leave is of no use to them.
+func (d *servicePlanner) addSuccessorsOfDrained(slots []orchestrate.SlotPlan) {
+	for i, m := range slots {
+		for _, u := range m.Updates {
+			t := d.snap.Task(u.Task)
+			if m.Create == 0 && u.Desired == taskstate.Shutdown && t.HoldsReplica() && d.planNodes[t.Node].Availability == modelv1.Availability_AVAILABILITY_DRAIN {
+				slots[i].Create, slots[i].Run = t.Revision, t.Run
+			}
+		}
+	}
 }
 
 func (d *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) Step {

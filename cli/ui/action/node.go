@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
@@ -80,12 +82,15 @@ var removeNode = &Action{
 	applies: func(t Target) bool { return t.Node.Presence == state.Down && t.Node.GetManager() == nil },
 	Plan: fixed(func(t Target) Plan {
 		n := t.Node
-		return Plan{Question: "Remove " + n.Name + " from the swarm?", Verb: "Remove " + n.Name, Command: "ctl node rm " + n.Ref, Effects: []Effect{
+		return Plan{Question: "Remove " + n.Name + " from the swarm?", Verb: "Remove " + n.Name, Command: "ctl node rm " + n.Ref, Version: n.GetNode().GetMeta().GetVersion(), Effects: []Effect{
 			{Fact, "Do this only if " + n.Name + " will not come back. When its host starts again, it returns by itself."},
 			{Risk, "After the removal, it needs a join token to return."},
 		}}
 	}),
 	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		if t.Node.GetNode().GetMeta().GetVersion() != f.Version { // the request has no version, and the name can be that of another node
+			return nil, errdefs.ErrConflict
+		}
 		resp, err := api.RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId())})
 		return resp.GetWarnings(), err
 	},

@@ -2,6 +2,7 @@ package action
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/containerd/errdefs"
@@ -33,7 +34,13 @@ var scale = &Action{
 	Do: update(setReplicas),
 }
 
+// errNothingToDo is the result of an edit whose request must not be sent.
+var errNothingToDo = errors.New("nothing to do")
+
 func setReplicas(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
+	if v.Paused() && f.Number == v.Spec().GetReplicated().GetReplicas() { // a request without a change would continue the update
+		return errNothingToDo
+	}
 	req.Spec, err = spec.Scale(v.Spec(), f.Number)
 	return err
 }
@@ -84,12 +91,15 @@ var removeService = &Action{
 	Name: "remove", Label: "Remove", Need: rpcv1.Need_NEED_OPERATE, Dangerous: true, applies: stays,
 	Plan: fixed(func(t Target) Plan {
 		v := t.Service
-		return Plan{Question: "Remove " + v.Name + "?", Verb: "Remove " + v.Name, Command: "ctl service rm " + v.Name, Effects: []Effect{
+		return Plan{Question: "Remove " + v.Name + "?", Verb: "Remove " + v.Name, Command: "ctl service rm " + v.Name, Version: version(v), Effects: []Effect{
 			{Risk, summary.Count(v.Up(), "task") + summary.Verb(v.Up(), " stops", " stop") + ", and the settings of the service are deleted. This cannot be undone."},
 			{Fact, "Its named volumes, secrets and configs stay."},
 		}}
 	}),
 	Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
+		if stays(t) && version(t.Service) != f.Version { // the request has no version, and the name can be that of a new service
+			return nil, errdefs.ErrConflict
+		}
 		_, err := api.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: f.RequestID, Ref: t.Service.ID()})
 		return nil, err
 	},
@@ -142,11 +152,13 @@ func withPreview(fill edit, plan func(Target) Plan) func(context.Context, contro
 	return func(ctx context.Context, api controlv1.ControlClient, t Target) (Plan, error) {
 		p := plan(t)
 		req := &controlv1.UpdateServiceRequest{Ref: t.Service.ID(), Version: p.Version}
-		if err := fill(t.Service, Form{Number: p.Number}, req); err != nil {
+		if err := fill(t.Service, Form{Number: p.Number}, req); errors.Is(err, errNothingToDo) {
+			return p, nil
+		} else if err != nil {
 			return p, err
 		}
 		resp, err := api.PreviewService(ctx, &controlv1.PreviewServiceRequest{Update: req})
-		if p.Effects = append(p.Effects, previewed(resp.GetEffects())...); errdefs.IsInvalidArgument(err) {
+		if p.Effects = append(p.Effects, previewed(resp.GetEffects())...); errdefs.IsInvalidArgument(err) || errdefs.IsFailedPrecondition(err) {
 			p.Effects = append(p.Effects, Effect{Risk, "The managers will refuse this: " + err.Error() + "."})
 		}
 		return p, nil
@@ -162,7 +174,9 @@ func update(fill edit) func(context.Context, controlv1.ControlClient, Target, Fo
 			return nil, err
 		}
 		req := &controlv1.UpdateServiceRequest{RequestId: f.RequestID, Ref: t.Service.ID(), Version: f.Version}
-		if err := fill(&state.Service{ServiceView: current.GetService()}, f, req); err != nil {
+		if err := fill(&state.Service{ServiceView: current.GetService()}, f, req); errors.Is(err, errNothingToDo) {
+			return nil, nil
+		} else if err != nil {
 			return nil, err
 		}
 		resp, err := api.UpdateService(ctx, req)

@@ -95,9 +95,16 @@ func (s *Swarm) addServices(f *facts) {
 		id := string(t.GetTask().GetService())
 		tasks[id] = append(tasks[id], t)
 	}
+	uses := map[string]int{} // of each name
+	for _, view := range f.services {
+		uses[view.GetService().GetSpec().GetName()]++
+	}
 	for _, view := range f.services {
 		id, spec := string(view.GetService().GetId()), view.GetService().GetSpec()
 		v := &Service{ServiceView: view, Name: cmp.Or(spec.GetName(), formatter.ID([]byte(id)))}
+		if view.GetService().GetRemoving() && uses[v.Name] > 1 { // the name is free before the last task has ended
+			v.Name = v.ID()
+		}
 		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; plainName.MatchString(stack) {
 			v.Stack = stack
 		}

@@ -28,6 +28,8 @@ const (
 	failuresPause = 5 * time.Second
 	// listTime limits a read of the lists.
 	listTime = 30 * time.Second
+	// listPatience is how long the lists count as current while each read of them fails.
+	listPatience = 10 * time.Second
 )
 
 // A session keeps facts current while there are viewers. One loop finds the manager to read from. The other loops read
@@ -49,6 +51,8 @@ type session struct {
 	source   *source // nil until a manager has answered
 	listErr  error   // of the last read of the lists
 	hasGap   bool    // events before the next one are missing
+
+	listErrSince time.Time // of the first error after a success
 }
 
 // A source is the manager that a session reads from.
@@ -76,7 +80,8 @@ func (s *session) snapshot() *facts {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.facts
-	if f.cluster == nil && s.listErr != nil && f.contact == Live { // the lists are not known, so they must not look empty
+	// The lists are not known, so they must look neither empty nor current.
+	if s.listErr != nil && f.contact == Live && (f.cluster == nil || time.Since(s.listErrSince) >= listPatience) {
 		f.contact, f.failures = NoAnswer, []Failure{{s.source.Host, s.listErr}}
 	}
 	return &f
@@ -173,6 +178,9 @@ func (s *session) refresh(ctx context.Context, api controlv1.ControlClient, befo
 		return 0
 	}
 	s.update(func(f *facts) {
+		if s.listErr == nil {
+			s.listErrSince = time.Now()
+		}
 		if s.listErr = err; err != nil {
 			s.outdated.all = true
 			wait.Notify(s.listsChanged)
@@ -222,7 +230,9 @@ func (s *session) markOutdated(e Event) {
 			return
 		}
 		name := e.Attribute("service")
-		at := slices.IndexFunc(s.facts.services, func(v *controlv1.ServiceView) bool { return v.GetService().GetSpec().GetName() == name })
+		at := slices.IndexFunc(s.facts.services, func(v *controlv1.ServiceView) bool {
+			return v.GetService().GetSpec().GetName() == name && !v.GetService().GetRemoving() // another service can have its name
+		})
 		if s.outdated.all = at < 0; at >= 0 { // a new service can be in the list that is being read
 			s.outdated.addService(s.facts.services[at].GetService().GetId())
 		}

@@ -139,6 +139,9 @@ func (t *Slot) phase(now int64) Phase {
 		return Done
 	case t.Node != nil && t.Node.Absent() && taskstate.UnknownSince(state, t.Node.Status()) != 0:
 		return Lost
+	case t.EndedByReboot():
+		t.Failure = t.Task
+		return Failing
 	case !holdsSlot(t.Task): // its successor comes when it has stopped
 		return Starting
 	case len(task.GetNode()) == 0 && task.GetReason() != "":
@@ -152,6 +155,12 @@ func (t *Slot) phase(now int64) Phase {
 		return Outdated
 	}
 	return Running
+}
+
+// EndedByReboot reports whether the host of the current task has started again, and its agent has not reported the end of the task.
+func (t *Slot) EndedByReboot() bool {
+	since := t.Task.GetUnknownSince()
+	return since != 0 && t.Node != nil && since == t.Node.Status().GetRebootedAt()
 }
 
 // failed reports whether a task of the slot has ended although it should not.

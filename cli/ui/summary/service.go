@@ -137,6 +137,9 @@ func Stack(k *state.Stack) string {
 func Slot(t *state.Slot) string {
 	switch t.Phase {
 	case state.Failing:
+		if t.EndedByReboot() {
+			return "ended with a reboot of its host"
+		}
 		return TaskEnd(t.Failure)
 	case state.Lost:
 		if t.Service.Spec().GetExclusive() && t.Node.Presence == state.Down {

@@ -203,17 +203,39 @@ func cause(v *state.Service) string {
 // running returns the lines about a swarm without trouble.
 func running(s *state.Swarm) Lines {
 	l := Lines{First: "All services are running."}
+	ended := Names(state.Where(s.Services, hasEnded), ServiceName)
+	if len(ended) > 0 {
+		l.First = List(ended) + Verb(len(ended), " has", " have") + " completed, and all other services are running."
+	}
 	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
 		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
 	}
-	if l.Second = sentences(nodeFaults(s), changes(s)); l.Second == "" {
+	if l.Second = sentences(withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
 		l.Second = sentences("Nothing is being changed.", lastFailure(s))
 	}
 	return l
 }
 
 // isStarting reports whether a service that should run has no task that does.
-func isStarting(v *state.Service) bool { return !v.IsJob() && v.Wanted() > 0 && v.Up() == 0 }
+func isStarting(v *state.Service) bool {
+	return !v.IsJob() && v.Wanted() > 0 && v.Up() == 0 && !hasEnded(v)
+}
+
+// hasEnded reports whether all tasks of a service that is no job have completed, and its restart policy starts no others.
+func hasEnded(v *state.Service) bool {
+	return !v.IsJob() && v.Wanted() > 0 && len(v.In(state.Done)) >= v.Wanted()
+}
+
+// withoutNodes names the global services whose constraints no node satisfies, or returns "".
+func withoutNodes(s *state.Swarm) string {
+	names := Names(state.Where(s.Services, func(v *state.Service) bool {
+		return v.IsGlobal() && !v.IsJob() && v.Wanted() == 0 && !v.GetService().GetRemoving()
+	}), ServiceName)
+	if len(names) == 0 {
+		return ""
+	}
+	return List(names) + Verb(len(names), " is", " are") + " global, but on no node."
+}
 
 // nodeFaults returns the first fault of a node, and counts the other nodes with faults.
 func nodeFaults(s *state.Swarm) string {

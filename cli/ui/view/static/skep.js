@@ -97,9 +97,10 @@ document.addEventListener("input", e => {
   if (!command) return;
   const { form, value } = e.target;
   command.textContent = command.textContent.replace(/\d*$/, value);
-  load(`${form.action}?number=${encodeURIComponent(value)}`).then(page => {
-    if (e.target.value === value) $(".effects", form).replaceChildren(...$(".effects", page).children);
-  }).catch(() => $(".effects", form).replaceChildren());
+  const current = () => e.target.value === value;
+  setTimeout(() => current() && load(`${form.action}?number=${encodeURIComponent(value)}`)
+    .then(page => [...$(".effects", page).children]).catch(() => [])
+    .then(effects => current() && $(".effects", form).replaceChildren(...effects)), 250); // not for each digit
 });
 
 async function copy(text, button) {
