@@ -14,7 +14,7 @@ const module = "github.com/skep-project/skep"
 // of its own layer, except as importExceptions allows.
 const layers = `
 proto packaging internal/version internal/parts internal/wait internal/subprocess
-internal/id internal/containerip internal/durable internal/invariant internal/meter internal/textfile
+internal/id internal/containerip internal/durable internal/invariant internal/meter internal/release internal/textfile
 internal/sealed internal/taskstate internal/clusterspec internal/keylock internal/tarcopy
 ca agent/detached agent/exec agent/logs agent/network/dns manager/audit manager/exclusive manager/featurelevel
 internal/rpc
@@ -71,6 +71,7 @@ var owners = map[string]string{
 	"github.com/containerd/containerd":       "agent/containerd integration/cmd/bench",
 	"github.com/google/go-containerregistry": "cli/registry agent/containerd integration/internal/lab integration/vm",
 	"github.com/google/nftables":             "agent/network",
+	"github.com/hiddeco/sshsig":              "internal/release",
 	"github.com/miekg/dns":                   "agent/network/dns",
 	"github.com/moby/moby":                   "internal/dockerapi",
 	"github.com/netresearch/go-cron":         "manager/orchestrate",
