@@ -39,6 +39,16 @@ var (
 	validID = regexp.MustCompile(`^[0-9a-f]{16}$`)
 )
 
+// Contains reports whether a program contains a runtime.
+func Contains(program string) bool {
+	archive, err := zip.OpenReader(program)
+	if err != nil {
+		return false
+	}
+	defer archive.Close() //nolint:errcheck // only read
+	return comment.MatchString(archive.Comment)
+}
+
 // Unpack returns the directory with the runtime of a program, below the first of parents from which programs can run. It
 // writes the directory unless that exists. It returns [ErrNone] for a program without a runtime.
 func Unpack(program string, parents []string) (string, error) {

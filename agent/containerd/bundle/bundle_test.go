@@ -76,6 +76,12 @@ func TestAProgramWithoutARuntimeSaysSo(t *testing.T) {
 		if _, err := Unpack(program, []string{t.TempDir()}); !errors.Is(err, ErrNone) {
 			t.Errorf("%s: got the error %v, want %v", name, err, ErrNone)
 		}
+		if Contains(program) {
+			t.Errorf("%s contains a runtime", name)
+		}
+	}
+	if !Contains(oneFile(t, "0000000000000001", nil)) {
+		t.Error("the one file contains no runtime")
 	}
 }
 

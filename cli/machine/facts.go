@@ -1,0 +1,187 @@
+package machine
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/release"
+	"github.com/skep-project/skep/internal/rpc"
+)
+
+// Paths on a host.
+const (
+	installedProgram = "/usr/local/bin/ctl"
+	previousProgram  = "/usr/local/lib/skep/ctl.previous"
+	packagedProgram  = "/usr/lib/skep/ctl"
+	installedList    = "/usr/local/lib/skep/installed"
+	stateDir         = "/var/lib/skep"
+	// stagingDir has the file that is about to be installed. Many hosts run no programs from /tmp.
+	stagingDir = "/usr/local/lib/skep-incoming"
+)
+
+// Arguments of the ctl on a host. ownDaemon overrides the context that root has selected there.
+const (
+	ownDaemon   = " --host unix:///run/skep/ctl.sock "
+	infoArgs    = "info --timeout 10s --format '{{json .}}'"
+	versionArgs = "version --timeout 1s --format '{{json .Client}}'"
+)
+
+// inspectScript prints the facts. It changes nothing.
+const inspectScript = `echo system=$(uname -s); echo processor=$(uname -m); echo name="$(uname -n)"
+echo boot=$(cat /proc/sys/kernel/random/boot_id)
+[ -d /run/systemd/system ] && echo systemd=yes
+command -v nft >/dev/null && echo nft=yes
+echo programSpace=$(df -Pk /usr/local | tail -n 1)
+echo stateSpace=$( (df -Pk ` + stateDir + ` || df -Pk /var/lib) | tail -n 1)
+[ -e /etc/default/skep ] || [ -n "$(ls -A ` + stateDir + `; ls -A /var/log/skep)" ] && echo data=yes
+[ -e ` + stateDir + `/keys/identity.json ] && echo identity=yes
+if [ -e ` + packagedProgram + ` ]; then
+	ctl=` + packagedProgram + `
+	if dpkg-query -S $ctl >/dev/null; then echo format=deb; else echo format=rpm; fi
+elif [ -e ` + installedProgram + ` ] && [ -e ` + installedList + ` ]; then
+	ctl=` + installedProgram + `
+	echo format=one file; echo sum=$(sha256sum <$ctl)
+	echo previous="$(` + previousProgram + ownDaemon + versionArgs + `)"
+else
+	[ -e ` + installedProgram + ` ] && echo foreign=yes
+	exit 0
+fi
+echo build="$($ctl` + ownDaemon + versionArgs + `)"
+echo info="$($ctl` + ownDaemon + infoArgs + `)"`
+
+// facts describe a host before a command changes it.
+type facts struct {
+	system, processor, name, boot string
+	systemd, nft                  bool
+	// programSpace and stateSpace are the free bytes for the program and the node, or -1 if they are unknown.
+	programSpace, stateSpace int64
+	// data means that the host has settings, state or logs of Skep. identity means that these include a node.
+	data, identity bool
+	// format says how Skep is installed. Empty: it is not.
+	format release.Format
+	// foreign means that another file has the path of the one file.
+	foreign bool
+	// sum is the SHA-256 of the one file.
+	sum string
+	// build is the installed program, and previous the one that "ctl install --previous" returns to.
+	build, previous build
+	// daemon is zero if none answers.
+	daemon daemonInfo
+}
+
+// A build is what "ctl version" says about a program. It is zero if the program does not run.
+type build struct {
+	Version      string
+	FeatureLevel uint32
+}
+
+// daemonInfo is a part of the output of "ctl info".
+type daemonInfo struct {
+	Name  string
+	Swarm struct {
+		LocalNodeState, NodeID, PendingFingerprint, Error string
+		OutOfContact                                      bool
+	}
+}
+
+// Values of LocalNodeState.
+const (
+	inactive = "inactive"
+	active   = "active"
+	locked   = "locked"
+)
+
+func parseFacts(text string) facts {
+	v := fields(text, "=")
+	f := facts{
+		system: v["system"], processor: v["processor"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: v["nft"] != "",
+		programSpace: freeBytes(v["programSpace"]), stateSpace: freeBytes(v["stateSpace"]),
+		data: v["data"] != "", identity: v["identity"] != "", foreign: v["foreign"] != "",
+		build: parseBuild(v["build"]), previous: parseBuild(v["previous"]), daemon: parseInfo(v["info"]),
+	}
+	f.sum, _, _ = strings.Cut(v["sum"], " ")
+	if format := release.Format(v["format"]); format == release.OneFile || format == release.Deb || format == release.RPM {
+		f.format = format
+	}
+	return f
+}
+
+func parseBuild(text string) (b build) {
+	if json.Unmarshal([]byte(text), &b) != nil {
+		return build{}
+	}
+	b.Version = rpc.OneLine(b.Version, 100)
+	return b
+}
+
+func parseInfo(text string) (info daemonInfo) {
+	if json.Unmarshal([]byte(text), &info) != nil {
+		return daemonInfo{}
+	}
+	return info
+}
+
+// freeBytes reads a line of "df -Pk".
+func freeBytes(line string) int64 {
+	if words := strings.Fields(line); len(words) >= 6 {
+		if n, err := strconv.ParseUint(words[3], 10, 50); err == nil {
+			return int64(n) << 10
+		}
+	}
+	return -1
+}
+
+// arch returns Go's name for the processor, or "" if Skep has no program for it.
+func (f facts) arch() string {
+	return map[string]string{"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}[f.processor]
+}
+
+// hasNode reports whether the daemon is in a swarm, or asks to join one.
+func (f facts) hasNode() bool {
+	state := f.daemon.Swarm.LocalNodeState
+	return state != "" && state != inactive
+}
+
+// packaged reports whether the host has a package of Skep.
+func (f facts) packaged() bool { return f.format == release.Deb || f.format == release.RPM }
+
+// The free bytes below which a host is refused.
+const (
+	programSpace = 200 << 20 // the copy, the installed program and the previous one
+	workerSpace  = 100 << 20 // the runtime
+	managerSpace = 500 << 20 // also the raft log
+)
+
+// checkSystem returns an error if the host cannot get a program, and space bytes of state.
+func (f facts) checkSystem(space int64) error {
+	switch {
+	case f.system != "Linux" || f.arch() == "":
+		return fmt.Errorf("it has %q on %q: want Linux on x86_64 or aarch64", f.system, f.processor)
+	case !f.systemd:
+		return iostreams.WithHint(errors.New("it does not run systemd"), `copy ctl there, and let its init system start "ctl daemon"`)
+	case f.foreign:
+		return iostreams.WithHint(errors.New(`it has a file `+installedProgram+` that is not from "ctl install"`), "move that file away, or run its \"install\" if it is Skep's")
+	case f.programSpace >= 0 && f.programSpace < programSpace:
+		return fmt.Errorf("%s are free in /usr/local, want %s", formatter.Bytes(f.programSpace), formatter.Bytes(programSpace))
+	case f.stateSpace >= 0 && f.stateSpace < space:
+		return fmt.Errorf("%s are free in %s, want %s", formatter.Bytes(f.stateSpace), stateDir, formatter.Bytes(space))
+	}
+	return nil
+}
+
+// checkFree returns an error if the host has a node.
+func (f facts) checkFree() error {
+	switch state := f.daemon.Swarm.LocalNodeState; {
+	case state == "" && f.identity:
+		return iostreams.WithHint(errors.New("it has a node in "+stateDir+", whose daemon does not run"),
+			`on the host: "systemctl start skep" or "ctl install" starts the node, and "ctl uninstall --purge" deletes it`)
+	case f.hasNode():
+		return iostreams.WithHint(fmt.Errorf("it belongs to another swarm, or was removed from this one: its node is %s", rpc.OneLine(state, 20)), `on the host: "ctl swarm leave"`)
+	}
+	return nil
+}

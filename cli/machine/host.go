@@ -1,0 +1,205 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/release"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// A host is one that a command works on.
+type host struct {
+	// name is for messages: the destination that the operator has typed, or the name of the node.
+	name string
+	// address is zero for the host that runs this command.
+	address address
+	// node is nil until the host is in the swarm.
+	node  *controlv1.NodeView
+	shell shell
+	facts facts
+	// payload is the file to install. It is nil if the host has it.
+	payload *payload
+	status  status
+}
+
+// connect opens the shells of all hosts, one after the other. The caller calls end, also after an error.
+func (j *job) connect(ctx context.Context, hosts []*host) (end func(), err error) {
+	end = func() {
+		for _, h := range hosts {
+			if h.shell != nil {
+				h.shell.close()
+			}
+		}
+	}
+	for _, h := range hosts {
+		if h.shell, err = j.ssh.connect(ctx, h.address); ctx.Err() != nil {
+			return end, fmt.Errorf("%s: connect: %w; no host was changed", h.name, errInterrupted)
+		} else if err != nil {
+			return end, fmt.Errorf("%s: connect: %w; no host was changed", h.name, err)
+		}
+	}
+	return end, nil
+}
+
+func (h *host) inspect(ctx context.Context) error {
+	out, err := h.shell.run(ctx, inspectScript, nil)
+	if err == nil {
+		h.facts = parseFacts(out)
+	}
+	return err
+}
+
+// change runs a script that changes the host. An interrupt does not end it, because dpkg or "ctl install" would stop halfway.
+// After a lost connection the script continues, so the next one waits for its lock.
+func (h *host) change(ctx context.Context, script string, input io.Reader) (string, error) {
+	run := context.WithoutCancel(ctx)
+	if deadline, ok := ctx.Deadline(); ok {
+		var stop context.CancelFunc
+		run, stop = context.WithDeadline(run, deadline)
+		defer stop()
+	}
+	return h.shell.run(run, "flock -o /run sh -c "+quote(script), input)
+}
+
+// program returns the path of the installed ctl.
+func (h *host) program() string {
+	if h.facts.packaged() {
+		return packagedProgram
+	}
+	return installedProgram
+}
+
+// ctl returns the script that calls the daemon of the host.
+func (h *host) ctl(args ...string) string { return h.program() + ownDaemon + quote(args...) }
+
+func (h *host) info(ctx context.Context) (daemonInfo, error) {
+	out, err := h.shell.run(ctx, h.program()+ownDaemon+infoArgs, nil)
+	return parseInfo(out), err
+}
+
+// copy sends the payload to stagingDir.
+func (h *host) copy(ctx context.Context) error {
+	p := h.payload
+	if p == nil {
+		return nil
+	}
+	f, err := os.Open(p.path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	write := "cat"
+	if p.compressed {
+		write = "gzip -dc"
+	}
+	script := fmt.Sprintf("%s && mkdir -p -m 700 %s && %s >%[4]s && chmod 700 %[4]s && sha256sum <%[4]s", unstageScript, stagingDir, write, p.staged())
+	out, err := h.change(ctx, script, &upload{from: f, size: p.size, status: &h.status, interrupted: ctx.Err})
+	if sum, _, _ := strings.Cut(out, " "); err == nil && sum != p.sum {
+		return errors.New("the file on the host differs from the one that was sent")
+	}
+	return err
+}
+
+// An upload is a reader that shows its progress, and ends at an interrupt.
+type upload struct {
+	from        io.Reader
+	sent, size  int64
+	status      *status
+	interrupted func() error
+}
+
+func (u *upload) Read(p []byte) (int, error) {
+	if err := u.interrupted(); err != nil {
+		return 0, err
+	}
+	n, err := u.from.Read(p)
+	u.sent += int64(n)
+	u.status.progress(u.sent, u.size)
+	return n, err
+}
+
+const unstageScript = "rm -rf " + stagingDir
+
+// unstage removes the copy.
+func (h *host) unstage(ctx context.Context) error {
+	_, err := h.change(ctx, unstageScript, nil)
+	return err
+}
+
+// installScript installs the payload, or starts what is installed.
+func (h *host) installScript() string {
+	const start = "systemctl start skep"
+	switch {
+	case h.payload == nil && h.facts.packaged():
+		return start
+	case h.payload == nil:
+		return installedProgram + " install"
+	case h.facts.format == release.Deb:
+		return "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i " + h.payload.staged() + " && " + start
+	case h.facts.format == release.RPM:
+		return "rpm -U --oldpackage --replacepkgs " + h.payload.staged() + " && " + start
+	}
+	return h.payload.staged() + " install"
+}
+
+// install installs the payload and waits until the daemon answers.
+func (j *job) install(ctx context.Context, h *host) error {
+	if _, err := h.change(ctx, h.installScript(), nil); err != nil {
+		return err
+	}
+	return j.await(ctx, h, func() (string, error) {
+		info, err := h.info(ctx)
+		if h.facts.daemon = info; err != nil {
+			return "", err
+		}
+		return "", nil
+	})
+}
+
+// undoInstall removes the one file from a host that had none. It deletes data only if the host had none either.
+func (h *host) undoInstall(ctx context.Context) error {
+	if h.facts.format != "" {
+		return nil
+	}
+	script := fmt.Sprintf("if [ -e %s ] || [ -e %s ]; then %s uninstall --purge; fi", installedList, stateDir, h.payload.staged())
+	if h.facts.data {
+		script = fmt.Sprintf("if [ -e %s ]; then %s uninstall; fi", installedList, h.payload.staged())
+	}
+	_, err := h.change(ctx, script, nil)
+	return err
+}
+
+// uninstallScript removes Skep from a host.
+func uninstallScript(format release.Format, purge bool) (string, error) {
+	switch {
+	case format == release.RPM && purge:
+		return "", iostreams.WithHint(errors.New("it has the rpm package, which cannot purge"), "repeat the command without --purge, and delete "+stateDir+" on the host")
+	case format == release.RPM:
+		return "rpm -e skep", nil
+	case format == release.Deb && purge:
+		return "dpkg --purge skep", nil
+	case format == release.Deb:
+		return "dpkg --remove skep", nil
+	case purge:
+		return installedProgram + " uninstall --purge", nil
+	}
+	return installedProgram + " uninstall", nil
+}
+
+// leave ends the membership of the host, or its request to join. It kills containers.
+func (h *host) leave(ctx context.Context) error {
+	_, err := h.change(ctx, h.ctl("swarm", "leave", "--force"), nil)
+	if err == nil {
+		return nil
+	}
+	if info, _ := h.info(ctx); info.Swarm.LocalNodeState == inactive { // without an answer, the first error counts
+		return nil
+	}
+	return err
+}

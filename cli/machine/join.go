@@ -1,0 +1,194 @@
+package machine
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/wait"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// tokenLife is the time for which the token of a host is valid.
+const tokenLife = 10 * time.Minute
+
+const verdictAccepted = modelv1.TokenVerdict_TOKEN_VERDICT_UNSPECIFIED
+
+// A joining is the step that lets one host join.
+type joining struct {
+	*addition
+	host       *host
+	nodeLabels map[string]string
+
+	tokenID string // empty until the token exists
+}
+
+func (n *joining) join(ctx context.Context) error {
+	if err := n.cancelRequest(ctx); err != nil {
+		return err
+	}
+	token, err := n.createToken(ctx)
+	if err != nil {
+		return err
+	}
+	// "ctl swarm join" waits until the node is accepted.
+	var id string
+	both, bothCtx := errgroup.WithContext(ctx)
+	both.Go(func() error {
+		_, err := n.host.shell.run(bothCtx, n.host.ctl(joinArgs(n.managers)...), strings.NewReader(token.Reveal()))
+		return err
+	})
+	both.Go(func() (err error) {
+		id, err = n.accept(bothCtx)
+		return err
+	})
+	if err := both.Wait(); err != nil {
+		return n.explain(ctx, err)
+	}
+	return n.await(ctx, n.host, func() (_ string, err error) {
+		n.host.node, err = n.getNode(ctx, id)
+		return notReady(n.host.node, n.role == modelv1.Role_ROLE_MANAGER), err
+	})
+}
+
+func joinArgs(managers []string) []string {
+	return append([]string{"swarm", "join", "--token-file", "-", "--"}, managers...)
+}
+
+// cancelRequest ends the request to join that a ctl has left when it was killed.
+func (n *joining) cancelRequest(ctx context.Context) error {
+	swarm := n.host.facts.daemon.Swarm
+	if swarm.PendingFingerprint == "" {
+		return nil
+	}
+	if err := n.host.leave(ctx); err != nil {
+		return err
+	}
+	old, err := n.getNode(ctx, swarm.NodeID)
+	if err != nil || old.GetNode().GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING || fingerprint(old.GetNode().GetEnrolmentKey()) != swarm.PendingFingerprint {
+		return nil //nolint:nilerr // the request expires by itself
+	}
+	return n.removeNode(ctx, idOf(old))
+}
+
+var patternCharacter = regexp.MustCompile(`[*?[\\]`)
+
+// createToken creates a token for one use by a host of this name, whose node then waits for accept.
+func (n *joining) createToken(ctx context.Context) (ca.Token, error) {
+	secret := ca.NewTokenSecret()
+	hash := sha256.Sum256(secret.Reveal())
+	resp, err := n.api.CreateToken(context.WithoutCancel(ctx), &controlv1.CreateTokenRequest{ // undo needs the answer
+		RequestId: conn.RequestID(), SecretHash: hash[:], Role: n.role, Ttl: int64(tokenLife), Uses: 1, Approve: true,
+		Name: patternCharacter.ReplaceAllString(n.host.facts.daemon.Name, `\$0`), Labels: n.nodeLabels, Description: "ctl machine add " + n.host.name,
+	})
+	if err != nil {
+		return ca.Token{}, err
+	}
+	n.tokenID = formatter.ID(resp.GetToken().GetId())
+	root, err := ca.DigestFromBytes(resp.GetToken().GetRoot())
+	return ca.Token{Digest: root, Secret: secret, FIPS: resp.GetFips()}, err
+}
+
+// use returns the use of the token, or nil.
+func (n *joining) use(ctx context.Context) (*modelv1.TokenUse, error) {
+	resp, err := n.api.GetToken(ctx, &controlv1.GetTokenRequest{Ref: n.tokenID})
+	if used := resp.GetToken().GetUsed(); len(used) > 0 {
+		return used[0], nil
+	}
+	return nil, err
+}
+
+// accept waits until the token is used and the host shows its key. It accepts the node if it has that key, and returns its id.
+func (n *joining) accept(ctx context.Context) (string, error) {
+	var use *modelv1.TokenUse
+	err := n.await(ctx, n.host, func() (_ string, err error) {
+		if use, err = n.use(ctx); use == nil {
+			return "the host has not reached a manager yet", err
+		}
+		return "", nil
+	})
+	for err == nil {
+		var info daemonInfo
+		switch info, err = n.host.info(ctx); {
+		case err != nil:
+		case info.Swarm.PendingFingerprint == "" && info.Swarm.NodeID == formatter.ID(use.GetNode()): // an operator was faster
+			return info.Swarm.NodeID, nil
+		case info.Swarm.PendingFingerprint == "":
+			if !wait.Sleep(ctx, n.s.Poll) {
+				err = ctx.Err()
+			}
+		case info.Swarm.PendingFingerprint != fingerprint(use.GetKey()):
+			err = foreignKeyError(use)
+		default:
+			id := formatter.ID(use.GetNode())
+			n.host.status.explain("the node is accepted, and starts")
+			_, err = n.api.AcceptNode(ctx, &controlv1.AcceptNodeRequest{RequestId: conn.RequestID(), Ref: id})
+			return id, err
+		}
+	}
+	return "", err
+}
+
+func fingerprint(digest []byte) string {
+	key, err := ca.DigestFromBytes(digest)
+	if err != nil {
+		return ""
+	}
+	return key.Fingerprint()
+}
+
+var errForeignKey = errors.New("its token was used with a key that the host has not shown")
+
+func foreignKeyError(use *modelv1.TokenUse) error {
+	return iostreams.WithHint(fmt.Errorf("%w, from %s", errForeignKey, use.GetFrom()),
+		"that key was not accepted; if the address is another one than the host's, somebody can read what ssh sends to the host")
+}
+
+// explain returns the reason of a failed join. The host only learns that its token is used up.
+func (n *joining) explain(ctx context.Context, err error) error {
+	use, _ := n.use(ctx) // without an answer, err is all that is known
+	if errors.Is(err, errForeignKey) || use.GetVerdict() != modelv1.TokenVerdict_TOKEN_VERDICT_PENDING {
+		return err
+	}
+	if info, infoErr := n.host.info(ctx); infoErr != nil || info.Swarm.PendingFingerprint == fingerprint(use.GetKey()) {
+		return err
+	}
+	return foreignKeyError(use)
+}
+
+// undo revokes the token first, which also rejects a node that waits. So no node appears after undo has looked for one.
+func (n *joining) undo(ctx context.Context) error {
+	if n.tokenID == "" {
+		return nil
+	}
+	if _, err := n.api.RevokeToken(ctx, &controlv1.RevokeTokenRequest{RequestId: conn.RequestID(), Ref: n.tokenID}); err != nil {
+		return err
+	}
+	use, err := n.use(ctx)
+	if err != nil {
+		return err
+	}
+	id := formatter.ID(use.GetNode())
+	accepted := use != nil && use.GetVerdict() == verdictAccepted
+	if accepted && n.role == modelv1.Role_ROLE_MANAGER {
+		if err := n.demote(ctx, n.host, id); err != nil && !errdefs.IsNotFound(err) {
+			return err
+		}
+	}
+	if err = n.host.leave(ctx); accepted {
+		return errors.Join(err, n.removeNode(ctx, id)) // also if the host is gone
+	}
+	return err
+}

@@ -1,0 +1,172 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func rmCommand(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:      "rm",
+		Aliases:   []string{"remove"},
+		Usage:     "move the tasks of nodes to others, remove the nodes from the swarm, and uninstall Skep from their hosts",
+		ArgsUsage: "NODE...",
+		Description: "One node after the other is demoted and drained. When its tasks run elsewhere, it leaves the swarm. The command stops at the first error, and can be repeated. " +
+			`For a host that is gone, use "ctl node rm".`,
+		Flags:  jobFlags(&cli.BoolFlag{Name: "purge", Usage: "also delete the volumes, images, logs and settings on the hosts"}),
+		Before: needNodes,
+		Action: inSwarm(s, func(c *cli.Context, j *job) error {
+			if err := requireAdmin(c, s); err != nil {
+				return err
+			}
+			return j.remove(c.Context, c.Args().Slice(), c.Bool("purge"))
+		}),
+	}
+}
+
+func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
+	hosts, all, err := j.findHosts(ctx, refs)
+	if err != nil {
+		return err
+	}
+	if err := j.checkRemoval(ctx, hosts, all); err != nil {
+		return err
+	}
+	if sortForRestart(hosts, true); j.print {
+		return j.printRemove(hosts, purge)
+	}
+	end, err := j.connect(ctx, hosts)
+	defer end()
+	if err != nil {
+		return alsoHint(err, `"ctl node rm" removes a node whose host is gone`)
+	}
+	err = j.inspectNodes(ctx, hosts, func(h *host) error {
+		_, err := uninstallScript(h.facts.format, purge)
+		if h.facts.identity && h.facts.daemon.Swarm.LocalNodeState == "" {
+			return iostreams.WithHint(errors.New("its daemon does not run, so the node cannot leave"), `start it with "ctl machine restart `+h.name+`"`)
+		}
+		return err
+	})
+	for _, h := range hosts {
+		if err == nil {
+			err = j.removeOne(ctx, h, hosts, purge)
+		}
+	}
+	return err
+}
+
+// checkRemoval returns an error if the swarm, or this command, cannot do without the hosts.
+func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node) error {
+	stays := func(n *node) bool {
+		return roleOf(n) == "manager" && !slices.ContainsFunc(hosts, func(h *host) bool { return sameNode(h.node, n) })
+	}
+	if !slices.ContainsFunc(all, stays) {
+		return iostreams.WithHint(errors.New("the swarm would have no manager left"), `to end the swarm, run "ctl swarm leave --force" and "ctl uninstall" on its last manager`)
+	}
+	for _, h := range hosts {
+		if j.isLocal(h.node) && !j.print {
+			return iostreams.WithHint(fmt.Errorf("this command calls the manager of %s, and cannot go on without it", h.name), "run the command on another manager")
+		}
+		if err := j.checkVolumes(ctx, h); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkVolumes returns an error if a node has pinned volumes. Their tasks would stop and run nowhere else.
+func (j *job) checkVolumes(ctx context.Context, h *host) error {
+	var pinned []string
+	_, err := conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+		return j.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: []string{idOf(h.node)}}, Page: page})
+	}, func(a *controlv1.ListVolumesResponse) {
+		for _, v := range a.GetVolumes() {
+			if v.GetPinned() {
+				pinned = append(pinned, v.GetVolume().GetName())
+			}
+		}
+	})
+	switch {
+	case errdefs.IsNotImplemented(err): // the managers are older than volumes
+		return nil
+	case len(pinned) > 0:
+		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(pinned, ", ")), `move them first: "ctl volume move"`)
+	}
+	return err
+}
+
+func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) error {
+	id := idOf(h.node)
+	var steps []step
+	if inRaft(h.node) || h.node.GetNode().GetSpec().GetRole() == modelv1.Role_ROLE_MANAGER {
+		steps = append(steps, step{name: "demote", do: func(ctx context.Context) error { return j.demote(ctx, h, id) }})
+	}
+	steps = append(steps, step{name: "drain", do: func(ctx context.Context) error { return j.drain(ctx, h, all) }})
+	if h.facts.hasNode() {
+		steps = append(steps, step{name: "leave", do: h.leave})
+	}
+	if h.facts.format != "" {
+		steps = append(steps, step{name: "uninstall", do: func(ctx context.Context) error {
+			script, err := uninstallScript(h.facts.format, purge)
+			if err == nil {
+				_, err = h.change(ctx, script, nil)
+			}
+			return err
+		}})
+	}
+	// The node is last, because its label is the way to the host for a repeated command.
+	steps = append(steps, step{name: "remove the node", do: func(ctx context.Context) error { return j.removeNode(ctx, id) }})
+	if err := j.one(ctx, h, steps...); err != nil {
+		return alsoHint(err, `repeat the command to go on; to keep the nodes, use "ctl node update --availability active NODE"`)
+	}
+	if purge && h.facts.format != "" {
+		return j.s.Println("%s is removed.", h.name)
+	}
+	return j.s.Println("%s is removed. Its volumes and images stay in %s on the host.", h.name, stateDir)
+}
+
+// drain waits until the tasks of a node have ended and their replacements run. It first pauses the other nodes that the command
+// removes, so that no task moves twice.
+func (j *job) drain(ctx context.Context, h *host, all []*host) error {
+	before, err := j.workload(ctx, h.node)
+	for _, later := range all[slices.Index(all, h)+1:] {
+		if err == nil && later.node.GetNode().GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_ACTIVE {
+			err = j.setAvailability(ctx, later.node, modelv1.Availability_AVAILABILITY_PAUSE)
+		}
+	}
+	if err == nil {
+		err = j.setAvailability(ctx, h.node, modelv1.Availability_AVAILABILITY_DRAIN)
+	}
+	if err == nil && h.facts.hasNode() && ready(h.node) { // otherwise it reports no end of a task
+		err = j.await(ctx, h, func() (string, error) {
+			tasks, err := j.tasksOf(ctx, h.node)
+			tasks = slices.DeleteFunc(tasks, func(t *controlv1.TaskView) bool { return !taskstate.Active(t.GetTask().GetStatus().GetState()) })
+			if len(tasks) == 0 {
+				return "", err
+			}
+			return "the node still has " + formatter.Count(uint64(len(tasks)), "task"), nil
+		})
+	}
+	if err != nil {
+		return err
+	}
+	return j.awaitWorkload(ctx, h, before)
+}
+
+func (j *job) setAvailability(ctx context.Context, n *node, to modelv1.Availability) error {
+	_, err := j.api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: idOf(n), Availability: to.Enum()})
+	return err
+}

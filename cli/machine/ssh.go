@@ -1,0 +1,261 @@
+package machine
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/mattn/go-shellwords"
+
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/sealed"
+)
+
+// A connector opens shells. It is not safe for concurrent use, because ssh may ask for a password, a touch or a new host key.
+type connector interface {
+	// resolve returns the user, host and port that the operator's configuration gives an address.
+	resolve(ctx context.Context, a address) (address, error)
+	// connect returns a shell on a host. The zero address is this host.
+	connect(ctx context.Context, a address) (shell, error)
+}
+
+// A shell runs scripts as root on one host. run is safe for concurrent use.
+type shell interface {
+	// run returns the standard output of a script. input may be nil. When ctx ends, the script may continue on the host.
+	run(ctx context.Context, script string, input io.Reader) (string, error)
+	close()
+}
+
+// errConnection means that ssh has failed, and not the script.
+var errConnection = errors.New("the connection is lost")
+
+const (
+	// marker precedes the output of a script. The files that a login shell reads can print text before it.
+	marker = "--- skep ---"
+	// maxOutput limits what is kept of each output of a script, in bytes. The rest is dropped.
+	maxOutput = 1 << 20
+	// endWait is the time that ssh gets to end, and to close its outputs.
+	endWait = 2 * time.Second
+)
+
+// sshArgs splits the value of --ssh.
+func sshArgs(command string) ([]string, error) {
+	parser := shellwords.NewParser()
+	argv, err := parser.Parse(command)
+	if err != nil || len(argv) == 0 || parser.Position >= 0 {
+		return nil, iostreams.UsageError(`--ssh %q: want one command with its options, such as "ssh -i KEY"`, command)
+	}
+	return argv, nil
+}
+
+// sshProgram is the connector that runs the operator's ssh.
+type sshProgram struct {
+	s        *iostreams.Streams
+	argv     []string
+	askSudo  bool
+	password sealed.Secret // of sudo; zero until a host needs it
+}
+
+func (p *sshProgram) resolve(ctx context.Context, a address) (address, error) {
+	out, err := capture(ctx, slices.Concat(p.argv, []string{"-T", "-G"}, a.args()), nil)
+	if err != nil {
+		return a, fmt.Errorf("read the configuration of ssh: %w", err)
+	}
+	config := fields(out, " ")
+	resolved, err := parseAddress(config["user"] + "@[" + config["hostname"] + "]:" + config["port"])
+	if err != nil {
+		return a, nil //nolint:nilerr // only this operator's configuration knows such a host, under the name that was typed
+	}
+	return resolved, nil
+}
+
+// sessionOptions keep the operator's settings for interactive logins from the scripts.
+var sessionOptions = []string{"-T", "-o", "RemoteCommand=none", "-o", "ClearAllForwardings=yes", "-o", "ServerAliveInterval=10"}
+
+func (p *sshProgram) connect(ctx context.Context, a address) (shell, error) {
+	if a == (address{}) {
+		return &connection{argv: []string{"sh", "-c"}, end: func() {}}, nil
+	}
+	if _, err := exec.LookPath(p.argv[0]); err != nil {
+		return nil, iostreams.WithHint(err, "install the client of OpenSSH")
+	}
+	dir, err := socketDir()
+	if err != nil {
+		return nil, err
+	}
+	shared := slices.Concat(p.argv, sessionOptions, []string{"-S", filepath.Join(dir, "s")})
+	uid, end, err := p.startMaster(ctx, slices.Concat(shared, []string{"-o", "ControlMaster=yes", "-o", "ControlPersist=no"}, a.args()))
+	k := &connection{
+		argv: slices.Concat(shared, []string{"-o", "ControlMaster=no", "-o", "BatchMode=yes"}, a.args()),
+		end:  func() { end(); _ = os.RemoveAll(dir) }, // it has only the socket
+	}
+	if err != nil {
+		err = iostreams.WithHint(err, fmt.Sprintf("%q has to work first", quote(slices.Concat(p.argv, a.args())...)))
+	} else if uid != "0" {
+		err = p.useSudo(ctx, k)
+	}
+	if err != nil {
+		k.close()
+		return nil, err
+	}
+	return k, nil
+}
+
+// socketDir creates a private directory. The path of a socket has at most 104 bytes, of which ssh uses 17 itself.
+func socketDir() (string, error) {
+	parent := os.TempDir()
+	if len(parent) > 60 || strings.ContainsAny(parent, "%$") { // ssh would expand these
+		parent = "/tmp"
+	}
+	return os.MkdirTemp(parent, "ctl")
+}
+
+// startMaster starts the ssh whose connection all scripts share, and returns the id of the user on the host. The process can use
+// the terminal. It ignores an interrupt, because undoing needs it, and ends with this program, because its input ends then.
+func (p *sshProgram) startMaster(ctx context.Context, argv []string) (uid string, end func(), err error) {
+	life, stop := context.WithCancel(context.WithoutCancel(ctx))
+	cmd := exec.CommandContext(life, "sh", slices.Concat([]string{"-c", `trap '' INT; exec "$@"`, "sh"}, argv,
+		[]string{quote("sh", "-c", "echo; echo "+marker+"$(id -u); cat")})...)
+	cmd.Stderr, cmd.WaitDelay = iostreams.Raw(p.s.Err), endWait
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	cmd.Cancel = func() error { return errors.Join(in.Close(), cmd.Process.Signal(syscall.SIGTERM)) }
+	if err = errors.Join(inErr, outErr); err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return "", stop, err
+	}
+	defer context.AfterFunc(ctx, func() { stop(); _ = out.Close() })() // a jump host's ssh can keep the pipe open
+	for lines := bufio.NewScanner(io.LimitReader(out, maxOutput)); lines.Scan(); {
+		if uid, found := strings.CutPrefix(lines.Text(), marker); found {
+			return uid, func() { stop(); _ = cmd.Wait() }, nil // the error says that it was ended
+		}
+	}
+	stop()
+	_ = cmd.Wait() // ssh has printed the reason
+	return "", stop, errors.New("ssh has opened no shell")
+}
+
+// useSudo lets k run its scripts with sudo. It sends a password only to a sudo that reads it: otherwise the script would get it.
+func (p *sshProgram) useSudo(ctx context.Context, k *connection) (err error) {
+	k.sudo = []string{"sudo", "-k", "-n"}
+	if _, err = k.run(ctx, "true", nil); err == nil {
+		return nil
+	}
+	if !p.askSudo {
+		return iostreams.WithHint(fmt.Errorf("become root: %w", err), "connect as root, or use --ask-sudo")
+	}
+	if p.password.IsZero() {
+		if p.password, err = p.s.Ask(ctx, "Password for sudo: "); err != nil {
+			return err
+		}
+	}
+	k.sudo, k.password = []string{"sudo", "-k", "-S", "-p", ""}, sealed.NewSecret(slices.Concat(p.password.Reveal(), []byte("\n")))
+	if _, err := k.run(ctx, "true", nil); err != nil {
+		return fmt.Errorf("become root: %w", err)
+	}
+	return nil
+}
+
+// A connection is the shell that runs a program for each script.
+type connection struct {
+	argv     []string // the command line of a shell follows it
+	sudo     []string
+	password sealed.Secret // the first line of each input, if not zero
+	end      func()
+}
+
+// preamble begins each script. sudo and ssh can set a PATH without these directories.
+const preamble = `export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"; echo; echo ` + marker + "; "
+
+func (k *connection) run(ctx context.Context, script string, input io.Reader) (string, error) {
+	inputs := []io.Reader{bytes.NewReader(k.password.Reveal())}
+	if input != nil {
+		inputs = append(inputs, input)
+	}
+	line := quote(slices.Concat(k.sudo, []string{"sh", "-c", preamble + script})...)
+	out, err := capture(ctx, slices.Concat(k.argv, []string{line}), io.MultiReader(inputs...))
+	_, out, _ = strings.Cut(out, "\n"+marker+"\n")
+	return out, err
+}
+
+func (k *connection) close() { k.end() }
+
+// capture runs a program without the terminal, so that an interrupt there does not end it.
+func capture(ctx context.Context, argv []string, input io.Reader) (string, error) {
+	var out, errs limitedBuffer
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = input, &out, &errs, endWait
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	err := cmd.Run()
+	switch exit, exited := errors.AsType[*exec.ExitError](err); {
+	case err == nil || errors.Is(err, exec.ErrWaitDelay):
+		return string(out), nil
+	case ctx.Err() != nil:
+		return "", ctx.Err()
+	case exited:
+		return "", scriptError(exit.ExitCode(), string(errs))
+	}
+	return "", err
+}
+
+// sshFailed is the exit code of ssh for its own errors.
+const sshFailed = 255
+
+// scriptError returns the error that a script has printed: that of ctl with its hint, or else the last lines.
+func scriptError(code int, stderr string) error {
+	const maxLines, maxBytes = 3, 500
+	var lines []string
+	hint := ""
+	for line := range strings.Lines(stderr) {
+		line = strings.TrimSpace(line)
+		if text, is := strings.CutPrefix(line, "ctl: hint: "); is {
+			hint = "on the host: " + rpc.OneLine(text, maxBytes)
+		} else if text, is := strings.CutPrefix(line, "ctl: "); is {
+			lines = []string{text} // the lines before it are progress
+		} else if line != "" {
+			lines = append(lines, line)
+		}
+	}
+	if len(lines) == 0 {
+		lines = []string{fmt.Sprintf("exit code %d", code)}
+	}
+	err := errors.New(rpc.OneLine(strings.Join(lines[max(0, len(lines)-maxLines):], "; "), maxBytes))
+	if code == sshFailed {
+		return fmt.Errorf("%w: %w", errConnection, err)
+	}
+	if hint != "" {
+		return iostreams.WithHint(err, hint)
+	}
+	return err
+}
+
+// A limitedBuffer keeps the first maxOutput bytes.
+type limitedBuffer []byte
+
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	*b = append(*b, p[:min(len(p), maxOutput-len(*b))]...)
+	return len(p), nil
+}
+
+// fields returns the values of lines such as KEY=VALUE by their keys.
+func fields(text, separator string) map[string]string {
+	values := map[string]string{}
+	for line := range strings.Lines(text) {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), separator)
+		values[key] = value
+	}
+	return values
+}
