@@ -14,7 +14,7 @@ const module = "github.com/skep-project/skep"
 // of its own layer, except as importExceptions allows.
 const layers = `
 proto packaging internal/version internal/parts internal/wait internal/subprocess
-internal/id internal/containerip internal/durable internal/invariant internal/meter internal/release internal/textfile
+internal/id internal/containerip internal/durable internal/invariant internal/meter internal/release internal/textfile internal/hosts
 internal/sealed internal/taskstate internal/clusterspec internal/keylock internal/tarcopy
 ca agent/detached agent/exec agent/logs agent/network/dns manager/audit manager/exclusive manager/featurelevel
 internal/rpc
@@ -78,7 +78,7 @@ var owners = map[string]string{
 	"github.com/santhosh-tekuri/jsonschema":  "cli/stack/composefile",
 	"github.com/tidwall/btree":               "manager/store",
 	"github.com/urfave/cli":                  "cli",
-	"github.com/vishvananda/netlink":         "agent/network integration/internal/lab",
+	"github.com/vishvananda/netlink":         "agent/network internal/hosts integration/internal/lab",
 	"go.yaml.in/yaml":                        "cli/stack/composefile",
 	"golang.zx2c4.com/wireguard":             "agent/network",
 	"tags.cncf.io":                           "agent/containerd",

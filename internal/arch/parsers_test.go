@@ -50,6 +50,7 @@ var unfuzzed = map[string]string{
 	"agent/volume":                    "reads its own files, which containers cannot reach",
 	"ca/issue/cfssltest":              "used only by tests",
 	"cli/node":                        "displays certificates from a manager, and makes no decision with them",
+	"internal/hosts":                  "reads files of the kernel, and the messages between the owner of a lab and its own inits",
 	"manager/allocate":                "reads subnets from the cluster state, which manager/control has checked",
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/internal/hosts"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -63,9 +64,9 @@ const secondsBytes = 8
 // daemon has the host's time.
 func (h *Host) StepClock(ctx context.Context, d time.Duration) error {
 	if !h.DaemonRuns() {
-		return fmt.Errorf("lab: step the clock of %s: its daemon is not running", h.name)
+		return fmt.Errorf("lab: step the clock of %s: its daemon is not running", h.Name())
 	}
-	return h.daemon.StepClock(ctx, h.ahead+d)
+	return (&Proc{h.Daemon(), h}).StepClock(ctx, h.ahead+d)
 }
 
 // PassTime sets the host's time ahead by d, in whole seconds, as if the host had been off for
@@ -73,23 +74,22 @@ func (h *Host) StepClock(ctx context.Context, d time.Duration) error {
 // machine's time.
 func (h *Host) PassTime(d time.Duration) { h.ahead += d }
 
-// startAtHostTime starts the daemon with the host's time from its first instruction on.
-func (h *Host) startAtHostTime(ctx context.Context, out *os.File, argv []string) (*Proc, error) {
+// StartDaemon is [hosts.Host.StartDaemon]. The daemon has the host's time from its first instruction on.
+func (h *Host) StartDaemon(ctx context.Context, flags ...string) error {
 	if h.ahead == 0 {
-		return h.spawn(ctx, nil, out, out, argv)
+		return h.Host.StartDaemon(ctx, flags...)
 	}
-	p, err := h.start(ctx, request{Op: opSpawn, Argv: argv, Stopped: true}, nil, out, out)
-	if err != nil {
-		return nil, err
+	if err := h.LoadDaemon(ctx, flags...); err != nil {
+		return err
 	}
-	return p, p.StepClock(ctx, h.ahead) // also continues the process
+	return (&Proc{h.Daemon(), h}).StepClock(ctx, h.ahead) // also continues the process
 }
 
 // StepClock steps the clock of any process, as [Host.StepClock] does. The process must be
 // a Go program, or another one that reads the time through the vDSO, on amd64.
 func (p *Proc) StepClock(ctx context.Context, d time.Duration) error {
 	if err := p.stepClock(ctx, d); err != nil {
-		return fmt.Errorf("lab: step the clock of %s on %s: %w", p.argv[0], p.host.name, err)
+		return fmt.Errorf("lab: step the clock of %s on %s: %w", p.Program(), p.host.Name(), err)
 	}
 	return nil
 }
@@ -101,9 +101,9 @@ func (p *Proc) stepClock(ctx context.Context, d time.Duration) (err error) {
 	if d%time.Second != 0 {
 		return fmt.Errorf("by %v: want whole seconds", d)
 	}
-	dir := p.host.MachinePath("/proc/" + strconv.Itoa(p.pid))
+	dir := p.host.MachinePath("/proc/" + strconv.Itoa(p.Pid()))
 	if dir == "" {
-		return errHostOff
+		return hosts.ErrOff
 	}
 	if err := p.Signal(ctx, syscall.SIGSTOP); err != nil {
 		return err

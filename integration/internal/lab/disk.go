@@ -1,7 +1,6 @@
 package lab
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -9,23 +8,20 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/hosts"
 )
 
 // fillerName is the file in a host's state directory with which FillDisk uses up the
 // space.
 const fillerName = ".skep-lab-filler"
 
-// The ioctl requests that freeze and thaw a file system (linux/fs.h).
-const (
-	fiFreeze = 0xC0045877
-	fiThaw   = 0xC0045878
-)
+// fiFreeze is the ioctl request that freezes a file system (linux/fs.h).
+const fiFreeze = 0xC0045877
 
 // The ioctl request that shuts an ext4 file system down at once (fs/ext4/ext4.h), and its
 // flag to discard all unwritten data.
@@ -38,10 +34,10 @@ const (
 // is an ext4 file system in a sparse file and hides the old content of StateDir. Without
 // it, the host shares the machine's disk, on which faults cannot be limited to one host.
 func (h *Host) CreateDisk(bytes int64) error {
-	if h.machine != nil || h.disk {
-		return fmt.Errorf("lab: disk of %s: the host must be off and have no disk of its own", h.name)
+	if h.Up() || h.disk {
+		return fmt.Errorf("lab: disk of %s: the host must be off and have no disk of its own", h.Name())
 	}
-	image := filepath.Join(h.dir, diskImage)
+	image := filepath.Join(h.Dir(), diskImage)
 	f, err := os.Create(image)
 	if err == nil {
 		err = errors.Join(f.Truncate(bytes), f.Close())
@@ -50,10 +46,10 @@ func (h *Host) CreateDisk(bytes int64) error {
 		err = command("mkfs.ext4", "-q", "-F", "-m", "0", "-e", "remount-ro", image)
 	}
 	if err == nil {
-		err = mountDisk(h.dir, h.stateDir())
+		err = mountDisk(h.Dir(), h.stateDir())
 	}
 	if err != nil {
-		return fmt.Errorf("lab: disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: disk of %s: %w", h.Name(), err)
 	}
 	h.disk = true
 	return nil
@@ -83,7 +79,7 @@ func commandContext(ctx context.Context, name string, args ...string) error {
 func (h *Host) FillDisk(leave int64) error {
 	var s unix.Statfs_t
 	if err := errors.Join(h.ownDisk(), unix.Statfs(h.stateDir(), &s)); err != nil {
-		return fmt.Errorf("lab: fill the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: fill the disk of %s: %w", h.Name(), err)
 	}
 	take := int64(s.Bavail)*s.Bsize - leave
 	if take <= 0 {
@@ -94,7 +90,7 @@ func (h *Host) FillDisk(leave int64) error {
 		err = errors.Join(unix.Fallocate(int(f.Fd()), 0, 0, take), f.Close())
 	}
 	if err != nil && !errors.Is(err, unix.ENOSPC) { // other processes used the space at the same time
-		return fmt.Errorf("lab: fill the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: fill the disk of %s: %w", h.Name(), err)
 	}
 	return nil
 }
@@ -103,7 +99,7 @@ func (h *Host) FillDisk(leave int64) error {
 func (h *Host) EmptyDisk() error {
 	err := os.Remove(filepath.Join(h.stateDir(), fillerName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("lab: empty the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: empty the disk of %s: %w", h.Name(), err)
 	}
 	return nil
 }
@@ -116,7 +112,7 @@ func (h *Host) StallDisk() error {
 		err = fsIoctl(h.stateDir(), fiFreeze)
 	}
 	if err != nil {
-		return fmt.Errorf("lab: stall the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: stall the disk of %s: %w", h.Name(), err)
 	}
 	h.stalled = true
 	return nil
@@ -127,8 +123,8 @@ func (h *Host) ReleaseDisk() error {
 	if !h.stalled {
 		return nil
 	}
-	if err := fsIoctl(h.stateDir(), fiThaw); err != nil {
-		return fmt.Errorf("lab: release the disk of %s: %w", h.name, err)
+	if err := hosts.ThawDisk(h.stateDir()); err != nil {
+		return fmt.Errorf("lab: release the disk of %s: %w", h.Name(), err)
 	}
 	h.stalled = false
 	return nil
@@ -143,12 +139,12 @@ func (h *Host) ReleaseDisk() error {
 func (h *Host) BreakDisk() error {
 	err := h.ownDisk()
 	if err == nil {
-		err = h.whileFrozen(func() error {
+		err = h.WhileFrozen(func() error {
 			return withDirFD(h.stateDir(), func(fd int) error { return unix.IoctlSetPointerInt(fd, extShutdown, goingNoLog) })
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("lab: break the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: break the disk of %s: %w", h.Name(), err)
 	}
 	return nil
 }
@@ -169,50 +165,22 @@ func (h *Host) ReadOnlyDisk() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("lab: make the disk of %s read-only: %w", h.name, err)
+		return fmt.Errorf("lab: make the disk of %s read-only: %w", h.Name(), err)
 	}
 	return nil
-}
-
-// whileFrozen calls f while the host's processes are frozen.
-func (h *Host) whileFrozen(f func() error) error {
-	if h.machine == nil || h.frozen {
-		return f()
-	}
-	err := h.Pause()
-	if err == nil {
-		err = h.awaitFrozen()
-	}
-	if err == nil {
-		err = f()
-	}
-	return errors.Join(err, h.Resume())
-}
-
-func (h *Host) awaitFrozen() error {
-	const tries, rest = 5000, time.Millisecond
-	for range tries {
-		for _, c := range h.lab.cgroups {
-			if still, err := c.frozen(h.lab.name, h.name); err != nil || still {
-				return err
-			}
-		}
-		time.Sleep(rest)
-	}
-	return fmt.Errorf("its processes are not frozen after %v", tries*rest)
 }
 
 // RepairDisk ends the effect of BreakDisk or ReadOnlyDisk. The host must be off.
 func (h *Host) RepairDisk() error {
 	err := h.ownDisk()
-	if h.machine != nil {
+	if h.Up() {
 		err = errors.New("the host is on")
 	}
 	if err == nil {
 		err = h.remountDisk()
 	}
 	if err != nil {
-		return fmt.Errorf("lab: repair the disk of %s: %w", h.name, err)
+		return fmt.Errorf("lab: repair the disk of %s: %w", h.Name(), err)
 	}
 	return nil
 }
@@ -226,7 +194,7 @@ func (h *Host) remountDisk() error {
 		if err := unix.Unmount(h.stateDir(), 0); err != nil {
 			return err
 		}
-		if err := mountDisk(h.dir, h.stateDir()); err != nil {
+		if err := mountDisk(h.Dir(), h.stateDir()); err != nil {
 			return err
 		}
 		probe := filepath.Join(h.stateDir(), ".repaired")
@@ -242,7 +210,7 @@ func (h *Host) remountDisk() error {
 	}
 }
 
-func (h *Host) stateDir() string { return filepath.Join(h.dir, "state") }
+func (h *Host) stateDir() string { return filepath.Join(h.Dir(), "state") }
 
 func (h *Host) ownDisk() error {
 	if !h.disk {
@@ -264,35 +232,4 @@ func withDirFD(dir string, ask func(fd int) error) error {
 	}
 	defer f.Close()
 	return ask(int(f.Fd()))
-}
-
-// removeDisks thaws and unmounts the disks below dir.
-func removeDisks(dir string) error {
-	var all []error
-	for _, at := range slices.Backward(mountsBelow(dir)) {
-		_ = fsIoctl(at, fiThaw) // fails for most disks, which are not frozen
-		all = append(all, unix.Unmount(at, unix.MNT_DETACH))
-	}
-	return errors.Join(all...)
-}
-
-// mountsBelow returns the mount points below dir, in the order in which they were
-// mounted.
-func mountsBelow(dir string) (at []string) {
-	f, err := os.Open("/proc/self/mountinfo")
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		fields := strings.Fields(lines.Text())
-		if len(fields) < 5 {
-			continue
-		}
-		path, err := strconv.Unquote(`"` + fields[4] + `"`) // spaces are written \040
-		if err == nil && strings.HasPrefix(path, dir+"/") {
-			at = append(at, path)
-		}
-	}
-	return at
 }

@@ -2,278 +2,80 @@ package lab
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
-	"net"
 	"net/netip"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
-	"sync"
+	"strings"
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/skep-project/skep/internal/hosts"
 )
 
-// bootTimeout limits the time from a host's start to the first message of its init.
-const bootTimeout = 20 * time.Second
-
-// A Host is one host of a lab. It is off until Boot and again after Kill. Its directory,
-// which contains /var/lib/skep and /etc, is kept.
+// A Host is one host of a lab, with the faults of its network, disk and clock.
 type Host struct {
-	lab     *Lab
-	name    string
-	number  int
-	address netip.Addr
-	dir     string
-	log     *slog.Logger
+	*hosts.Host
 
-	daemon  *Proc         // the daemon started last; nil before the first
-	ahead   time.Duration // difference of the host's time from the machine's
-	frozen  bool
-	disk    bool               // StateDir is on its own disk
-	stalled bool               // that disk blocks every write
-	drops   map[netip.Addr]int // by sender, the percentage of packets that this host drops
-	machine *machine           // nil while the host is off
+	ahead    time.Duration      // difference of the host's time from the machine's
+	disk     bool               // StateDir is on its own disk
+	stalled  bool               // that disk blocks every write
+	drops    map[netip.Addr]int // by sender, the percentage of packets that this host drops
+	filtered bool               // a packet filter was installed in this boot
 }
 
-// A machine is one boot of a host.
-type machine struct {
-	init     *exec.Cmd
-	control  *net.UnixConn
-	down     chan struct{} // closed when listen has returned
-	filtered bool          // a packet filter is installed
-
-	mu    sync.Mutex // guards the fields below; held for memory only
-	seq   uint64
-	procs map[uint64]*Proc      // running processes, by the sequence of the request that started them
-	calls map[uint64]chan reply // requests without an answer yet
-}
-
-// Name returns the host's name.
-func (h *Host) Name() string { return h.name }
-
-// Address returns the host's address on the bridge.
-func (h *Host) Address() netip.Addr { return h.address }
-
-// Dir returns the host's directory on the machine. Its subdirectory state is the host's
-// /var/lib/skep.
-func (h *Host) Dir() string { return h.dir }
-
-// MachinePath returns the path on the machine for a path in the running host, for example of a
-// socket in its /run. It is "" while the host is off, and changes with each boot.
-func (h *Host) MachinePath(path string) string {
-	if h.machine == nil {
-		return ""
-	}
-	return filepath.Join("/proc", strconv.Itoa(h.machine.init.Process.Pid), "root", path)
-}
-
-// Up reports whether the host is on.
-func (h *Host) Up() bool { return h.machine != nil }
-
-// createFiles creates the files that are kept when the host reboots.
-func (h *Host) createFiles() error {
-	certs := filepath.Join(h.dir, "etc/containerd/certs.d/docker.io")
-	registry := "http://" + h.lab.registry.address
-	mirror := fmt.Sprintf("server = %q\n\n[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n", registry, registry)
-	for _, dir := range []string{"state", "work", "log", "var-log"} {
-		if err := os.MkdirAll(filepath.Join(h.dir, dir), 0o755); err != nil {
-			return err
-		}
-	}
-	if err := os.MkdirAll(certs, 0o755); err != nil {
-		return err
-	}
-	return errors.Join(
-		os.WriteFile(filepath.Join(certs, "hosts.toml"), []byte(mirror), 0o644),
-		os.WriteFile(filepath.Join(h.dir, "etc/hosts"), nil, 0o644),
-		os.WriteFile(filepath.Join(h.dir, "etc/hostname"), []byte(h.name+"\n"), 0o644),
-		os.WriteFile(filepath.Join(h.dir, "etc/resolv.conf"), []byte("# names are in /etc/hosts\noptions timeout:1 attempts:1\n"), 0o644),
-	)
-}
-
-// Boot starts the host, with a new boot id, empty /run and /tmp, and no processes except
-// its init. The first boot can also use Start.
-func (h *Host) Boot(ctx context.Context) error {
-	if h.machine != nil {
-		return fmt.Errorf("lab: host %s is already on", h.name)
-	}
-	m, err := h.powerOn(ctx)
-	if err != nil {
-		return errors.Join(fmt.Errorf("lab: boot %s: %w", h.name, err), h.powerOff(m))
-	}
-	h.machine = m
-	if err := h.applyDrops(ctx); err != nil {
-		return errors.Join(err, h.Kill())
-	}
-	h.log.Info("host is on", slog.String("addr", h.address.String()))
-	return nil
-}
+// Up reports whether the host is on. The zero Host is off.
+func (h *Host) Up() bool { return h.Host != nil && h.Host.Up() }
 
 // Start boots the host for the first time.
 func (h *Host) Start(ctx context.Context) error { return h.Boot(ctx) }
 
-func (h *Host) powerOn(ctx context.Context) (*machine, error) {
-	if err := os.WriteFile(filepath.Join(h.dir, "boot-id"), []byte(bootID()+"\n"), 0o644); err != nil {
-		return nil, err
-	}
-	ours, theirs, err := socketPair()
+// A Proc is a running or ended process on a host.
+type Proc struct {
+	*hosts.Proc
+	host *Host
+}
+
+// Spawn starts a command in the background. out gets its standard output and error.
+func (h *Host) Spawn(ctx context.Context, out *os.File, argv ...string) (*Proc, error) {
+	p, err := h.Host.Spawn(ctx, out, argv...)
 	if err != nil {
 		return nil, err
 	}
-	m := &machine{control: ours, down: make(chan struct{}), procs: map[uint64]*Proc{}, calls: map[uint64]chan reply{}}
-	first := make(chan reply, 1)
-	m.calls[0] = first
-	m.init, err = h.startInit(theirs)
-	_ = theirs.Close()
+	return &Proc{p, h}, nil
+}
+
+// Pids returns the ids, in the host's PID namespace, of the processes with the given
+// name.
+func (h *Host) Pids(ctx context.Context, name string) ([]int, error) {
+	r, err := h.Exec(ctx, "busybox", "pidof", name)
 	if err != nil {
-		_ = ours.Close()
 		return nil, err
 	}
-	go m.listen()
-	for _, c := range h.lab.cgroups {
-		if err := errors.Join(c.make(h.lab.name, h.name), c.enter(m.init.Process.Pid, h.lab.name, h.name)); err != nil {
-			return m, err
+	var pids []int
+	for field := range strings.FieldsSeq(r.Stdout) {
+		pid, err := strconv.Atoi(field)
+		if err != nil {
+			return nil, fmt.Errorf("lab: pids of %s on %s: %w", name, h.Name(), err)
 		}
+		pids = append(pids, pid)
 	}
-	if err := h.lab.net.connect(h.number, m.init.Process.Pid); err != nil {
-		return m, err
-	}
-	if _, err := ours.Write([]byte("g")); err != nil {
-		return m, fmt.Errorf("start init: %w", err)
-	}
-	ctx, stop := context.WithTimeoutCause(ctx, bootTimeout, errors.New("no message from its init within "+bootTimeout.String()))
-	defer stop()
-	select {
-	case r := <-first:
-		if r.Err != "" {
-			return m, errors.New(r.Err)
-		}
-		return m, h.lab.net.awaitForwarding(ctx, h.number)
-	case <-m.down:
-		return m, errors.New("its init exited")
-	case <-ctx.Done():
-		return m, context.Cause(ctx)
-	}
+	return pids, nil
 }
 
-// startInit starts this program again as the first process of new namespaces.
-func (h *Host) startInit(control *os.File) (*exec.Cmd, error) {
-	s, err := json.Marshal(spec{
-		Name: h.name, Dir: h.dir, Bin: h.lab.config.Bin, Cgroups: h.lab.cgroups,
-		Link: h.lab.net.hostLink(h.number), Address: h.lab.net.cidr(h.number), Gateway: h.lab.net.gateway().String(),
-	})
+// KillAll ends every process with the given name on the host with SIGKILL.
+func (h *Host) KillAll(ctx context.Context, name string) error {
+	pids, err := h.Pids(ctx, name)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	console, err := os.OpenFile(filepath.Join(h.dir, "log/init.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return nil, err
+	if len(pids) == 0 {
+		return fmt.Errorf("lab: no process %s on %s", name, h.Name())
 	}
-	defer console.Close()
-	cmd := exec.Command("/proc/self/exe")
-	cmd.Args = []string{"lab-init"}
-	cmd.Env = []string{stageVariable + "=mounts", specVariable + "=" + string(s)}
-	cmd.Stdout, cmd.Stderr = console, console
-	cmd.ExtraFiles = []*os.File{control}
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Setsid: true,
-		Cloneflags: unix.CLONE_NEWPID | unix.CLONE_NEWNS | unix.CLONE_NEWUTS |
-			unix.CLONE_NEWNET | unix.CLONE_NEWIPC,
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start init in new namespaces: %w", err)
-	}
-	return cmd, nil
-}
-
-// Kill simulates a power cut: it takes the link down, so that no peer gets a connection
-// reset, and then kills every process of the host at once. It does nothing if the host is
-// off.
-func (h *Host) Kill() error {
-	if h.machine == nil {
-		return nil
-	}
-	m := h.machine
-	h.machine = nil
-	if err := h.powerOff(m); err != nil {
-		return fmt.Errorf("lab: kill %s: %w", h.name, err)
-	}
-	h.log.Info("host is off")
-	return nil
-}
-
-func (h *Host) powerOff(m *machine) error {
-	if m == nil {
-		return nil
-	}
-	_ = h.lab.net.setLinkDown(h.number, true)              // fails if the host has no link yet
-	all := []error{m.init.Process.Kill(), h.ReleaseDisk()} // a process that waits for a frozen disk cannot be killed
-	if h.frozen {
-		all = append(all, h.freeze(false)) // frozen processes end only after they thaw
-	}
-	_ = m.init.Wait() // the expected error is "killed"
-	_ = m.control.Close()
-	<-m.down
-	all = append(all, h.lab.net.disconnect(h.number))
-	for _, c := range h.lab.cgroups {
-		all = append(all, c.remove(h.lab.name, h.name))
+	var all []error
+	for _, pid := range pids {
+		all = append(all, h.Signal(ctx, pid, syscall.SIGKILL))
 	}
 	return errors.Join(all...)
-}
-
-// Pause freezes every process of the host until Resume, like a paused virtual machine.
-func (h *Host) Pause() error { return h.freeze(true) }
-
-// Resume undoes Pause.
-func (h *Host) Resume() error { return h.freeze(false) }
-
-func (h *Host) freeze(stop bool) error {
-	some := false
-	for _, c := range h.lab.cgroups {
-		did, err := c.freeze(h.lab.name, h.name, stop)
-		if err != nil {
-			return fmt.Errorf("lab: freeze %s: %w", h.name, err)
-		}
-		some = some || did
-	}
-	if !some {
-		return fmt.Errorf("lab: freeze %s: this machine has no freezer cgroup", h.name)
-	}
-	h.frozen = stop
-	return nil
-}
-
-// Unplug takes the host's link down until Plug. Its processes continue to run.
-func (h *Host) Unplug() error { return h.lab.net.setLinkDown(h.number, true) }
-
-// Plug undoes Unplug.
-func (h *Host) Plug() error { return h.lab.net.setLinkDown(h.number, false) }
-
-// bootID returns a random id in the format of the kernel's boot ids.
-func bootID() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
-}
-
-// socketPair returns the two ends of a control socket.
-func socketPair() (*net.UnixConn, *os.File, error) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return nil, nil, fmt.Errorf("control socket: %w", err)
-	}
-	near, far := os.NewFile(uintptr(fds[0]), "control"), os.NewFile(uintptr(fds[1]), "control")
-	defer near.Close()
-	conn, err := net.FileConn(near)
-	if err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("control socket: %w", err), far.Close())
-	}
-	return conn.(*net.UnixConn), far, nil
 }

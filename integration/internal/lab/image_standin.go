@@ -50,7 +50,7 @@ func (l *Lab) StartStandInRegistry(ctx context.Context) error {
 	}
 	image, err := standIn(ctx)
 	if err == nil {
-		l.standIns, err = startRegistry(netip.AddrPortFrom(l.net.gateway(), standInPort), anyName)
+		l.standIns, err = startRegistry(netip.AddrPortFrom(l.Gateway(), standInPort), anyName)
 	}
 	if err == nil {
 		err = l.standIns.push(ctx, image, standInImage)

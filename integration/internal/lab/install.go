@@ -16,14 +16,14 @@ import (
 func (h *Host) Install(ctx context.Context, packages ...string) error {
 	dir, err := storedPackages(ctx, packages)
 	if err != nil {
-		return fmt.Errorf("lab: install %s on %s: %w", strings.Join(packages, ", "), h.name, err)
+		return fmt.Errorf("lab: install %s on %s: %w", strings.Join(packages, ", "), h.Name(), err)
 	}
 	r, err := h.Exec(ctx, "sh", "-c", installPackages, "sh", dir)
 	if err == nil && r.Code != 0 {
 		err = fmt.Errorf("exit code %d: %s", r.Code, strings.TrimSpace(r.Stderr))
 	}
 	if err != nil {
-		return fmt.Errorf("lab: install %s on %s: %w", strings.Join(packages, ", "), h.name, err)
+		return fmt.Errorf("lab: install %s on %s: %w", strings.Join(packages, ", "), h.Name(), err)
 	}
 	return nil
 }

@@ -4,214 +4,97 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
-	"os"
-	"path/filepath"
-	"regexp"
+	"slices"
 	"sync"
-	"sync/atomic"
 
-	"golang.org/x/sys/unix"
+	"github.com/skep-project/skep/internal/hosts"
 )
 
-// defaultDir is the default directory for the state of all labs.
-const defaultDir = "/var/lib/skep-lab"
+// The lab's paths as the processes of a host see them.
+const (
+	BinDir     = hosts.BinDir
+	BootIDFile = hosts.BootIDFile
+	StateDir   = hosts.StateDir
+)
 
-// Config configures a Lab. All fields except Bin may be zero.
-type Config struct {
-	// Bin is the directory of the binaries under test: ctl, containerd, its shim and
-	// runc. Hosts see it as BinDir. Required.
-	Bin string
-	// Dir is the directory for the state of labs, each in a subdirectory with its name.
-	// Empty means /var/lib/skep-lab. If Dir is on an overlay file system, where
-	// containerd cannot store images, the lab mounts a tmpfs over it.
-	Dir string
-	// Subnet is the /24 network of the hosts. Zero means a free one in 10.0.0.0/8.
-	Subnet netip.Prefix
-	// Log receives the lab's log records. Nil means no log.
-	Log *slog.Logger
-}
+// Config configures a Lab. Its field Bin is the directory of the binaries under test.
+type Config = hosts.Config
 
-// A Lab is one bridge with its hosts and its registry. Its methods are safe for
-// concurrent use; those of a single host are not.
+// A Result is the output and exit code of a finished command.
+type Result = hosts.Result
+
+// Init is [hosts.Init].
+func Init() { hosts.Init() }
+
+// Within is [hosts.Within].
+func Within(namespace string, f func() error) error { return hosts.Within(namespace, f) }
+
+// Sweep is [hosts.Sweep].
+func Sweep(dir string) error { return hosts.Sweep(dir) }
+
+// Orphans is [hosts.Orphans].
+func Orphans(dir string) []string { return hosts.Orphans(dir) }
+
+// A Lab is one bridge with its hosts and its registry, which listens at the gateway. Partitions do not affect it. The
+// methods of a lab are safe for concurrent use; those of a single host are not.
 type Lab struct {
-	config   Config
-	name     string
-	id       string // short form of name, for the names of links
-	dir      string
-	hasTmpfs bool // a tmpfs of this lab is mounted on dir
-	net      network
-	cgroups  []cgroup
+	*hosts.Lab
 	registry *registryServer
-	log      *slog.Logger
 
-	mu      sync.Mutex // guards the fields below; held for memory, the small hosts files and the start of other registries only
+	mu      sync.Mutex // guards the fields below; held for memory and the start of other registries only
 	hosts   []*Host
 	private *registryServer // nil until it is started, like standIns
 	// standIns has every image.
 	standIns *registryServer
 }
 
-// labs counts the labs of this process, for unique names.
-var labs atomic.Int64
-
 // New removes the remains of crashed labs and creates a lab without hosts. The caller
 // must call Close.
 func New(ctx context.Context, config Config) (*Lab, error) {
-	if os.Geteuid() != 0 {
-		return nil, errors.New("lab: creating namespaces, links and cgroups needs root; run it with sudo")
-	}
-	if config.Dir == "" {
-		config.Dir = defaultDir
-	}
-	if config.Log == nil {
-		config.Log = slog.New(slog.DiscardHandler)
-	}
-	if info, err := os.Stat(config.Bin); err != nil || !info.IsDir() {
-		return nil, fmt.Errorf("lab: bin %q: want the directory of the binaries under test; run make build runtime", config.Bin)
-	}
-	bin, err := filepath.Abs(config.Bin)
+	config.GatewayNames = slices.Concat(config.GatewayNames, []string{"registry.lab"})
+	// The proxy does not answer, because connections between nodes must not use one. SKEP_TUNNEL_ONLY makes
+	// the tests the same on each machine, whether or not its kernel has WireGuard.
+	config.Env = slices.Concat(config.Env, []string{"HTTPS_PROXY=http://127.0.0.1:1", "SKEP_TUNNEL_ONLY=1"})
+	plain, err := hosts.New(config)
 	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
+		return nil, err
 	}
-	config.Bin = bin
-	cgroups, err := machineCgroups()
-	if err != nil {
-		return nil, fmt.Errorf("lab: %w", err)
-	}
-	if err := sweep(config.Dir, cgroups); err != nil {
-		return nil, fmt.Errorf("lab: remove the remains of crashed labs: %w", err)
-	}
-	name, id := newNames()
-	l := &Lab{config: config, name: name, id: id, cgroups: cgroups, log: config.Log}
-	l.dir = filepath.Join(config.Dir, l.name)
-	if err := l.open(ctx); err != nil {
+	l := &Lab{Lab: plain}
+	if l.registry, err = serveRegistry(ctx, netip.AddrPortFrom(l.Gateway(), registryPort), nil, baseImages...); err != nil {
 		return nil, errors.Join(fmt.Errorf("lab: %w", err), l.Close())
 	}
 	return l, nil
 }
 
-func (l *Lab) open(ctx context.Context) error {
-	if err := l.makeDir(); err != nil {
-		return err
-	}
-	var err error
-	if l.net, err = newNetwork(l.name, l.id, l.config.Subnet); err != nil {
-		return err
-	}
-	at := netip.AddrPortFrom(l.net.gateway(), registryPort)
-	if l.registry, err = serveRegistry(ctx, at, nil, baseImages...); err != nil {
-		return err
-	}
-	l.log.Info("lab is ready", slog.String("name", l.name), slog.String("subnet", l.net.subnet.String()))
-	return nil
-}
-
-// makeDir creates the lab's directory. It mounts a tmpfs there if the directory is on an
-// overlay file system.
-func (l *Lab) makeDir() error {
-	if err := os.MkdirAll(l.dir, 0o700); err != nil {
-		return err
-	}
-	var fs unix.Statfs_t
-	if err := unix.Statfs(l.dir, &fs); err != nil {
-		return fmt.Errorf("%s: %w", l.dir, err)
-	}
-	if fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
-		return nil
-	}
-	if err := unix.Mount("skep-lab", l.dir, "tmpfs", 0, "mode=0700"); err != nil {
-		return fmt.Errorf("mount tmpfs on %s, because overlay file systems cannot be nested: %w", l.dir, err)
-	}
-	l.hasTmpfs = true
-	return nil
-}
-
-var hostName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,30}$`)
-
 // Host adds a host with a name and an address. The host is off until Boot.
 func (l *Lab) Host(name string) (*Host, error) {
-	if !hostName.MatchString(name) {
-		return nil, fmt.Errorf("lab: host name %q: want lowercase letters, digits and dashes", name)
+	plain, err := l.Lab.Host(name)
+	if err != nil {
+		return nil, err
+	}
+	h := &Host{Host: plain, drops: map[netip.Addr]int{}}
+	h.OnBoot = h.restoreDrops
+	h.OnKill = h.ReleaseDisk // a process that waits for a frozen disk cannot be killed
+	if err := l.registry.mirrorFor(h.Dir()); err != nil {
+		return nil, fmt.Errorf("lab: host %s: %w", name, err)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, h := range l.hosts {
-		if h.name == name {
-			return nil, fmt.Errorf("lab: host %s already exists", name)
-		}
-	}
-	h := &Host{
-		lab: l, name: name, number: len(l.hosts) + 1,
-		dir: filepath.Join(l.dir, name), log: l.log.With(slog.String("host", name)),
-		drops: map[netip.Addr]int{},
-	}
-	h.address = l.net.host(h.number)
-	if err := h.createFiles(); err != nil {
-		return nil, fmt.Errorf("lab: host %s: %w", name, err)
-	}
 	l.hosts = append(l.hosts, h)
-	return h, l.writeNames()
+	return h, nil
 }
-
-// writeNames writes the names of all hosts to each host's hosts file. It writes the files
-// in place, because running hosts have mounted them.
-func (l *Lab) writeNames() error {
-	text := "127.0.0.1\tlocalhost\n" + l.net.gateway().String() + "\tgateway registry.lab\n"
-	for _, h := range l.hosts {
-		text += h.address.String() + "\t" + h.name + "\n"
-	}
-	for _, h := range l.hosts {
-		if err := os.WriteFile(filepath.Join(h.dir, "hosts"), []byte(text), 0o644); err != nil {
-			return fmt.Errorf("lab: names of host %s: %w", h.name, err)
-		}
-	}
-	return nil
-}
-
-// Gateway returns the address of the bridge, where the registry listens. Every host can
-// reach it while its link is up; partitions do not affect it.
-func (l *Lab) Gateway() netip.Addr { return l.net.gateway() }
-
-// Name returns the lab's name, which is also in the names of everything it creates.
-func (l *Lab) Name() string { return l.name }
 
 // Close kills every host and removes everything that the lab created.
 func (l *Lab) Close() error {
 	l.mu.Lock()
-	hosts, private, standIns := l.hosts, l.private, l.standIns
+	registries := []*registryServer{l.registry, l.private, l.standIns}
 	l.mu.Unlock()
-	all := make([]error, len(hosts))
-	var killing sync.WaitGroup
-	for i, h := range hosts {
-		killing.Go(func() { all[i] = h.Kill() })
-	}
-	killing.Wait()
-	for _, r := range []*registryServer{l.registry, private, standIns} {
+	all := []error{l.Lab.Close()}
+	for _, r := range registries {
 		if r != nil {
 			all = append(all, r.Close())
 		}
 	}
-	all = append(all, removeLinks(l.name))
-	for _, c := range l.cgroups {
-		all = append(all, c.remove(l.name))
-	}
-	all = append(all, removeDir(l.dir))
-	if err := errors.Join(all...); err != nil {
-		return fmt.Errorf("lab: close: %w", err)
-	}
-	return nil
-}
-
-// removeDir removes a lab's directory, and the tmpfs mounted there if there is one.
-func removeDir(dir string) error {
-	if err := removeDisks(dir); err != nil {
-		return fmt.Errorf("disks below %s: %w", dir, err)
-	}
-	err := unix.Unmount(dir, unix.MNT_DETACH)
-	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("unmount %s: %w", dir, err)
-	}
-	return os.RemoveAll(dir)
+	return errors.Join(all...)
 }

@@ -32,12 +32,12 @@ func (l *Lab) Loss(ctx context.Context, a, b *Host, way Direction, percent int) 
 		return fmt.Errorf("lab: packet loss of %d percent: want 0 to 100", percent)
 	}
 	if way != ToA {
-		if err := b.lose(ctx, a.address, percent); err != nil {
+		if err := b.lose(ctx, a.Address(), percent); err != nil {
 			return err
 		}
 	}
 	if way != ToB {
-		return a.lose(ctx, b.address, percent)
+		return a.lose(ctx, b.Address(), percent)
 	}
 	return nil
 }
@@ -74,10 +74,16 @@ func (h *Host) lose(ctx context.Context, from netip.Addr, percent int) error {
 	return h.applyDrops(ctx)
 }
 
+// restoreDrops gives a host that has just booted its packet filter.
+func (h *Host) restoreDrops(ctx context.Context) error {
+	h.filtered = false
+	return h.applyDrops(ctx)
+}
+
 // applyDrops replaces the host's whole packet filter in one transaction. A host that is
 // off gets the filter when it boots.
 func (h *Host) applyDrops(ctx context.Context) error {
-	if h.machine == nil || (len(h.drops) == 0 && !h.machine.filtered) {
+	if !h.Up() || (len(h.drops) == 0 && !h.filtered) {
 		return nil
 	}
 	r, err := h.Exec(ctx, "nft", dropTable(h.drops))
@@ -85,9 +91,9 @@ func (h *Host) applyDrops(ctx context.Context) error {
 		return err
 	}
 	if r.Code != 0 {
-		return fmt.Errorf("lab: packet loss on %s: nft: %s", h.name, strings.TrimSpace(r.Stderr))
+		return fmt.Errorf("lab: packet loss on %s: nft: %s", h.Name(), strings.TrimSpace(r.Stderr))
 	}
-	h.machine.filtered = true
+	h.filtered = true
 	return nil
 }
 

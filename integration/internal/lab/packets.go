@@ -15,7 +15,7 @@ import (
 // merges those of a stream, as it does for a real card. Without SplitPackets, the kernel passes up to 64 KiB of a stream
 // at once.
 func (h *Host) SplitPackets(ctx context.Context) error {
-	if err := h.lab.net.splitPackets(ctx, h.number); err != nil {
+	if err := splitPackets(ctx, h.Link()); err != nil {
 		return err
 	}
 	return Within(h.MachinePath("/proc/1/ns/net"), func() error { return setOffload(ctx, "eth0", "gro", "on") })
@@ -23,13 +23,11 @@ func (h *Host) SplitPackets(ctx context.Context) error {
 
 // LimitRate limits what the host receives, in Gbit/s, until it is off.
 func (h *Host) LimitRate(ctx context.Context, gigabits int) error {
-	link := h.lab.net.bridgeLink(h.number)
-	return configure(ctx, "tc", "qdisc", "replace", "dev", link, "root", "tbf", "rate", strconv.Itoa(gigabits)+"gbit", "burst", "256k", "latency", "2ms")
+	return configure(ctx, "tc", "qdisc", "replace", "dev", h.Link(), "root", "tbf", "rate", strconv.Itoa(gigabits)+"gbit", "burst", "256k", "latency", "2ms")
 }
 
-// splitPackets makes the bridge split bundles of packets before it sends them to a host.
-func (n network) splitPackets(ctx context.Context, number int) error {
-	name := n.bridgeLink(number)
+// splitPackets makes the bridge split bundles of packets before it sends them to the link with the name.
+func splitPackets(ctx context.Context, name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
 		// The kernel merges the packets from a virtual link only if that link cannot send bundles of TCP.

@@ -9,6 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"sync"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -90,11 +92,22 @@ func (l *Lab) StartPrivateRegistry(ctx context.Context, user, password string, n
 		return errors.New("lab: the private registry already exists")
 	}
 	var err error
-	l.private, err = serveRegistry(ctx, netip.AddrPortFrom(l.net.gateway(), privatePort), &authn.Basic{Username: user, Password: password}, names...)
+	l.private, err = serveRegistry(ctx, netip.AddrPortFrom(l.Gateway(), privatePort), &authn.Basic{Username: user, Password: password}, names...)
 	if err != nil {
 		return fmt.Errorf("lab: private registry: %w", err)
 	}
 	return nil
+}
+
+// mirrorFor makes a host pull the images of docker.io from the registry. dir is the host's directory.
+func (r *registryServer) mirrorFor(dir string) error {
+	certs := filepath.Join(dir, "etc/containerd/certs.d/docker.io")
+	if err := os.MkdirAll(certs, 0o755); err != nil {
+		return err
+	}
+	url := "http://" + r.address
+	mirror := fmt.Sprintf("server = %q\n\n[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n", url, url)
+	return os.WriteFile(filepath.Join(certs, "hosts.toml"), []byte(mirror), 0o644)
 }
 
 // push pushes an image under each name.

@@ -1,14 +1,17 @@
-package lab
+package hosts
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // namePrefix is the first part of every lab's name. The owner's pid, the start time of
@@ -73,7 +76,7 @@ func sweep(dir string, cgroups []cgroup) error {
 	for name := range stale {
 		all = append(all, thaw(name, cgroups)) // frozen processes cannot be killed
 		for _, at := range mountsBelow(filepath.Join(dir, name)) {
-			_ = fsIoctl(at, fiThaw) // nor can processes that wait for a frozen disk
+			_ = ThawDisk(at) // nor can processes that wait for a frozen disk
 		}
 		for _, c := range cgroups {
 			all = append(all, c.remove(name))
@@ -103,4 +106,48 @@ func mounts(cgroups []cgroup) (dirs []string) {
 		dirs = append(dirs, c.Mount)
 	}
 	return dirs
+}
+
+// removeDisks thaws and unmounts the disks below dir.
+func removeDisks(dir string) error {
+	var all []error
+	for _, at := range slices.Backward(mountsBelow(dir)) {
+		_ = ThawDisk(at) // fails for most disks, which are not frozen
+		all = append(all, unix.Unmount(at, unix.MNT_DETACH))
+	}
+	return errors.Join(all...)
+}
+
+// mountsBelow returns the mount points below dir, in the order in which they were
+// mounted.
+func mountsBelow(dir string) (at []string) {
+	f, err := os.Open("/proc/self/mountinfo")
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		fields := strings.Fields(lines.Text())
+		if len(fields) < 5 {
+			continue
+		}
+		path, err := strconv.Unquote(`"` + fields[4] + `"`) // spaces are written \040
+		if err == nil && strings.HasPrefix(path, dir+"/") {
+			at = append(at, path)
+		}
+	}
+	return at
+}
+
+// fiThaw is the ioctl request that thaws a file system (linux/fs.h).
+const fiThaw = 0xC0045878
+
+// ThawDisk lets the writes to the frozen file system at dir continue.
+func ThawDisk(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return unix.IoctlSetInt(int(f.Fd()), fiThaw, 0)
 }

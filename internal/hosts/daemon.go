@@ -1,20 +1,29 @@
-package lab
+package hosts
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 )
 
 // StartDaemon starts "ctl daemon" on the host with additional flags and appends its output to
 // DaemonLog. It returns when the process runs, which may be before the daemon serves.
 func (h *Host) StartDaemon(ctx context.Context, flags ...string) error {
+	return h.startDaemon(ctx, false, flags)
+}
+
+// LoadDaemon is like StartDaemon, but the daemon stops before its first instruction, until it receives SIGCONT.
+func (h *Host) LoadDaemon(ctx context.Context, flags ...string) error {
+	return h.startDaemon(ctx, true, flags)
+}
+
+// Daemon returns the daemon that was started last, or nil.
+func (h *Host) Daemon() *Proc { return h.daemon }
+
+func (h *Host) startDaemon(ctx context.Context, stopped bool, flags []string) error {
 	if h.DaemonRuns() {
 		return fmt.Errorf("lab: the daemon of %s is already running", h.name)
 	}
@@ -23,7 +32,7 @@ func (h *Host) StartDaemon(ctx context.Context, flags ...string) error {
 		return fmt.Errorf("lab: daemon of %s: %w", h.name, err)
 	}
 	defer out.Close()
-	p, err := h.startAtHostTime(ctx, out, append([]string{BinDir + "/ctl", "daemon"}, flags...))
+	p, err := h.start(ctx, request{Op: opSpawn, Argv: append([]string{BinDir + "/ctl", "daemon"}, flags...), Stopped: stopped}, nil, out, out)
 	if p != nil {
 		h.daemon = p
 	}
@@ -66,41 +75,6 @@ func (h *Host) endDaemon(ctx context.Context, s syscall.Signal) error {
 	}
 	_, err := h.daemon.Wait(ctx)
 	return err
-}
-
-// Pids returns the ids, in the host's PID namespace, of the processes with the given
-// name.
-func (h *Host) Pids(ctx context.Context, name string) ([]int, error) {
-	r, err := h.Exec(ctx, "busybox", "pidof", name)
-	if err != nil {
-		return nil, err
-	}
-	var pids []int
-	for field := range strings.FieldsSeq(r.Stdout) {
-		pid, err := strconv.Atoi(field)
-		if err != nil {
-			return nil, fmt.Errorf("lab: pids of %s on %s: %w", name, h.name, err)
-		}
-		pids = append(pids, pid)
-	}
-	return pids, nil
-}
-
-// KillAll ends every process with the given name on the host with SIGKILL.
-func (h *Host) KillAll(ctx context.Context, name string) error {
-	pids, err := h.Pids(ctx, name)
-	if err != nil {
-		return err
-	}
-	if len(pids) == 0 {
-		return fmt.Errorf("lab: no process %s on %s", name, h.name)
-	}
-	var all []error
-	for _, pid := range pids {
-		_, err := h.machine.call(ctx, request{Op: opSignal, Pid: pid, Signal: int(syscall.SIGKILL)}, nil)
-		all = append(all, err)
-	}
-	return errors.Join(all...)
 }
 
 // LogTail returns the last bytes of DaemonLog.

@@ -1,4 +1,4 @@
-package lab
+package hosts
 
 // The owner of a lab and the init of each host communicate over a socket of type
 // SOCK_SEQPACKET. Each request or reply is one JSON packet. A request to start a process

@@ -1,4 +1,4 @@
-package lab
+package hosts
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 
 // The lab's paths as the processes of a host see them.
 const (
-	// BinDir contains the binaries under test. It is first in PATH.
+	// BinDir contains the programs of Config.Bin. It is first in PATH.
 	BinDir = "/run/skep-lab/bin"
 	// hostDir is the host's own directory, which is kept when the host reboots.
 	hostDir = "/run/skep-lab/host"

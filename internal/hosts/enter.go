@@ -1,4 +1,4 @@
-package lab
+package hosts
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 // in their own terminal. The lab does not manage that process, but it ends with the host.
 func (h *Host) EnterCommand(argv ...string) (command, environment []string, err error) {
 	if h.machine == nil {
-		return nil, nil, fmt.Errorf("lab: enter %s: %w", h.name, errHostOff)
+		return nil, nil, fmt.Errorf("lab: enter %s: %w", h.name, ErrOff)
 	}
 	pid := strconv.Itoa(h.machine.init.Process.Pid)
 	command = []string{

@@ -1,6 +1,6 @@
 //go:build lab
 
-package lab
+package hosts
 
 import (
 	"net/netip"

@@ -1,4 +1,4 @@
-package lab
+package hosts
 
 import (
 	"bytes"
@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errHostOff means that the host is off.
-var errHostOff = errors.New("the host is off")
+// ErrOff means that the host is off.
+var ErrOff = errors.New("the host is off")
 
 // A Proc is a running or ended process on a host.
 type Proc struct {
@@ -30,6 +30,9 @@ type Proc struct {
 
 // Pid returns the process id in the host's PID namespace.
 func (p *Proc) Pid() int { return p.pid }
+
+// Program returns the first word of the command line of the process.
+func (p *Proc) Program() string { return p.argv[0] }
 
 // Done returns a channel that is closed when the process has ended, also because its host
 // was killed.
@@ -46,6 +49,15 @@ func (p *Proc) Signal(ctx context.Context, s syscall.Signal) error {
 		return fmt.Errorf("lab: signal %s on %s: %w", p.argv[0], p.host.name, err)
 	}
 	return nil
+}
+
+// Signal sends a signal to a process, by its id in the host's PID namespace.
+func (h *Host) Signal(ctx context.Context, pid int, s syscall.Signal) error {
+	if h.machine == nil {
+		return ErrOff
+	}
+	_, err := h.machine.call(ctx, request{Op: opSignal, Pid: pid, Signal: int(s)}, nil)
+	return err
 }
 
 // Wait waits for the end of the process.
@@ -71,7 +83,7 @@ func (h *Host) spawn(ctx context.Context, in, out, errs *os.File, argv []string)
 func (h *Host) start(ctx context.Context, r request, in, out, errs *os.File) (*Proc, error) {
 	m, argv := h.machine, r.Argv
 	if m == nil {
-		return nil, fmt.Errorf("lab: run %s on %s: %w", argv[0], h.name, errHostOff)
+		return nil, fmt.Errorf("lab: run %s on %s: %w", argv[0], h.name, ErrOff)
 	}
 	if in == nil {
 		null, err := os.Open(os.DevNull)
@@ -93,15 +105,8 @@ func (h *Host) start(ctx context.Context, r request, in, out, errs *os.File) (*P
 
 // environment returns the environment of a command on a host. It contains no variables of
 // the lab's owner.
-//
-// The proxy does not answer, because connections between nodes must not use one. SKEP_TUNNEL_ONLY makes
-// the tests the same on each machine, whether or not its kernel has WireGuard.
 func (h *Host) environment() []string {
-	return []string{
-		"HTTPS_PROXY=http://127.0.0.1:1",
-		"PATH=" + searchPath, "HOME=/root", "LANG=C.UTF-8", "TERM=dumb",
-		"SKEP_BOOT_ID_FILE=" + BootIDFile, "SKEP_TUNNEL_ONLY=1",
-	}
+	return append([]string{"PATH=" + searchPath, "HOME=/root", "LANG=C.UTF-8", "TERM=dumb", "SKEP_BOOT_ID_FILE=" + BootIDFile}, h.lab.config.Env...)
 }
 
 // A Result is the output and exit code of a finished command.
@@ -208,7 +213,7 @@ func (m *machine) exchange(ctx context.Context, r request, answer chan reply, st
 		rights = unix.UnixRights(fds...)
 	}
 	if _, _, err := m.control.WriteMsgUnix(data, rights, nil); err != nil {
-		return reply{}, fmt.Errorf("%w (%w)", errHostOff, err)
+		return reply{}, fmt.Errorf("%w (%w)", ErrOff, err)
 	}
 	select {
 	case got := <-answer:
@@ -217,7 +222,7 @@ func (m *machine) exchange(ctx context.Context, r request, answer chan reply, st
 		}
 		return got, nil
 	case <-m.down:
-		return reply{}, errHostOff
+		return reply{}, ErrOff
 	case <-ctx.Done():
 		return reply{}, context.Cause(ctx)
 	}
