@@ -56,7 +56,7 @@ func TestKillEndsContainers(t *testing.T) {
 	}
 	if lines, _ := filepath.Glob("/proc/[0-9]*/cmdline"); len(lines) > 0 {
 		for _, f := range lines {
-			if data, _ := os.ReadFile(f); strings.Contains(string(data), "1234567") && !dead(filepath.Dir(f)) {
+			if data, _ := os.ReadFile(f); strings.Contains(string(data), "sleep\x001234567\x00") && !dead(filepath.Dir(f)) {
 				t.Errorf("a container process still runs after its host was killed: %s", f)
 			}
 		}
