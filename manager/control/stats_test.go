@@ -19,7 +19,7 @@ import (
 func TestValuesDoNotRebuildTheTaskList(t *testing.T) {
 	t.Parallel()
 	const values = 5
-	w := &statsWatcher{values: make(chan *controlv1.NodeStatsResponse, values), failures: make(chan nodeFailure, 1)}
+	w := &statsWatcher{values: make(chan *controlv1.NodeStatsResponse, values)}
 	tick, sent := make(chan time.Time, 1), 0
 	send := func(*controlv1.WatchStatsResponse) error {
 		if sent++; sent%values == 0 {
@@ -33,10 +33,16 @@ func TestValuesDoNotRebuildTheTaskList(t *testing.T) {
 	if err := w.pass(t.Context(), tick, send); err != nil || sent != values {
 		t.Errorf("the tasks are read again after %d values, %v; want after the tick, with %d", sent, err, values)
 	}
-	node := &watchedNode{}
-	w.failures <- nodeFailure{node, errors.New("it is down")}
-	if err := w.pass(t.Context(), tick, send); err != nil || node.failure != "it is down" || node.retryAt.IsZero() {
-		t.Errorf("after a failure: %v, node %+v; want its reason and the time of the next attempt", err, node)
+	w.failures = make(chan nodeFailure)
+	nodes := []*watchedNode{{}, {}}
+	go func() {
+		for _, n := range nodes {
+			w.failures <- nodeFailure{n, errors.New("it is down")}
+		}
+		tick <- time.Time{}
+	}()
+	if err := w.pass(t.Context(), tick, send); err != nil || nodes[1].failure != "it is down" || nodes[1].retryAt.IsZero() {
+		t.Errorf("after two failures: %v, node %+v; want the reason of the second, and the time of its next attempt", err, nodes[1])
 	}
 }
 

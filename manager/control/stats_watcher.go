@@ -115,8 +115,8 @@ func (w *statsWatcher) follow(ctx context.Context, n *watchedNode) error {
 
 var errNoStats = errors.New("the node has stopped sending")
 
-// pass sends the values of the nodes until a node fails or tick fires. The tasks and their nodes
-// cannot change before.
+// pass sends the values of the nodes and records their failures until tick fires. The list of tasks is long, so the caller
+// sends it once for all failures.
 func (w *statsWatcher) pass(ctx context.Context, tick <-chan time.Time, send func(*controlv1.WatchStatsResponse) error) error {
 	for {
 		select {
@@ -128,7 +128,6 @@ func (w *statsWatcher) pass(ctx context.Context, tick <-chan time.Time, send fun
 			}
 		case f := <-w.failures:
 			f.node.failure, f.node.retryAt = f.err.Error(), time.Now().Add(statsRetry)
-			return nil
 		case <-tick:
 			return nil
 		}
