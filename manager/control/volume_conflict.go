@@ -90,6 +90,11 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 // volumeRemedy completes the reason of a task if the node of its pinned volume violates a constraint, or has lost the data.
 func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
 	svc := e.snap.Service(t.Service)
+	if len(refusals) == 1 && isDown(e.snap.Node(refusals[0].Node)) {
+		if names := e.preview.AwaitedVolumes(t.Service, refusals[0].Node); len(names) > 0 {
+			r.evidence = append(r.evidence, awaitedHint(names[0]))
+		}
+	}
 	for _, v := range taskVolumes(e.snap, t) {
 		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
 		if i < 0 {

@@ -8,8 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -117,4 +121,26 @@ func keepDataHint(snap *store.Snapshot, names []string) string {
 		}
 	}
 	return "to keep the data, let its host join the swarm again; to give it up, use: ctl volume unpin " + strings.Join(names, " ")
+}
+
+// checkNoAwaitedVolume returns an error if a service has got a pin while the node with its data was away. Only the record of that
+// node keeps the service from starting empty.
+func checkNoAwaitedVolume(snap *store.Snapshot, node id.ID, ref string) error {
+	preview, seen := reconcile.NewPreview(snap), map[id.ID]bool{}
+	for t := range snap.TasksByNode(node) {
+		if seen[t.Service] {
+			continue
+		}
+		seen[t.Service] = true
+		if names := preview.AwaitedVolumes(t.Service, node); len(names) > 0 {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s, for which service %s waits", ref, volumeNames(firstOf(names)), shortServiceName(snap, t)),
+				awaitedHint(names[0]))
+		}
+	}
+	return nil
+}
+
+// awaitedHint returns the next step for a volume whose pin waits for a node that is away.
+func awaitedHint(name string) string {
+	return "if its host has joined again, name the new node, and to give up the data, another one: ctl volume create --opt pin=true --node NODE " + name
 }
