@@ -51,12 +51,18 @@ func (m *Manager) publishEvent(ctx context.Context, n *logv1.Event) error {
 	return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Note{Note: n}}}}})
 }
 
+// minLeaderless is the shortest time without a leader that the event of the next one names. An election takes less.
+const minLeaderless = 5 * time.Second
+
 // leaderChanged returns the event about the new leader.
 func (m *Manager) leaderChanged() *logv1.Event {
 	s := m.raft.Status()
 	n := &logv1.Event{
 		Type: events.TypeNode, Action: events.Leader, Node: m.cfg.Node.Bytes(),
 		Attributes: map[string]string{"term": strconv.FormatUint(s.Term, 10)},
+	}
+	if without := m.leaderContext.timeWithoutLeader(); without >= minLeaderless {
+		n.Attributes["leaderless"] = without.Round(time.Second).String()
 	}
 	former := m.leaderContext.previousLeader(s.RaftID)
 	transferred := s.TransferredBy != 0 && !m.isWitness(s.TransferredBy) // a witness leads only until a manager can

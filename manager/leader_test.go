@@ -3,6 +3,7 @@ package manager
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 func TestLeaderContextEndsWhenLeaderChanges(t *testing.T) {
@@ -28,6 +29,22 @@ func TestLeaderContextEndsWhenLeaderChanges(t *testing.T) {
 		r.setLeader(t.Context(), 2)
 		if synctest.Wait(); second.Err() == nil {
 			t.Error("the call without a leader did not end when a leader was elected")
+		}
+	})
+}
+
+func TestTheTimeWithoutALeaderCountsFromTheLossOfTheLastOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r leaderContext
+		for _, step := range []struct {
+			leader uint64
+			want   time.Duration
+		}{{0, 0}, {1, 0}, {0, time.Minute}, {2, time.Minute}, {3, 0}} {
+			r.setLeader(t.Context(), step.leader)
+			time.Sleep(time.Minute)
+			if got := r.timeWithoutLeader(); got != step.want {
+				t.Errorf("with the leader %d: got %v, want %v", step.leader, got, step.want)
+			}
 		}
 	})
 }

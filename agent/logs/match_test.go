@@ -46,6 +46,7 @@ func TestAMatchFindsTheTextAsWrittenAndAsShown(t *testing.T) {
 		{"error: no", "\x1b[31merror\x1b[0m: no disk", true},
 		{"status=504", `{"msg":"slow","status":504}`, true},
 		{`"status":504`, `{"msg":"slow","status":504}`, true},
+		{"jürgen/a", `{"msg":"in","user":"J\u00fcrgen\/a"}`, true},
 		{"status=500", `{"msg":"slow","status":504}`, false},
 	} {
 		if got := NewMatch(c.text).Selects([]byte(c.line)); got != c.want {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -43,8 +44,10 @@ func pairs(fields map[string]json.RawMessage) string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(fields)) {
 		value := string(fields[key])
-		if len(value) > len(`""`) && value[0] == '"' && !strings.ContainsAny(value, ` \`) {
-			value = strings.Trim(value, `"`)
+		if text := ""; strings.HasPrefix(value, `"`) && json.Unmarshal(fields[key], &text) == nil {
+			if value = strconv.Quote(text); text != "" && !strings.ContainsAny(value, ` \`) {
+				value = text
+			}
 		}
 		b.WriteString(" " + strings.ReplaceAll(key, "\n", `\n`) + "=" + value)
 	}

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -55,24 +56,35 @@ func changedFailures(snap *store.Snapshot) (changed []*modelv1.NodeFailure) {
 	}
 	var missing []*modelv1.NodeFailure
 	for n := range snap.Nodes() {
-		lost := n.GetStatus().GetLostSince()
-		dropped := len(recorded) >= maxNodeFailures && lost <= recorded[len(recorded)-1].GetLostAt()
-		if isDown(n) && lost != 0 && !dropped && snap.Version(store.KindNodeFailure, failureID(n)) == 0 {
-			missing = append(missing, newFailure(snap, n))
+		f := unrecordedFailure(snap, n, recorded)
+		if f != nil && (len(recorded) < maxNodeFailures || f.GetLostAt() > recorded[len(recorded)-1].GetLostAt()) { // else it would be deleted at once
+			missing = append(missing, f)
 		}
 	}
 	slices.SortStableFunc(missing, func(a, b *modelv1.NodeFailure) int { return cmp.Compare(b.GetLostAt(), a.GetLostAt()) })
 	return append(changed, missing[:min(len(missing), maxNodeFailures)]...)
 }
 
-// failureID returns the id of the present failure of a node.
-func failureID(n *modelv1.Node) []byte {
-	sum := sha256.Sum256(binary.AppendVarint(slices.Clone(n.GetId()), n.GetStatus().GetLostSince()))
-	return sum[:id.Size]
-}
-
-func newFailure(snap *store.Snapshot, n *modelv1.Node) *modelv1.NodeFailure {
-	f := &modelv1.NodeFailure{Id: failureID(n), Node: n.GetId(), Name: nodeName(n), Reason: n.GetStatus().GetMessage(), LostAt: n.GetStatus().GetLostSince()}
+// unrecordedFailure returns the last failure of a node if it is not among the recorded ones, or nil. A host can restart before
+// the leader gives it up, or while there is no leader: then only its new boot id shows the failure.
+func unrecordedFailure(snap *store.Snapshot, n *modelv1.Node, recorded []*modelv1.NodeFailure) *modelv1.NodeFailure {
+	status := n.GetStatus()
+	at := status.GetRebootedAt()
+	if isDown(n) {
+		at = status.GetLostSince()
+	}
+	covers := func(f *modelv1.NodeFailure) bool {
+		return bytes.Equal(f.GetNode(), n.GetId()) && (f.GetLostAt() == at || !isDown(n) && (f.GetBackAt() == 0 || f.GetBackAt() >= at))
+	}
+	if at == 0 || slices.ContainsFunc(recorded, covers) {
+		return nil
+	}
+	sum := sha256.Sum256(binary.AppendVarint(slices.Clone(n.GetId()), at))
+	f := &modelv1.NodeFailure{Id: sum[:id.Size], Node: n.GetId(), Name: nodeName(n), Reason: status.GetMessage(), LostAt: at}
+	if !isDown(n) {
+		f.Reason, f.BackAt = "its host has restarted", at
+		return f
+	}
 	lost := interruptedTasks(snap, f)
 	f.Tasks, f.ReplacedAt = uint64(len(lost)), replacedAt(snap, lost)
 	return f

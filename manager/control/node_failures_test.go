@@ -82,3 +82,19 @@ func TestOnlyTheNewestFailuresStayAlsoIfMoreNodesAreDown(t *testing.T) {
 		t.Errorf("got %d failures from %v to %v, want the last %d", len(got), got[0], got[len(got)-1], maxNodeFailures)
 	}
 }
+
+func TestARestartOfAHostIsAFailureUnlessItEndsOne(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	w.raiseToThird()
+	w.markDown(2, w.snapshot().LogTime().UnixNano())
+	w.failures()
+	w.log.Advance(time.Minute)
+	w.node(4, worker) // so that the log has the new time
+	for _, n := range []byte{2, 3} {
+		w.observe(n, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().LogTime().UnixNano()})
+	}
+	if got := w.failures(); len(got) != 2 || got[0].GetName() != "dev03" || got[0].GetBackAt() != got[0].GetLostAt() || got[1].GetBackAt() == 0 {
+		t.Errorf("got %v, want the restart of dev03, and one ended failure of dev02", got)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -56,6 +57,10 @@ func (s *Server) action(find finder, next func(http.ResponseWriter, *http.Reques
 
 // offer shows the form of an action. The script asks again with the parameter "number" while the user types.
 func (s *Server) offer(w http.ResponseWriter, r *http.Request, req view.Request, o view.Offer) {
+	if !slices.Contains(action.Offered(o.Target), o.Action) {
+		write(w, r, view.Outcome(req, "This does not apply now.", "Its page shows what you can do.", view.TargetPath(o.Target)))
+		return
+	}
 	if n, err := strconv.ParseUint(req.Query.Get("number"), 10, 64); err == nil {
 		o.Target.Number = &n
 	}
@@ -85,6 +90,7 @@ func (s *Server) change(w http.ResponseWriter, r *http.Request, req view.Request
 	var warnings []string
 	form, err := readForm(r, o)
 	if err == nil {
+		o.Target.Number = &form.Number // for the next attempt
 		// A second click cancels the request of the first one, which must not end its call halfway.
 		warnings, err = o.Action.Do(context.WithoutCancel(r.Context()), s.Control, o.Target, form)
 	}

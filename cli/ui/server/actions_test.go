@@ -29,14 +29,23 @@ func (s *site) changes() (sent []proto.Message) {
 }
 
 func TestEachActionSendsItsChangeWithTheIDAndVersionOfItsForm(t *testing.T) {
-	web, w01 := formatter.ID(uitest.ID("shop_web")), formatter.ID(uitest.ID("w01"))
+	web, w01, old := formatter.ID(uitest.ID("shop_web")), formatter.ID(uitest.ID("w01")), formatter.ID(uitest.ID("old"))
 	was := uitest.Failing().Service("shop_web")
 	scaled, forced := proto.CloneOf(was.GetService().GetSpec()), proto.CloneOf(was.GetTemplate())
 	scaled.GetReplicated().Replicas, forced.Force = 15, 1
 	node := func(to modelv1.Availability) proto.Message {
 		return &controlv1.UpdateNodeRequest{Ref: w01, Version: 7, Availability: to.Enum()}
 	}
-	serve(t, uitest.Failing, func(s *site) {
+	withOldNode := func() *uitest.Swarm {
+		s := uitest.Failing()
+		s.AddNode("old").Node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
+		s.Lose("old", time.Hour)
+		return s
+	}
+	serve(t, withOldNode, func(s *site) {
+		if page := s.get("/nodes/w01/remove"); !strings.Contains(page, "This does not apply now.") {
+			t.Errorf("the removal of a ready node is offered:\n%s", page)
+		}
 		for _, c := range []struct {
 			path, back string
 			typed      []string
@@ -48,8 +57,8 @@ func TestEachActionSendsItsChangeWithTheIDAndVersionOfItsForm(t *testing.T) {
 			{"/services/shop_web/remove", "/", []string{"name", "shop_web"}, &controlv1.RemoveServiceRequest{Ref: web}},
 			{"/nodes/w01/drain", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_DRAIN)},
 			{"/nodes/w01/pause", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_PAUSE)},
-			{"/nodes/w01/activate", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_ACTIVE)},
-			{"/nodes/w01/remove", "/", []string{"name", "w01"}, &controlv1.RemoveNodeRequest{Ref: w01}},
+			{"/nodes/old/activate", "/nodes/old", nil, &controlv1.UpdateNodeRequest{Ref: old, Version: 7, Availability: modelv1.Availability_AVAILABILITY_ACTIVE.Enum()}},
+			{"/nodes/old/remove", "/", []string{"name", "old"}, &controlv1.RemoveNodeRequest{Ref: old}},
 			{"/balance", "/nodes", nil, &controlv1.BalanceServicesRequest{MaxMoves: 1}},
 		} {
 			form := s.fill(c.path, c.typed...)

@@ -45,6 +45,13 @@ func (e Event) passing() bool {
 	return e.GetType() == "task" && !e.Is("task", "running", "failed", "rejected", "pending")
 }
 
+// hasEventsUpTo reports whether the log entry of e was read before. A manager that starts sends its events again, while it
+// replays its log. After a restore, indexes repeat too, but with later times.
+func (f *facts) hasEventsUpTo(e Event) bool {
+	last := len(f.events) - 1
+	return last >= 0 && e.Index <= f.events[last].Index && e.At <= f.events[last].At
+}
+
 // addEvents records the events of one log entry.
 func (f *facts) addEvents(events []Event) {
 	all := append(f.events, Where(events, func(e Event) bool { return !e.passing() })...) // beyond the end of each snapshot

@@ -84,7 +84,7 @@ func (v *Service) In(phases ...Phase) []*Slot {
 }
 
 // Up returns the number of slots that run.
-func (v *Service) Up() int { return len(v.In(Running, Outdated)) }
+func (v *Service) Up() int { return len(Where(v.Slots, (*Slot).Runs)) }
 
 // Wanted returns the number of slots that should run now.
 func (v *Service) Wanted() int { return int(v.GetDesired()) }

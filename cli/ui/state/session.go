@@ -201,6 +201,9 @@ func (s *session) keepEvents(ctx context.Context, api controlv1.ControlClient) {
 // addEvents records the events of a log entry, and marks what they have changed.
 func (s *session) addEvents(events []Event, gap bool) {
 	s.update(func(f *facts) {
+		if len(events) > 0 && f.hasEventsUpTo(events[0]) {
+			return
+		}
 		if gap {
 			s.outdated.all, s.hasGap, f.eventsSince = true, true, f.now()
 		}

@@ -13,11 +13,13 @@ import (
 )
 
 const (
-	// provenAfter is how long a task must run before its slot no longer fails. A program that crashes at each start
-	// also runs for a moment.
+	// provenAfter is the least time that a task must run before its slot no longer fails. It must also run twice as long as
+	// the tasks that failed before it.
 	provenAfter = 10 * time.Second
-	// failureMemory is how long a failure counts for the next tasks of its slot.
-	failureMemory = 5 * time.Minute
+	// longestFailingLife is the longest life of a task that counts as one of a crash loop.
+	longestFailingLife = 15 * time.Minute
+	// failureMemory is how long a single failure is worth a mention.
+	failureMemory = 10 * time.Minute
 )
 
 // Phase is the state of a slot. The worst one has the lowest value.
@@ -174,19 +176,41 @@ func (t *Slot) failed(task *controlv1.TaskView) bool {
 	return false
 }
 
-// failsAgain reports whether the two tasks before the current one have just failed with its revision.
+// failsAgain reports whether the two tasks before the current one have failed with its revision, and the current one has not
+// run much longer than they did.
 func (t *Slot) failsAgain(now int64) bool {
-	if len(t.Tasks) < 3 || t.State() == taskstate.Running && time.Duration(now-t.ChangedAt()) >= provenAfter {
+	if len(t.Tasks) < 3 {
 		return false
 	}
+	proven := provenAfter
 	for i, earlier := range t.Tasks[1:3] {
-		ended, successor := changedAt(earlier), t.Tasks[i].GetTask()
-		replacedBefore := ended > successor.GetCreatedAt() // a host that returns reports its lost tasks as failed
-		if !t.failed(earlier) || replacedBefore || earlier.GetTask().GetRevision() != successor.GetRevision() || time.Duration(now-ended) > failureMemory {
+		life := time.Duration(changedAt(earlier) - earlier.GetTask().GetCreatedAt())
+		if !t.causedSuccessor(i+1) || life > longestFailingLife {
 			return false
 		}
+		proven = max(proven, 2*life)
 	}
-	return true
+	return t.State() != taskstate.Running || time.Duration(now-t.ChangedAt()) < proven
+}
+
+// causedSuccessor reports whether a task of Tasks was replaced because it failed, by one with the same revision.
+func (t *Slot) causedSuccessor(index int) bool {
+	task, successor := t.Tasks[index], t.Tasks[index-1].GetTask()
+	replacedBefore := changedAt(task) > successor.GetCreatedAt() // a host that returns reports its lost tasks as failed
+	return t.failed(task) && !replacedBefore && task.GetTask().GetRevision() == successor.GetRevision()
+}
+
+// RecentFailure returns the time at which the task before the current one has failed, if that was in the last minutes, or 0.
+func (t *Slot) RecentFailure(now int64) int64 {
+	if len(t.Tasks) < 2 || t.Task != t.Tasks[0] || !t.causedSuccessor(1) || time.Duration(now-changedAt(t.Tasks[1])) > failureMemory {
+		return 0
+	}
+	return changedAt(t.Tasks[1])
+}
+
+// Runs reports whether the container of the slot runs now. It also does between the failures of a crash loop.
+func (t *Slot) Runs() bool {
+	return t.Phase == Running || t.Phase == Outdated || t.Phase == Failing && t.Failure != t.Task && t.State() == taskstate.Running
 }
 
 // account adds the slot and its usage to its service and its node.

@@ -190,3 +190,16 @@ func TestAFloodOfTasksKeepsTheEventsOfNodes(t *testing.T) {
 		}
 	})
 }
+
+func TestEventsThatAManagerReplaysAreNotDoubled(t *testing.T) {
+	watch(t, uitest.Healthy, func(v *viewer) {
+		want := len(v.after(time.Second).Events) + 1
+		v.swarm.Edit(func(s *uitest.Swarm) {
+			s.Managers[0].Off, s.Managers[1].Replays, s.Managers[2].Replays = true, true, true
+			s.Event(uitest.Ago(0), "node", "update", "w01", "")
+		})
+		if got := len(v.after(5 * time.Second).Events); got != want {
+			t.Errorf("got %d events, want %d", got, want)
+		}
+	})
+}

@@ -175,6 +175,9 @@ func describeNode(e state.Event) (Kind, string) {
 	case "reachable":
 		return Success, "answers the leader again"
 	case "leader":
+		if without := e.Attribute("leaderless"); without != "" {
+			return Failed, "is the leader, after " + without + " without one"
+		}
 		return Note, "is the leader"
 	case "clock", "clone", "pending":
 		return Warning, cmp.Or(e.GetReason(), "waits for approval")
@@ -225,7 +228,9 @@ func Events(s *state.Swarm, entries []Entry) Lines {
 	}
 	f := failures[0]
 	l := Lines{First: fmt.Sprintf("%s went down at %s.", f.Name, Minute(f.At))}
-	if n := s.NodeByID(f.Node); f.BackAt != 0 {
+	if n := s.NodeByID(f.Node); f.Restart {
+		l.First = fmt.Sprintf("%s was back from a restart of its host at %s.", f.Name, Minute(f.At))
+	} else if f.BackAt != 0 {
 		l.Second = "It was back after " + Age(time.Duration(f.BackAt-f.At)) + "."
 	} else if n != nil && n.Presence == state.Down {
 		l.Second = "It is still down. " + recovery(s.Recovery(n))

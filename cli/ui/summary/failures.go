@@ -15,6 +15,8 @@ type NodeFailure struct {
 	Name, Reason string
 	// At is when the leader gave the node up. BackAt is 0 if the node has not returned.
 	At, BackAt int64
+	// Restart is true if the leader never gave the node up, and only found at At that its host had restarted.
+	Restart bool
 	// Tasks is the number of tasks that ran on other nodes after Took, counted from the last contact. Both are 0 if that is
 	// not known.
 	Tasks uint64
@@ -27,6 +29,9 @@ func NodeFailures(s *state.Swarm) []NodeFailure {
 	failures := failuresInEvents(s)
 	for _, stored := range s.NodeFailures {
 		f := NodeFailure{Node: stored.GetNode(), Name: stored.GetName(), Reason: stored.GetReason(), At: stored.GetMeta().GetCreatedAt(), BackAt: stored.GetBackAt()}
+		if f.Restart = f.BackAt == stored.GetLostAt(); f.Restart {
+			f.At = f.BackAt
+		}
 		if at := stored.GetReplacedAt(); at != 0 {
 			f.Tasks, f.Took = stored.GetTasks(), time.Duration(at-stored.GetLostAt())
 		}

@@ -78,7 +78,7 @@ func replicas(v *state.Service) string {
 	case up != wanted:
 		return fmt.Sprintf("%s of %s %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"))
 	case up == 1:
-		return "Its task runs on " + v.In(state.Running, state.Outdated)[0].Task.GetNodeName() + "."
+		return "Its task runs on " + state.Where(v.Slots, (*state.Slot).Runs)[0].Task.GetNodeName() + "."
 	}
 	return fmt.Sprintf("All %s run, on %s.", Count(v.Up(), "task"), Count(nodesOf(v), "node"))
 }
@@ -87,7 +87,7 @@ func replicas(v *state.Service) string {
 func nodesOf(services ...*state.Service) int {
 	nodes := map[*state.Node]bool{}
 	for _, v := range services {
-		for _, t := range v.In(state.Running, state.Outdated) {
+		for _, t := range state.Where(v.Slots, (*state.Slot).Runs) {
 			nodes[t.Node] = true
 		}
 	}
@@ -139,6 +139,9 @@ func Slot(t *state.Slot) string {
 	case state.Failing:
 		if t.EndedByReboot() {
 			return "ended with a reboot of its host"
+		}
+		if t.Runs() {
+			return "runs again after: " + TaskEnd(t.Failure)
 		}
 		return TaskEnd(t.Failure)
 	case state.Lost:

@@ -33,6 +33,15 @@ func crashes(runs time.Duration) func() *uitest.Swarm {
 	})
 }
 
+// slowCrashes is crashes with tasks that have lived for 25 s.
+func slowCrashes(runs time.Duration) func() *uitest.Swarm {
+	return shop(func(s *uitest.Swarm) {
+		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+35)).Task.CreatedAt = ago(runs + 60)
+		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+5)).Task.CreatedAt = ago(runs + 30)
+		s.Replace("shop_web", 1, "w01", taskstate.Running, ago(runs))
+	})
+}
+
 const (
 	running = "All services are running."
 	nothing = "Nothing is being changed."
@@ -76,8 +85,10 @@ var swarms = []struct {
 	}), running, nothing + " The last node failure was that of old, at 13:31 UTC."},
 
 	{"a failing task", uitest.Failing, "shop_web fails on w06.", "shop_web.5: task: non-zero exit (78)."},
-	{"a crash loop while it runs", crashes(9), "shop_web fails on w01.", "shop_web.1: non-zero exit (78)."},
-	{"a crash loop that has ended", crashes(10), running, nothing},
+	{"a crash loop while it runs", crashes(9), "shop_web fails on w01.", "shop_web.1: runs again after: non-zero exit (78)."},
+	{"a crash loop that has ended", crashes(10), running, "shop_web.1 runs again after a failure at 14:31 UTC."},
+	{"a slow crash loop", slowCrashes(49), "shop_web fails on w01.", "shop_web.1: runs again after: non-zero exit (78)."},
+	{"a slow crash loop that has ended long ago", slowCrashes(601), running, nothing},
 	{"tasks that were lost with their hosts", shop(func(s *uitest.Swarm) {
 		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(40)).Task.Status.At = ago(15)
 		s.Replace("shop_web", 1, "w02", taskstate.Failed, ago(20)).Task.Status.At = ago(1)

@@ -128,6 +128,9 @@ func absence(p state.Presence, nodes int) string {
 
 // aftermath returns what becomes of the tasks of an absent node.
 func aftermath(s *state.Swarm, n *state.Node) string {
+	if s.Contact != state.Live {
+		return "Its tasks are not replaced until the swarm has a leader."
+	}
 	if n.Presence == state.Down {
 		return recovery(s.Recovery(n))
 	}
@@ -210,7 +213,7 @@ func running(s *state.Swarm) Lines {
 	if cold := state.Where(s.Services, isStarting); len(cold) > 0 {
 		l.First = List(Names(cold, ServiceName)) + Verb(len(cold), " is", " are") + " starting."
 	}
-	if l.Second = sentences(withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
+	if l.Second = sentences(restarted(s), withoutNodes(s), nodeFaults(s), changes(s)); l.Second == "" {
 		l.Second = sentences("Nothing is being changed.", lastFailure(s))
 	}
 	return l
@@ -224,6 +227,23 @@ func isStarting(v *state.Service) bool {
 // hasEnded reports whether all tasks of a service that is no job have completed, and its restart policy starts no others.
 func hasEnded(v *state.Service) bool {
 	return !v.IsJob() && v.Wanted() > 0 && len(v.In(state.Done)) >= v.Wanted()
+}
+
+// restarted names the slots whose last task has failed in the last minutes, or returns "".
+func restarted(s *state.Swarm) string {
+	var names []string
+	last := int64(0)
+	for _, v := range s.Services {
+		for _, t := range v.Slots {
+			if at := t.RecentFailure(s.AsOf); at != 0 && t.Runs() {
+				names, last = append(names, t.Name()), max(last, at)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return List(names) + Verb(len(names), " runs again after a failure at ", " run again after failures, the last at ") + Minute(last) + " UTC."
 }
 
 // withoutNodes names the global services whose constraints no node satisfies, or returns "".

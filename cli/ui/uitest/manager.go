@@ -26,6 +26,8 @@ type Manager struct {
 	Name string
 	// Off is true for a host without power: its calls and streams hang.
 	Off bool
+	// Replays is true for a manager that has just started: it sends all events, whatever the caller has.
+	Replays bool
 	// Err is the error of each call.
 	Err error
 	// Silence is the time since its last contact with the quorum. 0: it has contact.
@@ -229,6 +231,9 @@ func (s *stream[M]) Recv() (message *M, err error) {
 // WatchEvents implements the Control service.
 func (m *Manager) WatchEvents(ctx context.Context, q *controlv1.WatchEventsRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.WatchEventsResponse], error) {
 	after, types := q.GetAfter(), q.GetFilter().GetTypes()
+	if m.Replays {
+		after = 0
+	}
 	return open(ctx, m, "WatchEvents", q.GetUntil() == 0, func(s *Swarm) *controlv1.WatchEventsResponse {
 		for _, e := range s.Events {
 			if e.GetIndex() > after && (len(types) == 0 || slices.Contains(types, e.GetEvents()[0].GetType())) {

@@ -224,7 +224,9 @@ func dayName(s *state.Swarm, at int64) string {
 func failureRows(s *state.Swarm) (rows []failureRow) {
 	for _, f := range atMost(summary.NodeFailures(s), maxRows) {
 		row := failureRow{Hex: hexDown, Node: f.Name, When: dayName(s, f.At) + " " + summary.Minute(f.At), Cause: formatter.Title(cut(f.Reason, maxEventText)), End: "Still down"}
-		if f.BackAt != 0 {
+		if f.Restart {
+			row.Hex, row.End = hexReady, "Back at that time"
+		} else if f.BackAt != 0 {
 			row.Hex, row.End = hexReady, "Back after "+summary.Age(time.Duration(f.BackAt-f.At))
 		} else if s.NodeByID(f.Node) == nil {
 			row.Hex, row.End = hexOff, "Removed"

@@ -250,6 +250,9 @@ func searched(scope LogScope, out *Output, where, age string) string {
 }
 
 func matchesSentence(out *Output) string {
+	if out.Matched == 0 && len(out.Warnings) > 0 {
+		return "No line matches among those that could be read."
+	}
 	if out.Matched == 0 {
 		return "No line matches."
 	}

@@ -96,7 +96,7 @@ document.addEventListener("input", e => {
   const command = e.target.name === "number" && $(".cmd code", e.target.form);
   if (!command) return;
   const { form, value } = e.target;
-  command.textContent = command.textContent.replace(/\d*$/, value);
+  command.textContent = command.textContent.replace(/[^=]*$/, value);
   const current = () => e.target.value === value;
   setTimeout(() => current() && load(`${form.action}?number=${encodeURIComponent(value)}`)
     .then(page => [...$(".effects", page).children]).catch(() => [])
