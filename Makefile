@@ -35,7 +35,7 @@ CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/d
 DOCKERODE := $(CACHE)/dockerode-$(shell sha256sum <tools/dockerclients/dockerode/package-lock.json | cut -c1-16)
 DOCKER  := $(or $(shell command -v docker),$(CACHE)/docker/docker)
 
-VERSION := $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+VERSION := $(shell tools/version.sh)
 LDFLAGS := -s -w -X github.com/skep-project/skep/internal/version.Version=$(VERSION)
 # The version of the Go Cryptographic Module that has a FIPS 140-3 certificate.
 # "ctl daemon --fips" turns the mode on; the code is the same without it.
@@ -185,7 +185,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/install cli/machine cli/registry cli/ui internal/dockerapi internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/consensus
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/install cli/machine cli/registry cli/ui internal/dockerapi internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/consensus packaging
 
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby

@@ -1,5 +1,5 @@
-# What the package says of itself. packaging/deb.sh stages the files and sets
-# the variables.
+# What the package says of itself. packaging/stage.sh stages the files and sets
+# the variables. The lists are Debian's; the end of the file has those of the rpm.
 name: skep
 arch: ${ARCH}
 platform: linux
@@ -21,8 +21,8 @@ description: |
   shim and runc that the daemon starts for itself. Only networks of containers
   need another program, nft. Another containerd or Docker is left alone.
 depends:
-  - libc6 (>= ${LIBC})
-  - libseccomp2 (>= 2.5.0)
+  - ${LIBC} # both are empty if runc is static
+  - ${LIBSECCOMP}
   - init-system-helpers (>= 1.54)
 recommends:
   - ca-certificates
@@ -36,13 +36,19 @@ contents:
     expand: true
   - src: ${DEFAULT}
     dst: /etc/default/skep
-    type: config
+    type: config|noreplace
     expand: true
     file_info: {mode: 0640}
   - dst: /var/lib/skep
     type: dir
     file_info: {mode: 0700}
 scripts:
-  postinstall: packaging/deb/postinst
-  preremove: packaging/deb/prerm
-  postremove: packaging/deb/postrm
+  postinstall: ${SCRIPTS}/postinst
+  preremove: ${SCRIPTS}/prerm
+  postremove: ${SCRIPTS}/postrm
+rpm:
+  buildhost: localhost # not the name of the machine, so that all builds are equal
+overrides:
+  rpm:
+    depends: [systemd, coreutils, findutils, gawk, grep, sed]
+    recommends: [ca-certificates, nftables]

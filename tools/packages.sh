@@ -7,7 +7,7 @@ set -euo pipefail
 declare -A provides=(
 	[ip]=iproute2 [nft]=nftables [busybox]=busybox-static [mkfs.ext4]=e2fsprogs [mount]=mount [gcc]=gcc [pkg-config]=pkg-config
 	[zsh]=zsh [fish]=fish [mandoc]=mandoc [systemd-analyze]=systemd [openssl]=openssl
-	[redis-cli]=redis-tools [curl]=curl [iptables-legacy]=iptables [ethtool]=ethtool
+	[redis-cli]=redis-tools [curl]=curl [iptables-legacy]=iptables [ethtool]=ethtool [ssh-keygen]=openssh-client
 )
 for pair in "$@"; do provides[${pair%%=*}]=${pair#*=}; done
 missing=()

@@ -85,7 +85,7 @@ func checkHost(c *cli.Context) error {
 	case os.Geteuid() != 0:
 		return iostreams.WithHint(fmt.Errorf("%s: only root can change this host", name), "run the command with sudo")
 	case exists(packaged):
-		return iostreams.WithHint(fmt.Errorf("%s: the package skep is installed on this host", name), `use apt; or run "apt remove skep" first, which stops the containers and keeps the node`)
+		return iostreams.WithHint(fmt.Errorf("%s: the package skep is installed on this host", name), `use apt or dnf; or run "apt remove skep" or "dnf remove skep" first, which stops the containers and keeps the node`)
 	case !exists("/run/systemd/system"):
 		return iostreams.WithHint(fmt.Errorf("%s: this host does not run systemd", name), `let its init system start "ctl daemon"`)
 	}

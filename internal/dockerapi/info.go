@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -25,7 +26,8 @@ func serverName() string { return product + "/" + version.Version + " (linux)" }
 
 // engineVersion returns the version of Docker that has the newest version of the API, followed by that of Skep. Clients compare it
 // with versions of Docker to decide what they can use.
-func engineVersion(own string) string { return "28.2.0+skep." + own }
+// A semantic version has only one "+".
+func engineVersion(own string) string { return "28.2.0+skep." + strings.ReplaceAll(own, "+", ".") }
 
 // version returns the versions of this server. It has no components: the docker command prints
 // only those if there are any.

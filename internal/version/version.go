@@ -3,8 +3,8 @@ package version
 
 import "runtime/debug"
 
-// Version is the version of this binary. The Makefile lets the linker set it to the output of git describe. Other builds have
-// the version of the module, which Go takes from the tag or the commit, or "dev".
+// Version is the version of this binary. It is that of the module, which Go takes from the tag or the commit, or "dev". The
+// Makefile lets the linker set it, because tools/version.sh also finds it in worktrees and archives.
 var Version string
 
 // ReleaseKey is the public key that signs releases, as "ssh-ed25519 AAAA...". "make release" lets the linker set it. It is

@@ -97,33 +97,3 @@ func upgraded(t *testing.T, bin string) string {
 	}
 	return dir
 }
-
-// TestVersionsOfLaterCommitsAreNewer checks the order of the package versions made from
-// successive results of git describe.
-func TestVersionsOfLaterCommitsAreNewer(t *testing.T) {
-	t.Parallel()
-	was := ""
-	for _, v := range []struct{ describe, epoch, want string }{
-		{"7fa45f0", "1000000000", "0~20010909014640.7fa45f0"},
-		{"7fa45f0-dirty", "1000000000", "0~20010909014640.7fa45f0+dirty"},
-		{"1c3100c", "1000000001", "0~20010909014641.1c3100c"},
-		{"v0.1.0-rc1", "1000000002", "0.1.0~rc1"},
-		{"v0.1.0-rc1-3-g7fa45f0", "1000000003", "0.1.0~rc1+3.g7fa45f0"},
-		{"v0.1.0", "1000000004", "0.1.0"},
-		{"v0.1.0-dirty", "1000000004", "0.1.0+dirty"},
-		{"v0.1.1", "1000000005", "0.1.1"},
-		{"v0.1.1-9-g7fa45f0", "1000000006", "0.1.1+9.g7fa45f0"},
-		{"v0.1.1-10-g1c3100c-dirty", "1000000007", "0.1.1+10.g1c3100c+dirty"},
-	} {
-		got, err := command(t.Context(), nil, root+"/packaging/deb-version.sh", v.describe, v.epoch)
-		if err != nil || got != v.want {
-			t.Errorf("%s: %q, %v; want %q", v.describe, got, err, v.want)
-		}
-		if was != "" {
-			if _, err := command(t.Context(), nil, "dpkg", "--compare-versions", was, "lt", got); err != nil {
-				t.Errorf("%s is not newer than %s: %v", got, was, err)
-			}
-		}
-		was = got
-	}
-}
