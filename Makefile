@@ -61,7 +61,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w
 
 .PHONY: all build static one-file install deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -284,7 +284,7 @@ lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENT
 VM := $(CACHE)/vm
 
 vm-test: deb one-file ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
-	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh-keygen=openssh-client
+	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap
 	@mkdir -p $(VM) && $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
@@ -313,6 +313,36 @@ deb: build runtime $(NFPM) ## build the Debian package into bin/, reproducibly
 deb-lint: deb ## check the newest package with lintian
 	@tools/packages.sh lintian=lintian
 	lintian --fail-on warning "$$(ls -t bin/skep_*.deb | head -n 1)"
+
+# KEY is the SSH key that signs the release, and RELEASE its folder. With PUBLIC_KEY, the files are the same, but have no signature.
+# See docs/dev/release.md.
+RELEASE ?= bin/release/$(VERSION)
+CROSS   := x86_64-linux-gnu-gcc=gcc-x86-64-linux-gnu aarch64-linux-gnu-gcc=gcc-aarch64-linux-gnu
+
+release: ## build the release of this commit's tag into bin/release/, signed with KEY=FILE
+	@tools/packages.sh $(CROSS)
+	@$(MAKE) --no-print-directory release-files
+
+release-files: $(NFPM)
+	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
+
+release-check: release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its rpm, arm64, its sources, and a second build (as root; not part of CI)
+
+release-check-rpm: $(NFPM)
+	@tools/packages.sh rpm=rpm
+	NFPM=$(NFPM) packaging/release/check-rpm.sh $(RELEASE)
+
+release-check-arm64:
+	@tools/packages.sh qemu-system-aarch64=qemu-system-arm cpio=cpio
+	$(PRODUCT) packaging/release/check-arm64.sh $(RELEASE)
+
+release-check-sources:
+	@tools/packages.sh dpkg-source=dpkg-dev
+	packaging/release/check-sources.sh $(RELEASE)
+
+release-check-rebuild:
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	packaging/release/check-rebuild.sh $(RELEASE)
 
 demo: ## run the walkthrough on lab hosts and show each command (as root)
 	@echo "building Skep for the demonstration (about two minutes the first time); the demonstration takes three more"
