@@ -154,6 +154,14 @@ func (c cgroup) frozen(lab, host string) (bool, error) {
 	return strings.Contains(string(text), want), err
 }
 
+// empty reports whether no process is in a cgroup or below it.
+func (c cgroup) empty(name ...string) bool {
+	return !slices.ContainsFunc(below(c.path(name...)), func(dir string) bool {
+		pids, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs")) // fails for a cgroup that is gone
+		return len(pids) > 0
+	})
+}
+
 // remove kills the processes in the cgroup and below it, and removes all these cgroups.
 func (c cgroup) remove(name ...string) error {
 	root := c.path(name...)

@@ -90,7 +90,7 @@ func (h *Host) createFiles() error {
 	return errors.Join(
 		os.WriteFile(filepath.Join(h.dir, "etc/hosts"), nil, 0o644),
 		os.WriteFile(filepath.Join(h.dir, "etc/hostname"), []byte(h.name+"\n"), 0o644),
-		os.WriteFile(filepath.Join(h.dir, "etc/resolv.conf"), []byte("# names are in /etc/hosts\noptions timeout:1 attempts:1\n"), 0o644),
+		os.WriteFile(filepath.Join(h.dir, "etc/resolv.conf"), []byte(h.lab.config.Resolver), 0o644),
 	)
 }
 
@@ -161,7 +161,7 @@ func (h *Host) powerOn(ctx context.Context) (*machine, error) {
 // startInit starts this program again as the first process of new namespaces.
 func (h *Host) startInit(control *os.File) (*exec.Cmd, error) {
 	s, err := json.Marshal(spec{
-		Name: h.name, Dir: h.dir, Bin: h.lab.config.Bin, Cgroups: h.lab.cgroups,
+		Name: h.name, Dir: h.dir, Bin: h.lab.config.Bin, Hidden: h.lab.config.Hidden, Cgroups: h.lab.cgroups,
 		Link: h.lab.net.hostLink(h.number), Address: h.lab.net.cidr(h.number), Gateway: h.lab.net.gateway().String(),
 	})
 	if err != nil {
@@ -173,7 +173,7 @@ func (h *Host) startInit(control *os.File) (*exec.Cmd, error) {
 	}
 	defer console.Close()
 	cmd := exec.Command("/proc/self/exe")
-	cmd.Args = []string{"lab-init"}
+	cmd.Args = []string{initName}
 	cmd.Env = []string{stageVariable + "=mounts", specVariable + "=" + string(s)}
 	cmd.Stdout, cmd.Stderr = console, console
 	cmd.ExtraFiles = []*os.File{control}
@@ -216,7 +216,7 @@ func (h *Host) powerOff(m *machine) error {
 	if h.frozen {
 		all = append(all, h.freeze(false)) // frozen processes end only after they thaw
 	}
-	_ = m.init.Wait() // the expected error is "killed"
+	h.awaitEnd(m)
 	_ = m.control.Close()
 	<-m.down
 	all = append(all, h.lab.net.disconnect(h.number))
@@ -226,8 +226,31 @@ func (h *Host) powerOff(m *machine) error {
 	return errors.Join(all...)
 }
 
+// awaitEnd waits until the processes of a killed host have ended. Its init ends last, after the parent of each process has collected
+// it. The parent of a process from EnterCommand is outside of the host, and its user can have stopped it. So an empty cgroup is enough.
+func (h *Host) awaitEnd(m *machine) {
+	ended := make(chan struct{})
+	go func() { // ends at the latest when that parent continues
+		_ = m.init.Wait() // the expected error is "killed"
+		close(ended)
+	}()
+	for {
+		select {
+		case <-ended:
+			return
+		case <-time.After(time.Second):
+			if h.lab.cgroups[0].empty(h.lab.name, h.name) {
+				return
+			}
+		}
+	}
+}
+
 // Pause freezes every process of the host until Resume, like a paused virtual machine.
 func (h *Host) Pause() error { return h.freeze(true) }
+
+// Paused reports whether the host is between Pause and Resume.
+func (h *Host) Paused() bool { return h.frozen }
 
 // Resume undoes Pause.
 func (h *Host) Resume() error { return h.freeze(false) }

@@ -15,7 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The environment variables that make a restarted program an init.
+// initName is the whole command line of an init.
+const initName = "lab-init"
+
+// The environment variables of an init.
 const (
 	stageVariable = "SKEP_LAB_STAGE"
 	specVariable  = "SKEP_LAB_SPEC"
@@ -25,14 +28,13 @@ const (
 // then does not return. Otherwise it does nothing. A program that uses a lab calls Init
 // before anything else.
 func Init() {
-	stage := os.Getenv(stageVariable)
-	if stage == "" {
+	if len(os.Args) != 1 || os.Args[0] != initName || os.Getpid() != 1 {
 		return
 	}
 	var s spec
 	err := json.Unmarshal([]byte(os.Getenv(specVariable)), &s)
 	if err == nil {
-		switch stage {
+		switch os.Getenv(stageVariable) {
 		case "mounts":
 			err = mountAndExec(s)
 		default:
@@ -64,7 +66,7 @@ func mountAndExec(s spec) error {
 		return err
 	}
 	env := []string{stageVariable + "=serve", specVariable + "=" + os.Getenv(specVariable)}
-	return unix.Exec("/proc/self/exe", []string{"lab-init"}, env)
+	return unix.Exec("/proc/self/exe", []string{initName}, env)
 }
 
 // runInit is the second stage of the init. It sets up the network, reports that the host is

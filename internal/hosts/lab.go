@@ -18,6 +18,9 @@ import (
 // defaultDir is the default directory for the state of all labs.
 const defaultDir = "/var/lib/skep-lab"
 
+// noResolver is a resolv.conf with which the search for an unknown name ends soon.
+const noResolver = "# names are in /etc/hosts\noptions timeout:1 attempts:1\n"
+
 // Config configures a Lab. All fields except Bin may be zero.
 type Config struct {
 	// Bin is the directory of the programs of the hosts: ctl, containerd, its shim and
@@ -33,6 +36,10 @@ type Config struct {
 	GatewayNames []string
 	// Env contains variables for the commands on all hosts, as KEY=VALUE.
 	Env []string
+	// Resolver is the content of the hosts' /etc/resolv.conf. Empty means no name server.
+	Resolver string
+	// Hidden lists directories of the machine that are empty on the hosts.
+	Hidden []string
 	// Log receives the lab's log records. Nil means no log.
 	Log *slog.Logger
 }
@@ -64,6 +71,9 @@ func New(config Config) (*Lab, error) {
 	}
 	if config.Dir == "" {
 		config.Dir = defaultDir
+	}
+	if config.Resolver == "" {
+		config.Resolver = noResolver
 	}
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
@@ -174,6 +184,15 @@ func (l *Lab) writeNames() error {
 
 // Gateway returns the address of the bridge. Every host can reach it while its link is up.
 func (l *Lab) Gateway() netip.Addr { return l.net.gateway() }
+
+// Subnet returns the network of the hosts and the gateway.
+func (l *Lab) Subnet() netip.Prefix { return l.net.subnet }
+
+// Bridge returns the name of the bridge.
+func (l *Lab) Bridge() string { return l.id }
+
+// Dir returns the lab's directory, which contains those of the hosts under their names.
+func (l *Lab) Dir() string { return l.dir }
 
 // Name returns the lab's name, which is also in the names of everything it creates.
 func (l *Lab) Name() string { return l.name }

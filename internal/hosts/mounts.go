@@ -15,10 +15,10 @@ import (
 const (
 	// BinDir contains the programs of Config.Bin. It is first in PATH.
 	BinDir = "/run/skep-lab/bin"
-	// hostDir is the host's own directory, which is kept when the host reboots.
-	hostDir = "/run/skep-lab/host"
+	// HostDir is the host's own directory, which is kept when the host reboots.
+	HostDir = "/run/skep-lab/host"
 	// BootIDFile contains the id of the host's current boot, in the kernel's format.
-	BootIDFile = hostDir + "/boot-id"
+	BootIDFile = HostDir + "/boot-id"
 	// StateDir is kept when the host reboots; the rest of /var/lib is not.
 	StateDir = "/var/lib/skep"
 
@@ -56,10 +56,11 @@ func setupMounts(s spec) error {
 	if err := errors.Join(
 		os.MkdirAll("/run/lock", 0o755),
 		bind(fmt.Sprintf("/proc/self/fd/%d", bin), BinDir),
-		bind(fmt.Sprintf("/proc/self/fd/%d", host), hostDir),
-		bind(hostDir+"/state", StateDir),
-		bind(hostDir+"/var-log", "/var/log"),
+		bind(fmt.Sprintf("/proc/self/fd/%d", host), HostDir),
+		bind(HostDir+"/state", StateDir),
+		bind(HostDir+"/var-log", "/var/log"),
 		privateEtc(),
+		hide(s.Hidden),
 		enterCgroups(s.Cgroups),
 		unix.Sethostname([]byte(s.Name)),
 	); err != nil {
@@ -100,14 +101,24 @@ func bind(source, target string) error {
 	return nil
 }
 
+// hide mounts an empty directory over each of dirs that exists.
+func hide(dirs []string) error {
+	for _, dir := range dirs {
+		if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=0700"); err != nil && !errors.Is(err, unix.ENOENT) {
+			return fmt.Errorf("hide %s: %w", dir, err)
+		}
+	}
+	return nil
+}
+
 // privateEtc mounts the host's own files over the machine's /etc. It also mounts the
 // hosts file separately, so that the owner can add names while the host runs.
 func privateEtc() error {
-	options := "lowerdir=/etc,upperdir=" + hostDir + "/etc,workdir=" + hostDir + "/work"
+	options := "lowerdir=/etc,upperdir=" + HostDir + "/etc,workdir=" + HostDir + "/work"
 	if err := unix.Mount("overlay", "/etc", "overlay", 0, options); err != nil {
 		return fmt.Errorf("overlay on /etc: %w", err)
 	}
-	if err := unix.Mount(hostDir+"/hosts", "/etc/hosts", "", unix.MS_BIND, ""); err != nil {
+	if err := unix.Mount(HostDir+"/hosts", "/etc/hosts", "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind /etc/hosts: %w", err)
 	}
 	return nil

@@ -7,12 +7,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/internal/wait"
 )
@@ -59,10 +59,10 @@ func newNetwork(lab, id string, subnet netip.Prefix) (network, error) {
 	return n, nil
 }
 
-// lockSubnets makes other labs of this machine wait until the caller closes the result. A subnet looks free until its
+// lockSubnets makes other labs of this network namespace wait until the caller closes the result. A subnet looks free until its
 // bridge has a route.
 func lockSubnets() (*os.File, error) {
-	f, err := os.OpenFile("/run/skep-lab-subnets.lock", os.O_RDONLY|os.O_CREATE, 0o600)
+	f, err := os.Open("/proc/self/ns/net") // all its processes open the same file, and none is left behind
 	if err != nil {
 		return nil, fmt.Errorf("lock the subnets: %w", err)
 	}
@@ -146,20 +146,47 @@ func (n network) connect(number, pid int) error {
 // awaitForwarding waits until the bridge forwards the host's packets. The kernel notices a new
 // link with a delay of up to a second.
 func (n network) awaitForwarding(ctx context.Context, number int) error {
-	state := filepath.Join("/sys/class/net", n.bridgeLink(number), "brport/state")
-	const forwarding = "3"
 	for {
-		data, err := os.ReadFile(state)
+		forwards, err := portForwards(n.bridgeLink(number))
 		if err != nil {
 			return fmt.Errorf("link %s: %w", n.bridgeLink(number), err)
 		}
-		if strings.TrimSpace(string(data)) == forwarding {
+		if forwards {
 			return nil
 		}
 		if !wait.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("link %s does not forward packets: %w", n.bridgeLink(number), context.Cause(ctx))
 		}
 	}
+}
+
+// portForwards reports whether the bridge forwards the packets of a link. It does not read /sys, which can show the links of
+// another network namespace.
+func portForwards(name string) (bool, error) {
+	const forwarding = 3 // BR_STATE_FORWARDING
+	r := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_ACK)
+	r.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+	r.AddData(nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(name)))
+	answers, err := r.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
+	if err != nil || len(answers) == 0 {
+		return false, err
+	}
+	state := nestedAttribute(answers[0][unix.SizeofIfInfomsg:], unix.IFLA_LINKINFO, unix.IFLA_INFO_SLAVE_DATA, unix.IFLA_BRPORT_STATE)
+	return len(state) > 0 && state[0] == forwarding, nil
+}
+
+// nestedAttribute returns the value at a path of netlink attributes, or nil.
+func nestedAttribute(value []byte, path ...uint16) []byte {
+	for _, kind := range path {
+		all, _ := nl.ParseRouteAttr(value) // none after an error
+		value = nil
+		for _, a := range all {
+			if a.Attr.Type&^unix.NLA_F_NESTED == kind {
+				value = a.Value
+			}
+		}
+	}
+	return value
 }
 
 // setLinkDown takes the link of a host down, or up again, at the bridge.

@@ -125,12 +125,17 @@ func (h *Host) Shell(ctx context.Context, line string) (Result, error) {
 // the Result, not an error. If ctx ends first, Exec kills the command and its children,
 // and returns an error with the output so far.
 func (h *Host) Exec(ctx context.Context, argv ...string) (Result, error) {
+	return h.ExecWithInput(ctx, nil, argv...)
+}
+
+// ExecWithInput is like Exec. in is the standard input of the command; nil means an empty one.
+func (h *Host) ExecWithInput(ctx context.Context, in *os.File, argv ...string) (Result, error) {
 	began := time.Now()
 	var out, errs collector
 	if err := errors.Join(out.open(), errs.open()); err != nil {
 		return Result{}, fmt.Errorf("lab: run %s on %s: %w", argv[0], h.name, err)
 	}
-	p, err := h.spawn(ctx, nil, out.write, errs.write, argv)
+	p, err := h.spawn(ctx, in, out.write, errs.write, argv)
 	_, _ = out.write.Close(), errs.write.Close()
 	if err != nil {
 		_, _ = out.finish(), errs.finish()

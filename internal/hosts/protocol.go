@@ -44,5 +44,6 @@ type spec struct {
 	Link    string   `json:"link"`    // the host's end of the link, which becomes eth0
 	Address string   `json:"address"` // in CIDR form
 	Gateway string   `json:"gateway"`
+	Hidden  []string `json:"hidden"`
 	Cgroups []cgroup `json:"cgroups"`
 }

@@ -74,16 +74,41 @@ func sweep(dir string, cgroups []cgroup) error {
 	}
 	var all []error
 	for name := range stale {
-		all = append(all, thaw(name, cgroups)) // frozen processes cannot be killed
-		for _, at := range mountsBelow(filepath.Join(dir, name)) {
-			_ = ThawDisk(at) // nor can processes that wait for a frozen disk
-		}
-		for _, c := range cgroups {
-			all = append(all, c.remove(name))
-		}
-		all = append(all, removeLinks(name), removeDir(filepath.Join(dir, name)))
+		all = append(all, removeLab(dir, name, cgroups))
 	}
 	return errors.Join(all...)
+}
+
+// RemoveAll removes what the labs under dir have created. The caller knows that their owners have ended: after a restart
+// of the machine, another process can have the id and the start time of an owner.
+func RemoveAll(dir string) error {
+	cgroups, err := machineCgroups()
+	if err != nil {
+		return fmt.Errorf("lab: %w", err)
+	}
+	entries, err := os.ReadDir(dir)
+	all := []error{err}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), namePrefix) && e.IsDir() {
+			all = append(all, removeLab(dir, e.Name(), cgroups))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// removeLab removes a lab without an owner. After an error it keeps the directory, by which the next call finds the lab.
+func removeLab(dir, name string, cgroups []cgroup) error {
+	all := []error{thaw(name, cgroups)} // frozen processes cannot be killed
+	for _, at := range mountsBelow(filepath.Join(dir, name)) {
+		_ = ThawDisk(at) // nor can processes that wait for a frozen disk
+	}
+	for _, c := range cgroups {
+		all = append(all, c.remove(name))
+	}
+	if err := errors.Join(append(all, removeLinks(name))...); err != nil {
+		return err
+	}
+	return removeDir(filepath.Join(dir, name))
 }
 
 // thaw thaws the processes of every host of a lab.
