@@ -16,8 +16,26 @@ import (
 // the last rule refuses the rest, they are before it, so that the operator's rules still apply. firewalld refuses
 // packets earlier.
 
-// acceptComment marks the rules in the chains of other programs.
-const acceptComment = "skep"
+// An Exception is the two rules for a link in the chains of other programs.
+type Exception struct {
+	Link string
+	// Comment marks the rules. It consists of letters, digits and dashes.
+	Comment string
+}
+
+// routerException lets the packets of containers pass.
+var routerException = Exception{Link: hostLink, Comment: "skep"}
+
+// Add adds the rules to each chain of nftables and of legacy iptables that refuses forwarded packets and does not have them.
+func (e Exception) Add(ctx context.Context) error {
+	_, err := e.acceptForwarded(ctx)
+	return errors.Join(err, e.acceptLegacy(ctx))
+}
+
+// Remove undoes Add.
+func (e Exception) Remove(ctx context.Context) error {
+	return errors.Join(e.stopAccepting(ctx), e.stopAcceptingLegacy(ctx))
+}
 
 // An nftObject is a part of the output of "nft --json list".
 type nftObject struct {
@@ -71,15 +89,15 @@ func listNft(ctx context.Context, what string) ([]nftObject, error) {
 	return all.Objects, nil
 }
 
-// acceptForwarded makes chains that refuse forwarded packets accept those of containers. It returns the newest
+// acceptForwarded makes chains that refuse forwarded packets accept those of the link. It returns the newest
 // generation of the rules of which it has seen all: a firewall that starts can load its rules in several steps. The
 // caller's thread is in the host's namespace.
-func acceptForwarded(ctx context.Context) (checked uint32, err error) {
+func (e Exception) acceptForwarded(ctx context.Context) (checked uint32, err error) {
 	for range 3 { // the last time, there is normally nothing to change
 		if checked, err = generation(); err != nil {
 			return 0, err
 		}
-		if err = changeForwardChains(ctx, func(c nftChain, have int) bool { return c.refuses() && have != 2 }, true); err != nil {
+		if err = e.changeForwardChains(ctx, func(c nftChain, have int) bool { return c.refuses() && have != 2 }, true); err != nil {
 			return checked, err
 		}
 		if now, err := generation(); err != nil || now == checked {
@@ -90,13 +108,13 @@ func acceptForwarded(ctx context.Context) (checked uint32, err error) {
 }
 
 // stopAccepting undoes the changes of acceptForwarded.
-func stopAccepting(ctx context.Context) error {
-	return changeForwardChains(ctx, func(_ nftChain, have int) bool { return have > 0 }, false)
+func (e Exception) stopAccepting(ctx context.Context) error {
+	return e.changeForwardChains(ctx, func(_ nftChain, have int) bool { return have > 0 }, false)
 }
 
-// changeForwardChains deletes the rules of this package in the chains of other programs that
+// changeForwardChains deletes the rules of the exception in the chains of other programs that
 // needsChange selects, and adds them again if accept is true. have is their number in the chain.
-func changeForwardChains(ctx context.Context, needsChange func(c nftChain, have int) bool, accept bool) error {
+func (e Exception) changeForwardChains(ctx context.Context, needsChange func(c nftChain, have int) bool, accept bool) error {
 	chains, err := listNft(ctx, "chains")
 	if err != nil {
 		return err
@@ -118,12 +136,12 @@ func changeForwardChains(ctx context.Context, needsChange func(c nftChain, have 
 				continue
 			}
 			o.Chain.refusesRest, o.Chain.last = refusesAll(r.Rule.Statements), r.Rule.Handle
-			if r.Rule.Comment == acceptComment {
+			if r.Rule.Comment == e.Comment {
 				have++
 				fmt.Fprintf(&commands, "delete rule %s handle %d\n", o.Chain, r.Rule.Handle)
 			}
 		}
-		if have == 0 && o.Chain.Table == firewalldTable && hasZone(ctx) {
+		if have == 0 && o.Chain.Table == firewalldTable && e.hasZone(ctx) {
 			continue
 		}
 		if !needsChange(*o.Chain, have) {
@@ -131,7 +149,7 @@ func changeForwardChains(ctx context.Context, needsChange func(c nftChain, have 
 		}
 		for _, direction := range []string{"iifname", "oifname"} {
 			if accept {
-				fmt.Fprintf(&commands, "insert rule %s %s %q counter accept comment %q\n", o.Chain.acceptAt(), direction, hostLink, acceptComment)
+				fmt.Fprintf(&commands, "insert rule %s %s %q counter accept comment %q\n", o.Chain.acceptAt(), direction, e.Link, e.Comment)
 			}
 		}
 		errs = append(errs, runNft(ctx, commands.String()))
@@ -169,11 +187,11 @@ func isRejectOfIptables(extension json.RawMessage) bool {
 // firewalldTable is the table of firewalld. Newer versions of firewalld let no other program change it.
 const firewalldTable = "firewalld"
 
-// hasZone reports whether the operator has given the link to the router a zone of firewalld, which then decides
+// hasZone reports whether the operator has given the link a zone of firewalld, which then decides
 // about its packets.
-func hasZone(ctx context.Context) bool {
+func (e Exception) hasZone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
 	defer cancel()
 	rules, err := exec.CommandContext(ctx, "nft", "list", "table", "inet", firewalldTable).Output()
-	return err == nil && strings.Contains(string(rules), fmt.Sprintf("%q", hostLink))
+	return err == nil && strings.Contains(string(rules), fmt.Sprintf("%q", e.Link))
 }

@@ -144,7 +144,7 @@ func TestLegacyIptablesAcceptPacketsOfContainers(t *testing.T) {
 	} {
 		for accept, want := range map[bool][]string{true: tt.accept, false: tt.stop} {
 			var got []string
-			for _, c := range legacyChanges(tt.rules, accept) {
+			for _, c := range routerException.legacyChanges(tt.rules, accept) {
 				got = append(got, strings.Join(c, " "))
 			}
 			if !slices.Equal(got, want) {

@@ -35,21 +35,21 @@ func legacyTables() string {
 	return names
 }
 
-// acceptLegacy makes legacy iptables accept forwarded packets of containers. The caller's thread is in the
+// acceptLegacy makes legacy iptables accept forwarded packets of the link. The caller's thread is in the
 // host's namespace.
-func acceptLegacy(ctx context.Context) error {
+func (e Exception) acceptLegacy(ctx context.Context) error {
 	var errs []error
 	for _, f := range legacyFirewalls {
-		errs = append(errs, f.change(ctx, true))
+		errs = append(errs, f.change(ctx, e, true))
 	}
 	return errors.Join(errs...)
 }
 
 // stopAcceptingLegacy undoes the changes of acceptLegacy.
-func stopAcceptingLegacy(ctx context.Context) error {
+func (e Exception) stopAcceptingLegacy(ctx context.Context) error {
 	var errs []error
 	for _, f := range legacyFirewalls {
-		if err := f.change(ctx, false); !errors.Is(err, exec.ErrNotFound) { // then this package has changed nothing
+		if err := f.change(ctx, e, false); !errors.Is(err, exec.ErrNotFound) { // then this package has changed nothing
 			errs = append(errs, err)
 		}
 	}
@@ -57,12 +57,12 @@ func stopAcceptingLegacy(ctx context.Context) error {
 }
 
 // change executes the changes of legacyChanges.
-func (f legacyFirewall) change(ctx context.Context, accept bool) error {
+func (f legacyFirewall) change(ctx context.Context, e Exception, accept bool) error {
 	rules, err := f.list(ctx)
 	if err != nil {
 		return err
 	}
-	for _, change := range legacyChanges(rules, accept) {
+	for _, change := range e.legacyChanges(rules, accept) {
 		if _, err := f.run(ctx, change...); err != nil {
 			return err
 		}
@@ -96,10 +96,10 @@ func (f legacyFirewall) run(ctx context.Context, arguments ...string) (string, e
 	return string(out), nil
 }
 
-// legacyChanges returns the arguments of the commands that make a chain accept the packets of containers, or
+// legacyChanges returns the arguments of the commands that make a chain accept the packets of the link, or
 // undo that. It returns none if the chain needs no change.
-func legacyChanges(rules []string, accept bool) (changes [][]string) {
-	own := slices.DeleteFunc(slices.Clone(rules), func(r string) bool { return !strings.Contains(r, "--comment "+acceptComment+" ") })
+func (e Exception) legacyChanges(rules []string, accept bool) (changes [][]string) {
+	own := slices.DeleteFunc(slices.Clone(rules), func(r string) bool { return !strings.Contains(r, "--comment "+e.Comment+" ") })
 	if accept && (!refusesLegacy(rules) || len(own) == 2) || !accept && len(own) == 0 {
 		return nil
 	}
@@ -112,7 +112,7 @@ func legacyChanges(rules []string, accept bool) (changes [][]string) {
 	}
 	for _, direction := range []string{"-i", "-o"} {
 		if accept {
-			changes = append(changes, slices.Concat(at, []string{direction, hostLink, "-m", "comment", "--comment", acceptComment, "-j", "ACCEPT"}))
+			changes = append(changes, slices.Concat(at, []string{direction, e.Link, "-m", "comment", "--comment", e.Comment, "-j", "ACCEPT"}))
 		}
 	}
 	return changes
@@ -141,7 +141,7 @@ func legacyFaults(ctx context.Context) (faults []fault) {
 			add("the host has rules of legacy iptables, which may refuse forwarded packets, but no program %s to read them: install the package iptables", f.program)
 		case err != nil:
 			add("the rules of legacy iptables cannot be read: %v", err)
-		case legacyChanges(rules, true) != nil:
+		case routerException.legacyChanges(rules, true) != nil:
 			add(`the host refuses forwarded packets: chain FORWARD of legacy iptables; run "%[1]s -I FORWARD -i %[2]s -j ACCEPT" and "%[1]s -I FORWARD -o %[2]s -j ACCEPT"`, f.program, hostLink)
 		}
 	}

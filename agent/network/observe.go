@@ -163,7 +163,7 @@ func (o *observation) addHost(ctx context.Context, u *underlay, files string) (e
 // addForeignChains adds the chains of other programs that refuse the packets of containers. The caller's thread
 // is in the host's namespace.
 func (o *observation) addForeignChains(ctx context.Context) error {
-	return changeForwardChains(ctx, func(c nftChain, have int) bool {
+	return routerException.changeForwardChains(ctx, func(c nftChain, have int) bool {
 		if c.refuses() && have != 2 {
 			o.refusing = append(o.refusing, c)
 		}

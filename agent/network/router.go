@@ -300,7 +300,7 @@ func (r *router) filter(ctx context.Context, host, router *kernel, want, ipv6 ob
 			checked := r.hostFirewall.generation
 			if !r.hostFirewall.isCurrent() {
 				var err error
-				if checked, err = acceptForwarded(ctx); err != nil && ctx.Err() == nil {
+				if checked, err = routerException.acceptForwarded(ctx); err != nil && ctx.Err() == nil {
 					r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "another firewall of this host may drop the packets of containers", slog.Any("err", err))
 				}
 			}
@@ -315,7 +315,7 @@ func (r *router) filter(ctx context.Context, host, router *kernel, want, ipv6 ob
 func (r *router) acceptLegacy(ctx context.Context) {
 	r.legacyTables = legacyTables()
 	text := ""
-	if err := acceptLegacy(ctx); err != nil {
+	if err := routerException.acceptLegacy(ctx); err != nil {
 		text = err.Error()
 	}
 	if text != "" && text != r.legacyErr && ctx.Err() == nil {
@@ -399,7 +399,7 @@ func (r *router) remove(ctx context.Context) error {
 	}
 	defer host.close()
 	err = host.run(func() error {
-		return errors.Join(r.hostFirewall.delete(ctx), stopAccepting(ctx), stopAcceptingLegacy(ctx), stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()))
+		return errors.Join(r.hostFirewall.delete(ctx), routerException.Remove(ctx), stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()))
 	})
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
