@@ -62,7 +62,7 @@ func connFromHosts(c *cli.Context, s *iostreams.Streams, list string) (*Conn, er
 			continue
 		}
 		name, err := SelectedContext(c, s)
-		if err != nil || name == contextstore.Default {
+		if err != nil || contextstore.IsLocal(name) {
 			return api, err
 		}
 		who, err := loadContext(s, name)
@@ -77,7 +77,10 @@ func connFromHosts(c *cli.Context, s *iostreams.Streams, list string) (*Conn, er
 // connFromContext returns a connection to the managers of a context.
 func connFromContext(s *iostreams.Streams, name string) (*Conn, error) {
 	if name == contextstore.Default {
-		return New(s, []Host{{Path: filepath.Join(DefaultRunDir, socket)}}), nil
+		return New(s, []Host{{Path: DefaultSocket}}), nil
+	}
+	if path, ok := contextstore.SocketOf(name); ok {
+		return New(s, []Host{{Path: path}}), nil
 	}
 	who, err := loadContext(s, name)
 	if err != nil {

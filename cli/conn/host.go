@@ -26,6 +26,12 @@ const DefaultRunDir = "/run/skep"
 // socket is the socket's file name in the run directory.
 const socket = "ctl.sock"
 
+// DefaultSocket is the default socket of the daemon.
+const DefaultSocket = DefaultRunDir + "/" + socket
+
+// LabSocketSuffix follows the name of a lab's host in the file name of its socket.
+const LabSocketSuffix = ".lab.sock"
+
 // defaultPort is the port of managers.
 const defaultPort = "2377"
 
@@ -229,6 +235,9 @@ func hintFor(errs []error) string {
 	for _, err := range errs {
 		if errors.Is(err, fs.ErrPermission) {
 			return "only the owner of the socket can use it: run ctl as root"
+		}
+		if u, ok := errors.AsType[*unreachableError](err); ok && strings.HasSuffix(u.path, LabSocketSuffix) {
+			return `"ctl lab ls" shows whether this host of the lab is on; "ctl lab use HOST" selects another one, and "ctl context use default" the daemon of this machine`
 		}
 	}
 	return `start it with "ctl daemon" (or "systemctl start skep"), or select another one with --host or CTL_HOST; "ctl context ls" lists the contexts of remote managers`

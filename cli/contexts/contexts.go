@@ -157,14 +157,21 @@ func ls(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			rows := []formatter.Row{{"Name": contextstore.Default, "Current": chosen == contextstore.Default, "User": "", "Role": "", "Cluster": "", "Expires": "",
-				"Managers": "unix://" + conn.DefaultRunDir + "/ctl.sock", "Error": ""}}
+			rows := []formatter.Row{localRow(contextstore.Default, conn.DefaultSocket, chosen == contextstore.Default)}
+			if path, ok := contextstore.SocketOf(chosen); ok {
+				rows = append(rows, localRow(chosen, path, true))
+			}
 			for _, name := range names {
 				rows = append(rows, row(s, store, name, chosen == name))
 			}
 			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		},
 	}
+}
+
+// localRow formats a context that consists of a socket.
+func localRow(name, socket string, current bool) formatter.Row {
+	return formatter.Row{"Name": name, "Current": current, "User": "", "Role": "", "Cluster": "", "Expires": "", "Managers": "unix://" + socket, "Error": ""}
 }
 
 // row formats a context for the list. A context that cannot be read is listed with the
@@ -226,7 +233,7 @@ func showOne(s *iostreams.Streams) *cli.Command {
 					return err
 				}
 			}
-			if name == contextstore.Default {
+			if contextstore.IsLocal(name) {
 				return formatter.Inspect(s.Out, c.String("format"), []object{{Name: name, Current: chosen == name}})
 			}
 			who, err := contextstore.Open(s.Getenv).Get(name)

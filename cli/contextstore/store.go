@@ -20,6 +20,24 @@ import (
 // this name.
 const Default = "default"
 
+// socketScheme begins the name of a context that consists of the socket of a daemon, such as that of a lab's host. It has no file.
+const socketScheme = "unix://"
+
+// OfSocket returns the name of the context for the socket at an absolute path.
+func OfSocket(path string) string { return socketScheme + path }
+
+// SocketOf returns the socket of a context, if its name is a result of OfSocket.
+func SocketOf(name string) (path string, ok bool) {
+	path, ok = strings.CutPrefix(name, socketScheme)
+	return path, ok && filepath.IsAbs(path)
+}
+
+// IsLocal reports whether a context leads to a socket, and so has no certificate.
+func IsLocal(name string) bool {
+	_, ok := SocketOf(name)
+	return ok || name == Default
+}
+
 const (
 	suffix        = ".json"
 	pendingSuffix = ".pending"
@@ -238,8 +256,10 @@ func (s *Store) Use(name string) error {
 	if name == Default {
 		return s.write(func(dir *os.Root) error { return durable.Remove(dir, currentFile) })
 	}
-	if _, err := s.Get(name); err != nil {
-		return err
+	if !IsLocal(name) {
+		if _, err := s.Get(name); err != nil {
+			return err
+		}
 	}
 	return s.write(func(dir *os.Root) error { return durable.WriteFile(dir, currentFile, []byte(name+"\n")) })
 }

@@ -64,7 +64,7 @@ func renewOwn(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	if err != nil {
 		return err
 	}
-	if name == contextstore.Default {
+	if contextstore.IsLocal(name) {
 		return iostreams.WithHint(iostreams.UsageError("user renew: the current context has no certificate"),
 			"name the user: ctl user renew USER -o FILE")
 	}
