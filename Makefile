@@ -185,7 +185,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/install cli/machine cli/registry cli/ui internal/dockerapi internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/consensus packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/install cli/lab cli/machine cli/registry cli/ui internal/dockerapi internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/consensus packaging
 
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
@@ -277,7 +277,7 @@ quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 -timeout 20m ./integration/lab/quorum)
 
 lab-long: build runtime $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
-	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
+	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
@@ -293,7 +293,7 @@ vm-test: deb one-file ## the Debian package and the one file on virtual machines
 # --- other targets ---------------------------------------------------
 
 # HOSTS is the number of hosts. SWARM=3 creates a swarm with three managers on them.
-lab: packages build runtime ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/lab down stops them
+lab: packages build runtime ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/ctl lab down stops them
 	@$(GO) build -o bin/lab ./integration/cmd/lab
 	@bin/lab up -hosts $(or $(HOSTS),5) -swarm $(or $(SWARM),0)
 
@@ -344,7 +344,7 @@ release-check-rebuild:
 	@tools/packages.sh mmdebstrap=mmdebstrap
 	packaging/release/check-rebuild.sh $(RELEASE)
 
-demo: ## run the walkthrough on lab hosts and show each command (as root)
+demo: ## run the walkthrough with "ctl lab" and show each command (as root)
 	@echo "building Skep for the demonstration (about two minutes the first time); the demonstration takes three more"
 	@$(MAKE) --no-print-directory packages build runtime
 	@$(GO) build -o bin/demo ./integration/cmd/demo

@@ -29,6 +29,7 @@ import (
 	"github.com/skep-project/skep/cli/image"
 	"github.com/skep-project/skep/cli/install"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/lab"
 	"github.com/skep-project/skep/cli/machine"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/cli/network"
@@ -92,7 +93,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 		HideHelp:    true, // every command has its own help flag, because the library modifies its shared one
 		HideVersion: true,
 		Commands: []*cli.Command{swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s), exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), ui.Command(s), container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s), daemon.Command(s), daemon.DNSServerCommand(s), daemon.TunnelCommand(s), daemon.LogWriterCommand(s),
-			install.Command(s, func() *cli.App { return newApp(s) }), install.UninstallCommand(s), machine.Command(s),
+			install.Command(s, func() *cli.App { return newApp(s) }), install.UninstallCommand(s), machine.Command(s), lab.Command(s),
 			completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) })},
 		Reader:                    s.In,
 		Writer:                    s.Out,
@@ -168,7 +169,7 @@ var invalidValue = regexp.MustCompile(`^invalid value (".*") for flag -(\S+): pa
 
 // argsBelongToContainer reports whether all arguments after the first belong to the container, or to a command on a host.
 func argsBelongToContainer(path string) bool {
-	return path == "service create" || path == "exec" || path == "machine ssh"
+	return path == "service create" || path == "exec" || path == "machine ssh" || path == "lab sh"
 }
 
 // completionTimeout limits how long a shell waits for names while the user types.

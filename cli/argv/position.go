@@ -13,6 +13,8 @@ type Position struct {
 	// Commands contains the subcommands that may follow. It is empty after a complete
 	// command.
 	Commands []*cli.Command
+	// Path contains the names of the commands so far.
+	Path []string
 	// Leaf is the command, or nil while its name is incomplete.
 	Leaf *cli.Command
 	// Flags contains the flags that may follow: the command's, then the global ones. It
@@ -34,7 +36,7 @@ func At(app *cli.App, closed EndsFlags, words []string) (p Position, ok bool) {
 	if err := l.parse(); err != nil && l.missingValue == nil {
 		return Position{}, false
 	}
-	p = Position{Commands: l.subcommands, Leaf: l.leaf, Value: l.missingValue, Args: l.args, Root: l.rootFlags}
+	p = Position{Commands: l.subcommands, Path: l.path, Leaf: l.leaf, Value: l.missingValue, Args: l.args, Root: l.rootFlags}
 	if !l.flagsEnded {
 		global := slices.DeleteFunc(l.availableFlags(l.root, l.rootFlags), func(f cli.Flag) bool { return !l.root[f.Names()[0]].takesValue })
 		p.Flags = slices.Concat(l.availableFlags(l.level, l.flags), global)

@@ -114,6 +114,8 @@ func (q cursor) argument() Result {
 			if len(kinds[at]) == len("TASK") || strings.Contains(q.typed, ".") { // otherwise the services are enough
 				o.Words = append(o.Words, q.tasks()...)
 			}
+		case name == "HOST" && q.place.Path[0] == "lab":
+			o.Words = append(o.Words, q.names("LAB", false)...)
 		case name == strings.ToLower(name):
 			o.Words = append(o.Words, Word{Text: kind})
 		default:

@@ -13,9 +13,13 @@ import (
 	_ "time/tzdata" // time zones of schedules, for hosts without them
 
 	"github.com/skep-project/skep/cli"
+	"github.com/skep-project/skep/internal/hosts"
 )
 
-func main() { os.Exit(run()) }
+func main() {
+	hosts.Init()
+	os.Exit(run())
+}
 
 func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
