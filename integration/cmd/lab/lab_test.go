@@ -5,17 +5,11 @@ package main
 import (
 	"bytes"
 	"errors"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/integration/internal/lab"
 )
@@ -27,7 +21,6 @@ func TestMain(m *testing.M) {
 	lab.Init()
 	if os.Getenv(asMain) != "" {
 		main()
-		os.Exit(0)
 	}
 	os.Exit(m.Run())
 }
@@ -45,17 +38,20 @@ func newLabCommand(t *testing.T) labCommand {
 	}
 	d := labCommand{t, at}
 	t.Cleanup(func() {
-		d.lab("down") // fails if the test has already ended the lab
+		d.lab("ctl", "down")
 		_ = os.RemoveAll(at)
 	})
 	return d
 }
 
-// lab runs a command and returns its output and exit code.
+// lab runs a command of this program, or after the word "ctl" one of "ctl lab". It returns the output and the exit code.
 func (d labCommand) lab(args ...string) (string, int) {
 	d.Helper()
-	cmd := exec.Command("/proc/self/exe", append([]string{"-at", filepath.Base(d.at)}, args...)...) // a relative path
-	cmd.Dir, cmd.Env = filepath.Dir(d.at), append(os.Environ(), asMain+"=1")
+	cmd := exec.Command("/proc/self/exe", args...)
+	if args[0] == "ctl" {
+		cmd = exec.Command(filepath.Join(bin(d.T), "ctl"), append([]string{"lab"}, args[1:]...)...)
+	}
+	cmd.Dir, cmd.Env = d.at, append(os.Environ(), asMain+"=1", "XDG_CONFIG_HOME="+d.at, "CTL_LAB_DIR=lab") // a relative path
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
@@ -89,90 +85,29 @@ func bin(t *testing.T) string {
 
 func TestLabCommands(t *testing.T) {
 	d := newLabCommand(t)
-	d.expect(0, "active, manager", "up", "-hosts", "2", "-swarm", "1", "-bin", bin(t))
-	d.expect(0, "active, worker", "ls")
+	d.expect(0, "active, worker", "up", "-hosts", "2", "-swarm", "1", "-bin", bin(t))
 	d.expect(1, "a lab is already running", "up", "-hosts", "1", "-bin", bin(t))
 
-	d.expect(0, "dev02\n", "sh", "dev02", "hostname")
-	d.expect(0, "Ready", "sh", "dev01", "ctl", "node", "ls")
-	d.expect(7, "", "sh", "dev01", "sh", "-c", "exit 7")
-	d.expect(0, `skep_raft_is_leader 1`, "sh", "dev01", "busybox", "wget", "-qO-", "http://dev01:9323/metrics")
-
-	d.expect(0, "dev02 is off", "kill", "dev02")
-	d.expect(1, "already off", "kill", "dev02")
-	d.expect(1, "lab start dev02", "sh", "dev02", "true")
-	d.expect(0, "off", "ls")
-	d.expect(0, "its daemon runs", "start", "dev02")
-	d.expect(1, "already on", "start", "dev02")
-
 	d.expect(0, "dev02 receives no packets from dev01", "partition", "dev01", "dev02", "to")
-	d.expect(0, "dev02 receives no packets from dev01", "ls")
-	d.expect(0, "is paused", "pause", "dev02")
-	d.expect(1, "lab resume dev02 first", "heal")
-	d.expect(0, "continues", "resume", "dev02")
+	d.expect(0, "dev02 receives no packets from dev01", "ctl", "ls")
+	d.expect(0, "dev02 is off", "ctl", "kill", "dev02")
+	d.expect(0, "its daemon runs", "ctl", "start", "dev02")
+	d.expect(0, "drop", "ctl", "sh", "dev02", "nft", "list", "table", "ip", "skep_lab")
+	d.expect(0, "is paused", "ctl", "pause", "dev02")
+	d.expect(1, "ctl lab resume dev02", "heal")
+	d.expect(0, "continues", "ctl", "resume", "dev02")
 	d.expect(0, "all partitions and packet losses have ended", "heal")
-	if out, _ := d.lab("ls"); strings.Contains(out, "packets") {
+	if out, _ := d.lab("ctl", "ls"); strings.Contains(out, "packets") {
 		d.Errorf("a partition is still listed after heal: %s", out)
 	}
 	d.expect(0, "is killed", "daemon", "dev01", "kill")
-	d.expect(0, "stopped", "ls")
-	d.expect(0, "runs", "daemon", "dev01", "start")
+	d.expect(0, "stopped", "ctl", "ls")
+	d.expect(0, "its daemon runs", "ctl", "start", "dev01")
 	d.expect(0, "daemon is ready", "log", "dev01")
 
-	d.expect(1, "there are dev01 to dev02", "kill", "dev03")
+	d.expect(1, "the lab has dev01, dev02", "isolate", "dev03")
 	d.expect(1, "two different hosts", "partition", "dev01", "dev01")
-	d.expect(1, "unknown command", "explode", "dev01")
 
-	d.expect(0, "the lab is removed", "down")
-	d.expect(1, "no lab is running", "ls")
-}
-
-func TestDownRemovesLabOfKilledKeeper(t *testing.T) {
-	d := newLabCommand(t)
-	d.expect(0, "inactive", "up", "-hosts", "1", "-bin", bin(t))
-	keeper := d.keeper()
-	out, _ := exec.Command("pgrep", "-P", keeper).Output()
-	inits := strings.Fields(string(out))
-	if len(inits) != 1 {
-		t.Fatalf("the keeper has the children %q, want only the host's init", inits)
-	}
-	if number, err := strconv.Atoi(keeper); err != nil || syscall.Kill(number, syscall.SIGKILL) != nil {
-		t.Fatal("SIGKILL to the keeper failed")
-	}
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(50 * time.Millisecond) {
-		if _, err := os.Stat("/proc/" + inits[0]); err != nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the host's init still runs 20s after its keeper was killed")
-		}
-	}
-	d.expect(1, "no lab is running", "ls")
-	d.expect(0, "skep-lab-"+keeper+"-", "down")
-	for _, left := range lab.Orphans("") {
-		if strings.HasPrefix(left, "skep-lab-"+keeper+"-") {
-			t.Errorf("the lab %s was not removed", left)
-		}
-	}
-	d.expect(1, "no lab is running", "down")
-}
-
-// keeper returns the process id at the other end of the socket.
-func (d labCommand) keeper() string {
-	d.Helper()
-	conn, err := net.Dial("unix", labDir(d.at).socket())
-	if err != nil {
-		d.Fatal(err)
-	}
-	defer conn.Close()
-	raw, err := conn.(*net.UnixConn).SyscallConn()
-	if err != nil {
-		d.Fatal(err)
-	}
-	var who *unix.Ucred
-	var asked error
-	if err := raw.Control(func(fd uintptr) { who, asked = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }); err != nil || asked != nil {
-		d.Fatal(err, asked)
-	}
-	return strconv.Itoa(int(who.Pid))
+	d.expect(0, "the lab is removed", "ctl", "down")
+	d.expect(1, "there is no lab", "heal")
 }

@@ -22,18 +22,16 @@ func TestInvalidCommandLines(t *testing.T) {
 		"up -hosts 3 -swarm 4 -bin BIN": "no more managers than hosts",
 		"up five -bin BIN":              "see lab -h",
 		"up -bin /nowhere":              "make build runtime",
-		"sh":                            "want a host",
 		"log a b":                       "want a host",
 		"image":                         "want the name of an image",
-		"image nginx":                   "no lab is running",
-		"ls":                            "no lab is running",
-		"kill dev01":                    "no lab is running",
-		"sh dev01":                      "no lab is running",
+		"image nginx":                   "there is no lab",
+		"heal":                          "there is no lab",
+		"kill dev01":                    "ctl lab --help",
 		"-bad ls":                       "see lab -h",
 	} {
 		var out bytes.Buffer
-		at := filepath.Join(t.TempDir(), "at")
-		line := append([]string{"-at", at}, strings.Fields(strings.ReplaceAll(args, "BIN", bin))...)
+		at := "/nowhere/lab"
+		line := append([]string{"-dir", at}, strings.Fields(strings.ReplaceAll(args, "BIN", bin))...)
 		if err := run(t.Context(), line, &out); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("lab %s: %v, want %q", args, err, want)
 		}
@@ -50,5 +48,21 @@ func TestHelpListsEveryCommand(t *testing.T) {
 		if !strings.Contains(out.String(), name+" ") && !strings.Contains(out.String(), name+"\n") {
 			t.Errorf("the help does not list the command %s", name)
 		}
+	}
+}
+
+func TestUpAcceptsARelativeDirectory(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"ctl", "containerd", "runc"} {
+		if err := os.WriteFile(name, nil, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	plan, err := parseUp([]string{"-bin", "."})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !filepath.IsAbs(plan.Bin) { // the keeper has another working directory
+		t.Errorf("the directory of the programs is %q, want an absolute path", plan.Bin)
 	}
 }
