@@ -1,4 +1,4 @@
-// Command demo runs the walkthrough on lab hosts for a person to watch. It prints every
+// Command demo runs the walkthrough with "ctl lab" for a person to watch. It prints every
 // command with its output, and the duration of each recovery.
 package main
 
@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log/slog"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -20,7 +19,6 @@ import (
 )
 
 func main() {
-	lab.Init()
 	ctl := flag.String("bin", "bin/ctl", "the ctl binary to run; containerd and runc must be in the same directory")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -46,7 +44,7 @@ func run(ctx context.Context, ctl string) int {
 }
 
 func play(ctx context.Context, ctl string, show *printer, steps []walkthrough.Step) error {
-	stage, err := walkthrough.Open(ctx, filepath.Dir(ctl), show, slog.New(slog.DiscardHandler))
+	stage, err := walkthrough.Open(filepath.Dir(ctl), show)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,12 @@ var programs = map[string]program{
 // PushImages adds images of real programs to the registry of the lab: nginx, postgres or redis, with or without a tag.
 // The first call on a machine downloads Debian packages for nginx and postgres.
 func (l *Lab) PushImages(ctx context.Context, names ...string) error {
-	return eachImage(ctx, names, func(image v1.Image, refs []string) error { return l.registry.push(ctx, image, refs...) })
+	return (&Registry{l.registry}).PushImages(ctx, names...)
+}
+
+// PushImages is like [Lab.PushImages].
+func (r *Registry) PushImages(ctx context.Context, names ...string) error {
+	return eachImage(ctx, names, func(image v1.Image, refs []string) error { return r.push(ctx, image, refs...) })
 }
 
 // BuildImages downloads what PushImages needs for these images.

@@ -101,13 +101,35 @@ func (l *Lab) StartPrivateRegistry(ctx context.Context, user, password string, n
 
 // mirrorFor makes a host pull the images of docker.io from the registry. dir is the host's directory.
 func (r *registryServer) mirrorFor(dir string) error {
-	certs := filepath.Join(dir, "etc/containerd/certs.d/docker.io")
-	if err := os.MkdirAll(certs, 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, mirrorDir), 0o755); err != nil {
 		return err
 	}
-	url := "http://" + r.address
-	mirror := fmt.Sprintf("server = %q\n\n[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n", url, url)
-	return os.WriteFile(filepath.Join(certs, "hosts.toml"), []byte(mirror), 0o644)
+	return os.WriteFile(filepath.Join(dir, mirrorDir, "hosts.toml"), []byte(r.mirror()), 0o644)
+}
+
+// mirrorDir is the directory of a host with the settings for docker.io.
+const mirrorDir = "/etc/containerd/certs.d/docker.io"
+
+// mirror returns the hosts.toml that leads to the registry.
+func (r *registryServer) mirror() string {
+	return fmt.Sprintf("server = %[1]q\n\n[host.%[1]q]\n  capabilities = [\"pull\", \"resolve\"]\n", "http://"+r.address)
+}
+
+// A Registry has the images of a Lab for the hosts of "ctl lab".
+type Registry struct{ *registryServer }
+
+// StartRegistry starts a registry at the gateway of such hosts. The caller must call Close.
+func StartRegistry(ctx context.Context, gateway netip.Addr) (*Registry, error) {
+	r, err := serveRegistry(ctx, netip.AddrPortFrom(gateway, registryPort), nil, baseImages...)
+	if err != nil {
+		return nil, fmt.Errorf("lab: %w", err)
+	}
+	return &Registry{r}, nil
+}
+
+// MirrorCommand returns the shell command after which a host pulls the images of docker.io from the registry.
+func (r *Registry) MirrorCommand() string {
+	return fmt.Sprintf("mkdir -p %[1]s && printf %%s '%[2]s' >%[1]s/hosts.toml", mirrorDir, r.mirror())
 }
 
 // push pushes an image under each name.

@@ -3,27 +3,14 @@ package walkthrough
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 )
 
 // processes returns every process of a program on a host by pid and start time, so that a
 // restarted process differs. A host's processes include those in its containers.
 func (s *Stage) processes(ctx context.Context, host, program string) (string, error) {
-	pids, err := s.hosts[host].Pids(ctx, program)
-	if err != nil {
-		return "", err
-	}
-	slices.Sort(pids)
-	var all []string
-	for _, pid := range pids {
-		r, err := s.hosts[host].Exec(ctx, "busybox", "awk", `{print $1 "@" $22}`, fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			return "", err
-		}
-		all = append(all, strings.TrimSpace(r.Stdout))
-	}
-	return strings.Join(all, " "), nil
+	all, err := s.output(ctx, host, `for pid in $(busybox pidof `+program+` | tr ' ' '\n' | sort -n); do busybox awk '{print $1 "@" $22}' /proc/$pid/stat || :; done`)
+	return strings.Join(strings.Fields(all), " "), err
 }
 
 // recordProcesses stores a host's processes of a program. It returns an error if there are none.

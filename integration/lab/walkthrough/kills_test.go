@@ -65,8 +65,19 @@ func probe(ctx context.Context, t *testing.T, s *Stage, host, name string) {
 	}
 }
 
+// endDaemon kills the daemon alone, and waits for its end.
+func endDaemon(ctx context.Context, s *Stage, host string) error {
+	if _, err := s.must(ctx, host, "kill -9 $(cat /var/lib/skep/lock)"); err != nil {
+		return err
+	}
+	const line = "ctl lab ls --format '{{.Name}} {{.Daemon}}'"
+	return s.until(ctx, here, line, "the daemon has ended", time.Now(), settleLimit, func(r lab.Result) error {
+		return checkOutput(here, line, r, []string{host + " stopped"})
+	})
+}
+
 func killDaemon(ctx context.Context, s *Stage, host string) error {
-	if err := s.hosts[host].KillDaemon(ctx); err != nil {
+	if err := endDaemon(ctx, s, host); err != nil {
 		return err
 	}
 	if host != "dev01" { // the only manager
@@ -74,21 +85,22 @@ func killDaemon(ctx context.Context, s *Stage, host string) error {
 			return err
 		}
 	}
-	return s.startDaemon(ctx, host)
+	return s.boot(ctx, host)
 }
 
 func killContainerd(ctx context.Context, s *Stage, host string) error {
-	return s.hosts[host].KillAll(ctx, "containerd")
+	_, err := s.must(ctx, host, "kill -9 $(busybox pidof containerd)")
+	return err
 }
 
 func killDaemonAndContainerd(ctx context.Context, s *Stage, host string) error {
-	if err := s.hosts[host].KillDaemon(ctx); err != nil {
+	if err := endDaemon(ctx, s, host); err != nil {
 		return err
 	}
-	if err := s.hosts[host].KillAll(ctx, "containerd"); err != nil {
+	if err := killContainerd(ctx, s, host); err != nil {
 		return err
 	}
-	return s.startDaemon(ctx, host)
+	return s.boot(ctx, host)
 }
 
 // revocationLimit is the time within which managers must refuse a demoted node.

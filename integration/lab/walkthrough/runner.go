@@ -3,16 +3,14 @@
 //
 // It owns the list of steps, each with a command and its expected output. The test runs
 // the steps and checks them. Command demo runs them for a person to watch and measures
-// every recovery. Package integration/internal/lab creates and kills the hosts.
+// every recovery. The commands of "ctl lab" create and kill the hosts.
 package walkthrough
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
-	"slices"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -24,7 +22,7 @@ import (
 type Reporter interface {
 	// Step reports the start of a step.
 	Step(s Step)
-	// Command reports a command on a host and its output.
+	// Command reports a command and its output. host is empty for a command on this machine.
 	Command(host, line string, r lab.Result)
 	// Event reports an action on a host, or an observation.
 	Event(text string)
@@ -34,9 +32,14 @@ type Reporter interface {
 
 // A Stage is a lab for one run of the steps.
 type Stage struct {
-	lab      *lab.Lab
-	hosts    map[string]*lab.Host
-	reporter Reporter
+	env       []string // of the commands on this machine
+	removeLab func() error
+	hosts     map[string]host
+	gateway   netip.Addr
+	registry  *lab.Registry // nil until there are hosts
+	used      string        // the host of the last "ctl lab use"
+	inShell   bool          // ctl runs on the hosts too
+	reporter  Reporter
 
 	// Results of earlier steps for later ones.
 	tokens     map[string]string // by role
@@ -49,105 +52,17 @@ type Stage struct {
 	failures []error // failed checks after which the run could continue
 }
 
-// Open creates a stage. bin is the directory of ctl and the container runtime.
-func Open(ctx context.Context, bin string, tell Reporter, log *slog.Logger) (*Stage, error) {
-	l, err := lab.New(ctx, lab.Config{Bin: bin, Log: log})
-	if err != nil {
-		return nil, err
-	}
-	return &Stage{
-		lab: l, hosts: map[string]*lab.Host{}, reporter: tell,
-		tokens: map[string]string{}, containers: map[string]string{},
-	}, nil
-}
-
-// Close kills every host and removes the lab.
-func (s *Stage) Close() error { return s.lab.Close() }
-
-// Logs returns the end of every daemon's log.
-func (s *Stage) Logs(bytes int64) string {
-	var b strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(s.hosts)) {
-		fmt.Fprintf(&b, "--- daemon of %s\n%s\n", name, s.hosts[name].LogTail(bytes))
-	}
-	return b.String()
-}
-
 // daemonTimeout limits the time from a daemon's start to its first response. It includes
 // the start of the bundled containerd.
 const daemonTimeout = 30 * time.Second
 
-// StartHosts creates and boots hosts, and starts their daemons.
-func (s *Stage) StartHosts(ctx context.Context, names ...string) error {
-	for _, name := range names {
-		h, err := s.lab.Host(name)
-		if err != nil {
-			return err
-		}
-		s.hosts[name] = h
-		if err := s.boot(ctx, name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// boot boots a host and starts its daemon.
-func (s *Stage) boot(ctx context.Context, name string) error {
-	h := s.hosts[name]
-	if err := h.Boot(ctx); err != nil {
-		return err
-	}
-	return s.startDaemon(ctx, name)
-}
-
-// startDaemon starts a host's daemon and waits until it responds.
-func (s *Stage) startDaemon(ctx context.Context, name string) error {
-	h := s.hosts[name]
-	if err := h.StartDaemon(ctx); err != nil {
-		return err
-	}
-	ctx, stop := context.WithTimeoutCause(ctx, daemonTimeout, errors.New("it does not respond"))
-	defer stop()
-	for {
-		r, err := h.Exec(ctx, "ctl", "info")
-		if err == nil && r.Code == 0 {
-			return nil
-		}
-		if !h.DaemonRuns() {
-			return fmt.Errorf("the daemon of %s exited unexpectedly:\n%s", name, h.LogTail(4<<10))
-		}
-		if err != nil {
-			return fmt.Errorf("wait for the daemon of %s: %w:\n%s%s", name, err, r.Stderr, h.LogTail(4<<10))
-		}
-		wait.Sleep(ctx, pollInterval)
-	}
-}
-
-// kill cuts a host's power.
-func (s *Stage) kill(name string) error {
-	s.killed = time.Now()
-	s.reporter.Event("the power of " + name + " is cut")
-	return s.hosts[name].Kill()
-}
-
 // pollInterval is the pause between two polls.
 const pollInterval = 100 * time.Millisecond
-
-// commandTimeout limits every command. ctl must end by itself before that.
-const commandTimeout = 60 * time.Second
-
-// run runs a command on a host.
-func (s *Stage) run(ctx context.Context, host, line string) (lab.Result, error) {
-	ctx, stop := context.WithTimeoutCause(ctx, commandTimeout, fmt.Errorf("the command did not end within %v", commandTimeout))
-	defer stop()
-	return s.hosts[host].Shell(ctx, line)
-}
 
 // must runs a command that must succeed and print every text in want.
 func (s *Stage) must(ctx context.Context, host, line string, want ...string) (lab.Result, error) {
 	r, err := s.run(ctx, host, line)
-	s.reporter.Command(host, line, r)
+	s.reporter.Command(s.place(host, line), line, r)
 	if err != nil {
 		return r, err
 	}
@@ -170,7 +85,7 @@ func (s *Stage) recordFailure(err error) {
 // refused runs a command that must fail and print every text in want.
 func (s *Stage) refused(ctx context.Context, host, line string, want ...string) (lab.Result, error) {
 	r, err := s.run(ctx, host, line)
-	s.reporter.Command(host, line, r)
+	s.reporter.Command(s.place(host, line), line, r)
 	if err != nil {
 		return r, err
 	}
@@ -201,7 +116,7 @@ func (s *Stage) until(ctx context.Context, host, line, what string, began time.T
 	for {
 		r, err := s.run(ctx, host, line)
 		if ctx.Err() != nil {
-			s.reporter.Command(host, line, last)
+			s.reporter.Command(s.place(host, line), line, last)
 			return fmt.Errorf("%s: %w: %w", what, context.Cause(ctx), errors.Join(fault, err))
 		}
 		if err == nil {
@@ -209,7 +124,7 @@ func (s *Stage) until(ctx context.Context, host, line, what string, began time.T
 		}
 		last, fault = r, err
 		if took := time.Since(began); err == nil {
-			s.reporter.Command(host, line, r)
+			s.reporter.Command(s.place(host, line), line, r)
 			s.reporter.Timed(what, took, limit)
 			s.recordFailure(checkLimit(what, took, limit))
 			return nil

@@ -144,11 +144,11 @@ func listNodes(ctx context.Context, s *Stage) error {
 }
 
 func checkWorkerRefusal(ctx context.Context, s *Stage) error {
-	if _, err := s.refused(ctx, "dev02", "ctl node ls", "this node is not a manager", s.hosts["dev01"].Address().String()+":2377"); err != nil {
+	if _, err := s.refused(ctx, "dev02", "ctl node ls", "this node is not a manager", s.hosts["dev01"].address+":2377"); err != nil {
 		return err
 	}
 	r, err := s.must(ctx, "dev02", "ctl info", "Swarm: active", "Is Manager: false", "Manager Addresses:",
-		s.hosts["dev01"].Address().String()+":2377")
+		s.hosts["dev01"].address+":2377")
 	if strings.Contains(r.Stdout, "ClusterID") {
 		s.recordFailure(errors.New("ctl info on a worker shows the cluster id, want managers only"))
 	}
@@ -168,7 +168,7 @@ func promoteWorker(ctx context.Context, s *Stage) error {
 
 func inspectManagers(ctx context.Context, s *Stage) error {
 	for host, leads := range map[string]string{"dev01": "Yes", "dev02": "No"} {
-		r, err := s.must(ctx, "dev01", "ctl node inspect --pretty "+host, "Manager Status:", s.hosts[host].Address().String()+":2377")
+		r, err := s.must(ctx, "dev01", "ctl node inspect --pretty "+host, "Manager Status:", s.hosts[host].address+":2377")
 		if err != nil {
 			return err
 		}
@@ -179,8 +179,8 @@ func inspectManagers(ctx context.Context, s *Stage) error {
 		}
 	}
 	r, err := s.must(ctx, "dev02", "ctl info", "Swarm: active", "NodeID:", "Is Manager: true", "ClusterID:", "Managers: 2", "Nodes: 2",
-		"Orchestration:", "Raft:", "Dispatcher:", "CA Configuration:", "Node Address: "+s.hosts["dev02"].Address().String(),
-		s.hosts["dev01"].Address().String()+":2377", s.hosts["dev02"].Address().String()+":2377")
+		"Orchestration:", "Raft:", "Dispatcher:", "CA Configuration:", "Node Address: "+s.hosts["dev02"].address,
+		s.hosts["dev01"].address+":2377", s.hosts["dev02"].address+":2377")
 	s.cluster = clusterID(r)
 	return err
 }
@@ -193,17 +193,14 @@ func clusterID(r lab.Result) string {
 	return found[1]
 }
 
-// createPingService creates the service of all steps: two containers that ping an address that
-// always responds.
-const createPingService = "ctl service create --name ping --replicas 2 " + pingGateway
-
-// pingGateway contains the flags, image and command of a service that pings the gateway of the lab.
-// Only the hosts file of a host has its name, which containers in a network do not see.
-const pingGateway = `--cap-add NET_RAW --host "gateway:$(getent hosts gateway | cut -d ' ' -f 1)" alpine ping gateway`
+// pingGateway returns the flags, image and command of a service that pings the gateway of the lab, which always responds.
+func (s *Stage) pingGateway() string {
+	return "--cap-add NET_RAW --host gateway:" + s.gateway.String() + " alpine ping gateway"
+}
 
 func createService(ctx context.Context, s *Stage) error {
 	began := time.Now()
-	if _, err := s.must(ctx, "dev01", createPingService, "verify: Service", "converged"); err != nil {
+	if _, err := s.must(ctx, "dev01", "ctl service create --name ping --replicas 2 "+s.pingGateway(), "verify: Service", "converged"); err != nil {
 		return err
 	}
 	s.reporter.Timed("the service has converged", time.Since(began), settleLimit)

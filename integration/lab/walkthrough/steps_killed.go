@@ -37,7 +37,6 @@ func (s *Stage) checkLostQuorum(ctx context.Context, survivor, dead string) erro
 // bootAndAwait boots a host and waits until both nodes are ready, whichever leads.
 func (s *Stage) bootAndAwait(ctx context.Context, host, ask string) error {
 	began := time.Now()
-	s.reporter.Event(host + " is started again")
 	if err := s.boot(ctx, host); err != nil {
 		return err
 	}
@@ -69,7 +68,7 @@ func (s *Stage) recordTasksAndKill(ctx context.Context, host, witness string) er
 	for _, row := range current(got, "ping").where("NODE", host) {
 		s.lostTasks = append(s.lostTasks, row["ID"])
 	}
-	return s.kill(host)
+	return s.kill(ctx, host)
 }
 
 func killLeader(ctx context.Context, s *Stage) error {
@@ -143,7 +142,7 @@ func killFollower(ctx context.Context, s *Stage) error {
 
 func forceNewCluster(ctx context.Context, s *Stage) error {
 	const survivor, dead = "dev02", "dev01"
-	if err := s.kill(dead); err != nil {
+	if err := s.kill(ctx, dead); err != nil {
 		return err
 	}
 	before, err := s.processes(ctx, survivor, "ping")

@@ -75,13 +75,13 @@ func tasksOn(hosts []string, service string, count int) func(lab.Result) error {
 }
 
 func killLeaderOfThree(ctx context.Context, s *Stage) error {
-	if _, err := s.must(ctx, "dev01", "ctl service create --name ping --replicas 3 "+pingGateway, "converged"); err != nil {
+	if _, err := s.must(ctx, "dev01", "ctl service create --name ping --replicas 3 "+s.pingGateway(), "converged"); err != nil {
 		return err
 	}
 	if err := s.until(ctx, "dev01", "ctl service ps ping", "one task runs on each host", time.Now(), settleLimit, tasksOn(three, "ping", 3)); err != nil {
 		return err
 	}
-	if err := s.kill("dev01"); err != nil {
+	if err := s.kill(ctx, "dev01"); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -134,7 +134,6 @@ func checkUnknownTask(ctx context.Context, s *Stage) error {
 
 func restartKilledHost(ctx context.Context, s *Stage) error {
 	began := time.Now()
-	s.reporter.Event("dev01 is started again")
 	if err := s.boot(ctx, "dev01"); err != nil {
 		return err
 	}
@@ -185,7 +184,7 @@ func balanceTasks(ctx context.Context, s *Stage) error {
 	if n := len(before.where("NODE", "dev01")); n != 0 {
 		return fmt.Errorf("%d tasks moved back to dev01, want 0", n)
 	}
-	if _, err := s.must(ctx, "dev02", "ctl service create --name fresh --replicas 3 "+pingGateway, "converged"); err != nil {
+	if _, err := s.must(ctx, "dev02", "ctl service create --name fresh --replicas 3 "+s.pingGateway(), "converged"); err != nil {
 		return err
 	}
 	if err := s.until(ctx, "dev02", "ctl service ps fresh", "a new service uses all hosts", time.Now(), settleLimit, tasksOn(three, "fresh", 3)); err != nil {

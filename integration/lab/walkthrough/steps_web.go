@@ -54,7 +54,7 @@ func killWebHost(ctx context.Context, s *Stage) error {
 	if err := s.until(ctx, "client", lastAnswers, "both web servers answer at the port of the third host", time.Now(), settleLimit, answers(lost, other)); err != nil {
 		return err
 	}
-	if err := s.kill(lost); err != nil {
+	if err := s.kill(ctx, lost); err != nil {
 		return err
 	}
 	began := time.Now()
@@ -83,13 +83,8 @@ func killWebHost(ctx context.Context, s *Stage) error {
 
 // startClient boots a host that belongs to no swarm.
 func (s *Stage) startClient(ctx context.Context) error {
-	h, err := s.lab.Host("client")
-	if err != nil {
-		return err
-	}
-	s.hosts["client"] = h
 	s.reporter.Event("client is a host outside the swarm")
-	return h.Boot(ctx)
+	return s.StartHosts(ctx, "client")
 }
 
 // answers returns a check that each of the last requests got an answer, some of them from each of the

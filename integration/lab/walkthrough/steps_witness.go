@@ -47,7 +47,7 @@ func createWitness(ctx context.Context, s *Stage) error {
 }
 
 func killLeaderBesideWitness(ctx context.Context, s *Stage) error {
-	if err := s.kill("dev01"); err != nil {
+	if err := s.kill(ctx, "dev01"); err != nil {
 		return err
 	}
 	err := s.until(ctx, "dev02", "ctl node ls", "the other manager leads beside the witness", s.killed, takeoverLimit, func(r lab.Result) error {

@@ -66,16 +66,17 @@ func cleanUp(ctx context.Context, s *Stage) error {
 
 // prepareTutorial brings the hosts into the state that they have on the page: all are on, and no service publishes a port.
 func (s *Stage) prepareTutorial(ctx context.Context) error {
-	if err := s.lab.PushImages(ctx, "redis"); err != nil {
+	if err := s.registry.PushImages(ctx, "redis"); err != nil {
 		return err
 	}
-	for _, name := range three {
-		if !s.hosts[name].Up() {
-			if err := s.boot(ctx, name); err != nil {
-				return err
-			}
-		}
+	off, err := s.output(ctx, here, `ctl lab ls --format '{{if eq .Power "off"}}{{.Name}}{{end}}'`)
+	if err == nil {
+		err = s.boot(ctx, off)
 	}
-	_, err := s.must(ctx, "dev02", "ctl service rm web")
+	if err != nil {
+		return err
+	}
+	s.inShell = true
+	_, err = s.must(ctx, "dev02", "ctl service rm web")
 	return err
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,11 +14,6 @@ import (
 
 	"github.com/skep-project/skep/integration/internal/lab"
 )
-
-func TestMain(m *testing.M) {
-	lab.Init()
-	os.Exit(m.Run())
-}
 
 // binaries returns the directory of the tested ctl: $SKEP_BIN, or bin/.
 func binaries(t *testing.T) string {
@@ -52,7 +46,7 @@ func open(t *testing.T) (context.Context, *Stage) {
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(stop)
-	s, err := Open(ctx, binaries(t), testReporter{t}, slog.New(slog.DiscardHandler))
+	s, err := Open(binaries(t), testReporter{t})
 	if err != nil {
 		t.Fatal(err)
 	}
