@@ -154,7 +154,7 @@ func usageFact(s *state.Swarm) fact {
 		used, capacity = used.Plus(n.Usage), capacity.Plus(n.Capacity())
 	}
 	if used == (state.Usage{}) {
-		return fact{Name: "Used by tasks", Value: "No values", Note: "No node has reported any"}
+		return fact{Name: "Used by tasks", Value: "No values", Note: "None has arrived yet"}
 	}
 	cpu, memory := shares(used, capacity)
 	return fact{Name: "Used by tasks", Value: fmt.Sprintf("%d %% CPU", cpu), Note: fmt.Sprintf("%d %% of the memory", memory)}
