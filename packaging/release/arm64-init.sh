@@ -14,23 +14,23 @@ insmod /files/overlay.ko
 hostname arm && echo '127.0.0.1 localhost arm' >/etc/hosts && : >/etc/resolv.conf
 ip link set lo up && ip address add 10.99.0.11/32 dev lo
 
-# retry COMMAND... repeats a command for some minutes.
+# retry COMMAND... repeats a command for five minutes.
 retry() {
-	for _ in $(seq 100); do
-		"$@" >/tmp/out 2>&1 && return
-		sleep 1
+	end=$(($(date +%s) + 300))
+	until "$@" >/tmp/out 2>&1; do
+		[ "$(date +%s)" -lt $end ] || { cat /tmp/out && return 1; }
+		sleep 3
 	done
-	cat /tmp/out && return 1
 }
 has_output() { ctl service logs --raw probe | grep -B 1 Seccomp:; }
 
 registry 127.0.0.1:5000 probe:latest=/files/image.tar 2>/tmp/registry.log &
-ctl daemon 2>/tmp/daemon.log &
+ctl daemon &
 retry grep serving /tmp/registry.log &&
 	retry test -S /run/skep/ctl.sock &&
 	ctl swarm init --advertise-addr 10.99.0.11 >/dev/null &&
 	echo "result: $(ctl version --format '{{.Server.Version}} {{.Client.Arch}}')" &&
 	ctl service create --detach --name probe --network host 127.0.0.1:5000/probe sh -c 'uname -m; grep Seccomp: /proc/self/status; exec sleep 3600' &&
 	retry has_output && sed 's/^/result: /' /tmp/out ||
-	{ tail -n 30 /tmp/daemon.log; ctl service ps --no-trunc probe; }
+	ctl service ps --no-trunc probe
 poweroff -f
