@@ -80,6 +80,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "tokens", action: "KeepTokens", step: func(ctx context.Context) error { return m.components.registry.Run(ctx, m.cfg.Log) }},
 		{name: "replicas", step: m.components.replicas.Lead},
 		{name: "balance", action: "BalanceServices", step: func(ctx context.Context) error { return control.KeepBalanced(ctx, m.db, m.cfg.Log) }},
+		{name: "gone nodes", action: "RemoveGoneNode", step: func(ctx context.Context) error { return control.RemoveGoneNodes(ctx, m.db, m.cfg.Log) }},
 
 		{name: "feature level", action: "RaiseFeatureLevel", watch: []store.Key{cluster, member, node}, pause: time.Minute, step: m.components.membership.UpdateFeatureLevel},
 		// No record shows which managers respond, so the step also runs every second.

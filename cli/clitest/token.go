@@ -51,7 +51,7 @@ func (s *Swarm) CreateToken(_ context.Context, q *controlv1.CreateTokenRequest) 
 	root := sha256.Sum256([]byte("root"))
 	t := &modelv1.JoinToken{Meta: &modelv1.Meta{CreatedAt: Epoch.UnixNano()}, Id: ID("new"), Role: q.GetRole(), Uses: q.GetUses(),
 		ExpiresAt: Epoch.UnixNano() + q.GetTtl(), Root: root[:], Description: q.GetDescription(), SecretHash: q.GetSecretHash(),
-		Labels: q.GetLabels(), From: q.GetFrom(), Name: q.GetName(), Approve: q.GetApprove(), CreatedBy: "user:uid:0"}
+		Labels: q.GetLabels(), From: q.GetFrom(), Name: q.GetName(), Approve: q.GetApprove(), GoneAfter: q.GetGoneAfter(), CreatedBy: "user:uid:0"}
 	s.Tokens = append(s.Tokens, t)
 	return &controlv1.CreateTokenResponse{Token: proto.CloneOf(t), Address: "192.0.2.1:2377"}, s.recordCall("CreateToken")
 }

@@ -86,6 +86,9 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 	s.Field("Hostname", d.GetHostname())
 	s.Field("Joined at", formatter.FormatTime(n.GetMeta().GetCreatedAt()))
 	s.Field("Role", roleWithReason(n))
+	if after := time.Duration(n.GetGoneAfter()); after != 0 {
+		s.Field("Gone after", after.String())
+	}
 	if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
 		s.Field("Pending key", fingerprint(n))
 	}

@@ -12,13 +12,15 @@ import (
 // object is a node as inspect prints it. The field names are Docker's. Fields are added
 // but never removed.
 type object struct {
-	ID            string
-	Version       version
-	CreatedAt     *time.Time `json:",omitempty"`
-	UpdatedAt     *time.Time `json:",omitempty"`
-	Spec          spec
-	Role          string
-	RoleReason    string `json:",omitempty"`
+	ID         string
+	Version    version
+	CreatedAt  *time.Time `json:",omitempty"`
+	UpdatedAt  *time.Time `json:",omitempty"`
+	Spec       spec
+	Role       string
+	RoleReason string `json:",omitempty"`
+	// GoneAfter is the time for which the node can be down until the leader removes it.
+	GoneAfter     time.Duration `json:",omitempty"`
 	Description   description
 	Status        nodeStatus
 	ManagerStatus *managerState `json:",omitempty"`
@@ -98,6 +100,7 @@ func newObject(resp *controlv1.GetNodeResponse) object {
 			Role: role(n.GetSpec().GetRole()), Availability: availability(n)},
 		Role:        role(n.GetRole()),
 		RoleReason:  n.GetRoleReason(),
+		GoneAfter:   time.Duration(n.GetGoneAfter()),
 		Description: newDescription(n.GetDescription(), resp.GetRoots()),
 		Status: nodeStatus{State: lower(formatter.NodeState(n)), Message: n.GetStatus().GetMessage(),
 			Addr: address(n), LostSince: formatter.Time(n.GetStatus().GetLostSince()),

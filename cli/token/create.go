@@ -13,7 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,6 +30,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			&cli.StringSliceFlag{Name: "from", Usage: "accept only hosts that connect from `NETWORK` (10.1.0.0/16)"},
 			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, Usage: "add the label `KEY=VALUE` to the joining nodes"},
 			&cli.BoolFlag{Name: "approve", Usage: `keep each joining node pending until "ctl node accept"`},
+			&cli.DurationFlag{Name: "gone-after", DefaultText: "never", Usage: "remove a worker that joined with the token when it has been down for `TIME`, at least 1m"},
 			&cli.StringFlag{Name: "description", Usage: "show `TEXT` in lists"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the token"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
@@ -43,16 +44,34 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			secret := ca.NewTokenSecret()
-			hash := sha256.Sum256(secret.Reveal())
-			req.SecretHash = hash[:]
-			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateToken, req)
+			token, resp, err := Create(ctx, api, req)
 			if err != nil {
 				return err
 			}
-			return printToken(s, c, resp, secret)
+			return printToken(s, c, resp, token)
 		}),
 	}
+}
+
+// Create generates a secret and lets the managers store the join token that req describes.
+func Create(ctx context.Context, api *conn.Conn, req *controlv1.CreateTokenRequest) (ca.Token, *controlv1.CreateTokenResponse, error) {
+	if req.GetGoneAfter() != 0 {
+		if err := conn.NeedFeatureLevel(ctx, api, "--gone-after", featurelevel.Third); err != nil {
+			return ca.Token{}, nil, err
+		}
+	}
+	secret := ca.NewTokenSecret()
+	hash := sha256.Sum256(secret.Reveal())
+	req.SecretHash = hash[:]
+	resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateToken, req)
+	if err != nil {
+		return ca.Token{}, nil, err
+	}
+	root, err := ca.DigestFromBytes(resp.GetToken().GetRoot())
+	if err != nil {
+		return ca.Token{}, nil, fmt.Errorf("read the root digest of the new token: %w", err)
+	}
+	return ca.Token{Digest: root, Secret: secret, FIPS: resp.GetFips()}, resp, nil
 }
 
 // request builds the request from the flags, without the secret.
@@ -81,18 +100,13 @@ func request(c *cli.Context) (*controlv1.CreateTokenRequest, error) {
 	return &controlv1.CreateTokenRequest{
 		RequestId: conn.RequestID(), Role: r, Ttl: int64(c.Duration("ttl")), Uses: uint32(c.Uint("uses")),
 		Name: c.String("name"), From: c.StringSlice("from"), Labels: labels,
-		Approve: c.Bool("approve"), Description: c.String("description"),
+		Approve: c.Bool("approve"), Description: c.String("description"), GoneAfter: int64(c.Duration("gone-after")),
 	}, nil
 }
 
 // printToken prints the token.
-func printToken(s *iostreams.Streams, c *cli.Context, resp *controlv1.CreateTokenResponse, secret sealed.Secret) error {
-	t := resp.GetToken()
-	root, err := ca.DigestFromBytes(t.GetRoot())
-	if err != nil {
-		return fmt.Errorf("read the root digest of the new token: %w", err)
-	}
-	text := ca.Token{Digest: root, Secret: secret, FIPS: resp.GetFips()}.Reveal()
+func printToken(s *iostreams.Streams, c *cli.Context, resp *controlv1.CreateTokenResponse, token ca.Token) error {
+	t, text := resp.GetToken(), token.Reveal()
 	if c.Bool("quiet") {
 		return s.Println("%s", text)
 	}

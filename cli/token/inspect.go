@@ -32,6 +32,7 @@ type object struct {
 	From        []string          `json:",omitempty"`
 	Labels      map[string]string `json:",omitempty"`
 	Approve     bool
+	GoneAfter   time.Duration `json:",omitempty"`
 	UsedBy      []use
 }
 
@@ -59,6 +60,7 @@ func newObject(t *modelv1.JoinToken, now time.Time) object {
 		Description: t.GetDescription(), Role: role(t.GetRole()), Status: status(t, now),
 		ExpiresAt: formatter.Time(t.GetExpiresAt()), EndedAt: formatter.Time(t.GetEndedAt()), EndReason: t.GetEndReason(),
 		Uses: t.GetUses(), Name: t.GetName(), From: t.GetFrom(), Labels: t.GetLabels(), Approve: t.GetApprove(), UsedBy: []use{},
+		GoneAfter: time.Duration(t.GetGoneAfter()),
 	}
 	for _, u := range t.GetUsed() {
 		key, err := ca.DigestFromBytes(u.GetKey())
@@ -96,6 +98,9 @@ func pretty(o object) *formatter.Details {
 	s.Field("Host name", o.Name)
 	s.Items("From", o.From)
 	s.Items("Labels", formatter.Labels(o.Labels))
+	if o.GoneAfter != 0 {
+		s.Field("Gone after", o.GoneAfter.String())
+	}
 	s.Field("Uses", fmt.Sprintf("%d of %d", len(o.UsedBy), o.Uses))
 	for _, u := range o.UsedBy {
 		s.Block("Used by "+u.Hostname, func(s *formatter.Details) {

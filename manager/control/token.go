@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -80,6 +81,9 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 		if err := refuseTokens(c); err != nil {
 			return err
 		}
+		if has := tx.FeatureLevel(); msg.GetGoneAfter() != 0 && has < featurelevel.Third {
+			return refuseLevel("the removal of gone nodes needs", featurelevel.Third, has)
+		}
 		if err := checkTokenLimit(tx.Snapshot); err != nil {
 			return err
 		}
@@ -113,6 +117,9 @@ func checkNewToken(msg *controlv1.CreateTokenRequest) error {
 		p, err := netip.ParsePrefix(n)
 		f.check(err == nil && p == p.Masked() && !p.Addr().Is4In6(), "from %q: want a network such as 10.1.0.0/16", truncateQuote(n))
 	}
+	gone := time.Duration(msg.GetGoneAfter())
+	f.check(gone == 0 || gone >= minGoneAfter, "gone after %v: at least %v, or 0 for never", gone, minGoneAfter)
+	f.check(gone == 0 || msg.GetRole() != manager, "gone after: only for workers, because the leader never removes a manager")
 	f.labels("label", msg.GetLabels())
 	return f.invalidArgument("token")
 }
@@ -135,7 +142,7 @@ func newToken(x id.ID, c *modelv1.Cluster, msg *controlv1.CreateTokenRequest, by
 	t := &modelv1.JoinToken{
 		Id: x.Bytes(), SecretHash: msg.GetSecretHash(), Role: msg.GetRole(), Description: msg.GetDescription(),
 		Uses: max(1, msg.GetUses()), Name: msg.GetName(), From: msg.GetFrom(), Labels: msg.GetLabels(), Approve: msg.GetApprove(),
-		CreatedBy: by, History: c.GetHistory(), ExpiresAt: at + int64(defaultTokenTTL),
+		CreatedBy: by, History: c.GetHistory(), ExpiresAt: at + int64(defaultTokenTTL), GoneAfter: msg.GetGoneAfter(),
 	}
 	if msg.GetTtl() != 0 {
 		t.ExpiresAt = at + msg.GetTtl()

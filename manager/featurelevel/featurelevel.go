@@ -35,7 +35,8 @@ const (
 	Second uint32 = 2
 	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
 	// volume options, mounts that wait for the node of a pinned volume, the spelling of a service by clients of Docker's API,
-	// the option encrypted of networks, updates of jobs that have run since they were read, and version 2 of the defaults of containers.
+	// the option encrypted of networks, updates of jobs that have run since they were read, version 2 of the defaults of containers,
+	// the removal of gone nodes, and scheduled backups.
 	Third uint32 = 3
 )
 

@@ -187,6 +187,7 @@ func newNode(node id.ID, e authority.EnrollRequest, t *modelv1.JoinToken) *model
 		TokenHash:    e.Hash,
 		JoinedFrom:   e.Address,
 		EnrolmentKey: e.Key.SHA256[:],
+		GoneAfter:    t.GetGoneAfter(),
 	}
 	if t.GetApprove() {
 		n.Membership, n.Status.Message = pending, "waits for approval"
