@@ -39,6 +39,9 @@ func infoCommand(s *iostreams.Streams) *cli.Command {
 			if err := printLines(s.Out, strings.TrimRight(i.text(), "\n")); err != nil {
 				return err
 			}
+			if c := i.Swarm.Cluster; c != nil && c.Backups.warning() != "" {
+				s.Warn(c.Backups.warning())
+			}
 			if i.Swarm.Managers == 2 && i.Swarm.Witness == "" {
 				s.Warn("this swarm has two managers: if one of them fails, the swarm cannot be changed; " +
 					"add a third manager, let a worker vote with \"ctl node promote --witness\", or demote one")
@@ -66,7 +69,7 @@ func getInfo(ctx context.Context, api *conn.Conn) (info, error) {
 		// The remaining information is still useful, and the daemon may report the cause.
 		local.Error = strings.TrimSuffix(err.Error()+"; "+local.GetError(), "; ")
 	}
-	return newInfo(local, cluster), nil
+	return newInfo(local, cluster, api.Streams().Now()), nil
 }
 
 // getCluster queries what only managers know. A manager without a quorum would wait for a
@@ -193,6 +196,8 @@ type clusterInfo struct {
 	DataPathMTU        uint32   `json:",omitempty"`
 	DataPathEncryption string   `json:",omitempty"`
 	DefaultNetwork     string   `json:",omitempty"`
+	// Backups is nil without a schedule.
+	Backups *backupInfo `json:",omitempty"`
 	// FeatureLevel is nil if the manager that answered is of a version without feature
 	// levels.
 	FeatureLevel *featureLevelInfo `json:",omitempty"`
@@ -214,7 +219,7 @@ type joinTokens struct {
 	Pending uint32
 }
 
-func newInfo(l *localv1.InfoResponse, g *controlv1.GetClusterResponse) info {
+func newInfo(l *localv1.InfoResponse, g *controlv1.GetClusterResponse, now time.Time) info {
 	d := l.GetDescription()
 	i := info{
 		Name: l.GetHostname(), ServerVersion: l.GetVersion(), OperatingSystem: d.GetOs(), Architecture: d.GetArchitecture(),
@@ -247,16 +252,16 @@ func newInfo(l *localv1.InfoResponse, g *controlv1.GetClusterResponse) info {
 		i.Swarm.Cluster = &clusterInfo{ID: id}
 	}
 	if g != nil {
-		i.Swarm.setCluster(g)
+		i.Swarm.setCluster(g, now)
 	}
 	return i
 }
 
 // setCluster fills in the fields that only managers know.
-func (w *swarmInfo) setCluster(g *controlv1.GetClusterResponse) {
+func (w *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
 	w.Nodes, w.Managers, w.Witness, w.hasCluster = g.GetNodes(), g.GetManagers(), g.GetWitness(), true
 	w.Cluster, w.LogTime = newClusterInfo(g.GetCluster()), formatter.LogTime(g.GetLogTimeAhead())
-	w.Cluster.JoinTokens = newJoinTokens(g)
+	w.Cluster.JoinTokens, w.Cluster.Backups = newJoinTokens(g), newBackupInfo(g, now)
 	w.Cluster.FeatureLevel = newFeatureLevelInfo(g.GetFeatureLevel())
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Second {
 		w.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())

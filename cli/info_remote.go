@@ -64,11 +64,11 @@ func readClusterInfo(ctx context.Context, api *conn.Conn) (info, error) {
 	if err != nil {
 		return info{}, err
 	}
-	return newRemoteInfo(cluster, nodes), nil
+	return newRemoteInfo(cluster, nodes, api.Streams().Now()), nil
 }
 
 // newRemoteInfo builds the info of the node that answered from the swarm's records.
-func newRemoteInfo(g *controlv1.GetClusterResponse, nodes []*controlv1.NodeView) info {
+func newRemoteInfo(g *controlv1.GetClusterResponse, nodes []*controlv1.NodeView, now time.Time) info {
 	i := info{Swarm: swarmInfo{LocalNodeState: "active", ControlAvailable: true, States: make(map[string]uint32)}}
 	for _, n := range nodes {
 		i.Swarm.States[formatter.NodeState(n.GetNode())]++
@@ -77,7 +77,7 @@ func newRemoteInfo(g *controlv1.GetClusterResponse, nodes []*controlv1.NodeView)
 		}
 		i.Swarm.addManager(n)
 	}
-	i.Swarm.setCluster(g)
+	i.Swarm.setCluster(g, now)
 	return i
 }
 

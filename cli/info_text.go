@@ -164,6 +164,12 @@ func (w swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	field(2, "Default Join Tokens", c.JoinTokens.standingText())
 	field(2, "Tokens Created For Nodes", c.JoinTokens.Made)
 	field(2, "Pending Nodes", c.JoinTokens.Pending)
+	if c.Backups != nil {
+		b.WriteString(" Scheduled Backups:\n")
+		field(2, "Interval", formatter.FormatDuration(c.Backups.Interval))
+		field(2, "Last Backup", c.Backups.last())
+		field(2, "Error", c.Backups.Error)
+	}
 	field(1, "Autolock Managers", c.Autolock)
 	field(1, "Data Key Rotation", c.DataKeyRotation)
 	field(1, "Root Rotation In Progress", c.RootRotation)

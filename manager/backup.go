@@ -7,9 +7,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/backup"
+	"github.com/skep-project/skep/manager/backup/seal"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/store"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -23,13 +26,42 @@ const quorumWait = 2500 * time.Millisecond
 // this manager has applied. Writes continue during the backup.
 func (m *Manager) Backup(ctx context.Context, w io.Writer, stale bool) error {
 	if !stale {
-		wait, stop := context.WithTimeout(ctx, quorumWait)
-		defer stop()
-		if err := (raftAdapter{m}).Barrier(wait); err != nil {
+		if err := m.awaitCommitted(ctx); err != nil {
 			return err
 		}
 	}
 	_, err := backup.Write(w, m.store.Snapshot(), backup.About{Node: m.cfg.Node, At: time.Now(), Stale: stale})
+	return err
+}
+
+// awaitCommitted returns when this replica contains everything that was committed before the call.
+func (m *Manager) awaitCommitted(ctx context.Context) error {
+	ctx, stop := context.WithTimeout(ctx, quorumWait)
+	defer stop()
+	return raftAdapter{m}.Barrier(ctx)
+}
+
+// SaveBackup passes a scheduled backup to a command, and returns its size.
+func (m *Manager) SaveBackup(ctx context.Context, to backup.Command) (size uint64, err error) {
+	if err := m.awaitCommitted(ctx); err != nil {
+		return 0, err
+	}
+	return to.Save(ctx, m.store.Snapshot(), backup.About{Node: m.cfg.Node, At: time.Now()})
+}
+
+// backupScheduler returns the scheduler of this manager. It reaches the others through their agents, because the command
+// belongs to the daemon.
+func (m *Manager) backupScheduler() backup.Scheduler {
+	ask := func(ctx context.Context, node id.ID) (*dispatchv1.SaveBackupResponse, error) {
+		resp := &dispatchv1.SaveBackupResponse{}
+		return resp, m.components.streams.Call(ctx, node, dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP, &dispatchv1.SaveBackupRequest{}, resp)
+	}
+	return backup.Scheduler{DB: m.db, Self: m.cfg.Node, Ask: ask, Log: m.cfg.Log}
+}
+
+// checkRecipients returns an error unless backups can be encrypted for the keys.
+func checkRecipients(keys []string) error {
+	_, err := seal.ToKeys(keys...)
 	return err
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca/external"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/auditor"
 	"github.com/skep-project/skep/manager/consensus"
 	"github.com/skep-project/skep/manager/stats"
@@ -26,6 +27,10 @@ type Stats struct {
 	External external.Stats
 	// Audit describes the audit trail and its recorder.
 	Audit AuditStats
+	// BackupInterval and BackupAge describe the scheduled backups; both are 0 without a schedule. BackupFailures counts the
+	// attempts that have failed since the last one.
+	BackupInterval, BackupAge time.Duration
+	BackupFailures            uint32
 }
 
 // AuditStats contains the size of the audit trail and the counters of its recorder.
@@ -55,7 +60,10 @@ func (c countingMachine) Apply(index uint64, clock int64, txs [][]byte) []error 
 func (m *Manager) Stats() Stats {
 	out := Stats{Raft: m.raft.Stats(), Counters: m.counters.Read(), Objects: stats.CountObjects(m.store.Snapshot(), time.Now())}
 	out.External, out.StateDifferences = m.externalCA.Stats(), m.components.replicas.Differences()
-	trail := m.store.Snapshot().Trail()
+	snap := m.store.Snapshot()
+	out.BackupInterval, out.BackupAge = clusterspec.BackupInterval(snap.Cluster()), clusterspec.BackupAge(snap.Cluster(), snap.Now())
+	out.BackupFailures = snap.Cluster().GetBackups().GetFailures()
+	trail := snap.Trail()
 	out.Audit = AuditStats{Last: trail.Last(), Records: trail.Len(), Bytes: trail.Bytes(), Recorder: m.auditRecorder.Stats()}
 	s, o := out.Raft.Status, raftAdapter{m}
 	for _, v := range slices.Concat(s.Voters, s.Learners) {

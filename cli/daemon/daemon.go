@@ -35,6 +35,7 @@ func Flags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "offer-device", KeepSpace: true, Usage: "offer the devices that match `PATTERN` to containers: a path such as /dev/ttyUSB*, a directory of devices, or CDI devices such as nvidia.com/gpu=*"},
 		&cli.StringSliceFlag{Name: "node-generic-resource", KeepSpace: true, Usage: "offer `KIND=NUMBER` of a resource that you define, such as gpu=2, for the reservations of services"},
 		&cli.StringFlag{Name: "unlock-command", Usage: "unlock a locked manager with the key that the shell `COMMAND` prints, for example with systemd-creds (default: wait for \"ctl swarm unlock\")"},
+		&cli.StringFlag{Name: "backup-command", Usage: "on a manager, store each scheduled backup with the shell `COMMAND`, which reads the encrypted file from standard input and finds a name for it in $SKEP_BACKUP_NAME"},
 		&cli.BoolFlag{Name: "fips", Usage: "run in FIPS 140-3 mode, which a swarm may require (ctl swarm init --fips)"},
 		&cli.StringFlag{Name: "metrics-addr", Usage: "serve metrics and health without authentication on `ADDRESS`: IP:PORT or unix:PATH, for example 127.0.0.1:9323 (default: off)"},
 		&cli.StringSliceFlag{Name: "docker-socket", Usage: "serve Docker's API at a socket, for example for containers that mount it: `PATH,role=ROLE`; everything that can open the socket has the role discovery, viewer, operator or admin"},

@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/containerd/errdefs"
@@ -23,13 +24,13 @@ func update(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "update",
 		Usage: "change the settings of the swarm",
-		Flags: append(settingFlags(false),
+		Flags: append(append(settingFlags(false), backupFlags()...),
 			externalFlag("change the address of the external CA that has the root's key"),
 			&cli.StringFlag{Name: "feature-level", Usage: "enable the `latest` features after an upgrade; managers can then no longer run older versions"},
 			conn.TimeoutFlag(conn.AnswerTimeout),
 		),
 		Action: func(c *cli.Context) error {
-			given, err := set(c, &modelv1.ClusterSpec{}) // refuses invalid values before contacting a manager
+			given, err := setUpdated(c, &modelv1.ClusterSpec{}) // refuses invalid values before contacting a manager
 			if err != nil {
 				return err
 			}
@@ -50,6 +51,15 @@ func update(s *iostreams.Streams) *cli.Command {
 			})(c)
 		},
 	}
+}
+
+// setUpdated is set with the settings that only an update has.
+func setUpdated(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err error) {
+	if given, err = set(c, spec); err != nil {
+		return given, err
+	}
+	backups, err := setBackups(c, spec)
+	return given || backups, err
 }
 
 // raiseFeatureLevel raises the feature level to the highest that all managers support.
@@ -79,13 +89,13 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			RequestId: conn.RequestID(), Version: resp.GetCluster().GetMeta().GetVersion(), Spec: &modelv1.ClusterSpec{},
 		}
 		proto.Merge(req.Spec, resp.GetCluster().GetSpec())
-		if _, err := set(c, req.GetSpec()); err != nil {
+		if _, err := setUpdated(c, req.GetSpec()); err != nil {
 			return err
 		}
 		if req.External, err = readExternal(c.StringSlice("external-ca")); err != nil {
 			return err
 		}
-		if err := checkLease(req.GetSpec()); err != nil {
+		if err := cmp.Or(checkLease(req.GetSpec()), checkBackups(req.GetSpec())); err != nil {
 			return err
 		}
 		if try == 1 && c.IsSet("feature-level") { // before the settings that need it, and after their check: it never goes down
@@ -101,6 +111,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		_, err = conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
 			warnOfLostIPv6(api.Streams(), c, req.GetSpec())
+			if b := req.GetSpec().GetBackup(); b.GetEvery() != 0 && !proto.Equal(b, resp.GetCluster().GetSpec().GetBackup()) {
+				api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
+			}
 			warnOfLostEncryption(ctx, api, resp.GetCluster().GetSpec(), req.GetSpec())
 			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 		}
@@ -112,6 +125,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // checkSettingsLevel returns an error if the flags change settings that some managers may not know.
 func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) error {
+	if !proto.Equal(old.GetBackup(), spec.GetBackup()) {
+		return conn.NeedFeatureLevel(ctx, api, "a schedule for backups", featurelevel.Third)
+	}
 	if old.GetContainerDefaults() != spec.GetContainerDefaults() {
 		return conn.NeedFeatureLevel(ctx, api, "--container-defaults", featurelevel.Third)
 	}

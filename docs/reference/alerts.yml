@@ -54,3 +54,13 @@ groups:
         expr: skep_node_certificate_expiry_timestamp_seconds - time() < 86400
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in less than a day.
+      - alert: SkepBackupFails
+        expr: max(skep_backup_failed_attempts) > 0
+        for: 15m
+        annotations:
+          summary: No manager can save the scheduled backup. The command ctl info shows the reason.
+      - alert: SkepBackupOld
+        expr: max(skep_backup_age_seconds) > 2 * max(skep_backup_interval_seconds)
+        for: 5m
+        annotations:
+          summary: The last scheduled backup is {{ $value | humanizeDuration }} old.

@@ -44,6 +44,8 @@ type host struct {
 	former []exec.Spec
 	boots  int
 	fips   bool // the daemon reports FIPS 140-3 mode
+	// backupCommand is a real program. Virtual time stands still while it runs.
+	backupCommand string
 
 	id    id.ID
 	stack *stack
@@ -112,7 +114,7 @@ func (h *host) start() {
 	began := make(chan struct{})
 	cfg := node.Config{
 		StateDir: filepath.Join(h.disk, "state"), RunDir: filepath.Join(h.disk, "run"),
-		Hostname: h.name, BootIDFile: filepath.Join(h.disk, "boot_id"), FIPS: h.fips,
+		Hostname: h.name, BootIDFile: filepath.Join(h.disk, "boot_id"), FIPS: h.fips, BackupCommand: h.backupCommand,
 		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime},
 		HostDown:    h.down, Log: h.c.log.loggerOf(h.name),
 	}

@@ -33,6 +33,10 @@ var clusterMetrics = []metric{
 			send(unixSeconds(f.Manager.Objects.NextExpiry))
 		}
 	}),
+	gauge("backup_interval_seconds", "Time between two scheduled backups; 0 without a schedule.", ofManager(func(m *manager.Stats) float64 { return m.BackupInterval.Seconds() })),
+	gauge("backup_age_seconds", "Age of the last scheduled backup, or of the schedule if none was saved; 0 without a schedule.",
+		ofManager(func(m *manager.Stats) float64 { return m.BackupAge.Seconds() })),
+	gauge("backup_failed_attempts", "Attempts that have failed since the last scheduled backup.", ofManager(func(m *manager.Stats) float64 { return float64(m.BackupFailures) })),
 }
 
 // managerMetrics are the metrics of a manager's work for nodes and, on the leader, for the

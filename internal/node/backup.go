@@ -2,6 +2,7 @@ package node
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"slices"
 
@@ -9,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/backup"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -37,6 +40,23 @@ func (l *local) Backup(req *localv1.BackupRequest, stream grpc.ServerStreamingSe
 		return err
 	}
 	return w.Flush()
+}
+
+// saveBackup passes a scheduled backup to the backup command of this daemon, at the request of the leader.
+func (l *member) saveBackup(ctx context.Context, _ *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
+	cfg := l.node.cfg
+	if cfg.BackupCommand == "" {
+		return &dispatchv1.SaveBackupResponse{NoCommand: true}, nil
+	}
+	m := l.snapshot().manager
+	if m == nil {
+		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "the manager of this node does not run")
+	}
+	size, err := m.SaveBackup(ctx, backup.Command{Line: cfg.BackupCommand, Env: cfg.BackupEnv, Timeout: backup.CommandTimeout, Log: cfg.Log})
+	if err != nil {
+		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
+	}
+	return &dispatchv1.SaveBackupResponse{Size: size}, nil
 }
 
 // backupStream writes a backup to a gRPC stream.

@@ -48,6 +48,7 @@ func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS:     streams.Answer(server.Pulls),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_FROM:      accessHandler(server.CopyFrom),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_TO:        accessHandler(server.CopyTo),
+		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(l.saveBackup),
 	}
 }
 

@@ -84,6 +84,10 @@ type Config struct {
 	// the environment UnlockEnv.
 	UnlockCommand string
 	UnlockEnv     []string
+	// BackupCommand is a shell command that stores the scheduled backup from its standard input. Empty means that
+	// this node saves none. The command gets only the environment BackupEnv.
+	BackupCommand string
+	BackupEnv     []string
 	// Metrics is the address for metrics and health checks. Zero disables them.
 	Metrics metrics.Address
 	// DockerSockets are the sockets at which the node serves Docker's API.

@@ -1,5 +1,5 @@
-// Package subprocess runs an operator's program that prints a secret for the daemon, such as an unlock key or
-// the login for a registry.
+// Package subprocess runs a program for the daemon, such as an operator's command that prints an unlock key or
+// the login for a registry, or that stores a backup.
 //
 // The program gets only the given environment. It has a time limit, which ends its child processes as well,
 // and a limit for its output. The callers decode the output.
@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -34,8 +35,10 @@ type Program struct {
 	// Args contains the program, as a path or as a name in PATH, and its arguments.
 	Args []string
 	// Env is the environment. It is empty by default.
-	Env   []string
+	Env []string
+	// Stdin is the standard input, unless Input is set.
 	Stdin string
+	Input *os.File
 	// Timeout limits the time of the program and its child processes. Required.
 	Timeout time.Duration
 	// MaxOutput limits the standard output in bytes. A program that prints more is ended.
@@ -61,6 +64,9 @@ func Run(ctx context.Context, p Program) (Output, error) {
 		cmd.Env = []string{} // nil would pass the daemon's environment
 	}
 	cmd.Stdin = strings.NewReader(p.Stdin)
+	if p.Input != nil {
+		cmd.Stdin = p.Input
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	err := cmd.Run()

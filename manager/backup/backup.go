@@ -3,7 +3,10 @@
 //
 // It owns the format (docs/reference/disk-formats.md) and the consistency rules for the
 // objects of a state. Package seal encrypts and decrypts the stream, and internal/node
-// creates a cluster from it. The only I/O is on the given reader or writer.
+// creates a cluster from it.
+//
+// On the leader, a [Scheduler] finds a manager for each scheduled backup. That manager passes
+// the encrypted file to its [Command].
 //
 // Invariants: a backup contains one snapshot, so it is consistent during concurrent
 // writes; Read detects every changed byte; Read refuses unknown formats and skips

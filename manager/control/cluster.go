@@ -96,6 +96,9 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
 		}
+		if err := s.rescheduleBackups(tx.Snapshot, c, now(tx.Base())); err != nil {
+			return err
+		}
 		ensureDefaultTokens(c, workerToken, managerToken)
 		updateUnlockKey(c, unlock)
 		if len(msg.GetExternal()) > 0 {
@@ -170,6 +173,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	f.check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
 	f.labels("label", spec.GetLabels())
 	f.networkSettings(spec.GetNetworks())
+	f.backupSchedule(spec.GetBackup())
 	return f.invalidArgument("swarm")
 }
 

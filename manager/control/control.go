@@ -91,6 +91,8 @@ type Config struct {
 	// RecordUse records in the audit trail that a caller uses the objects in use. It returns when the
 	// record is there. Nil disables the methods that need it.
 	RecordUse func(ctx context.Context, caller rpc.Caller, use *logv1.AuditEvent) error
+	// CheckRecipients returns an error unless backups can be encrypted for the keys. If nil, only their form is checked.
+	CheckRecipients func(keys []string) error
 }
 
 func (c Config) check() error {

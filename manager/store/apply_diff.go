@@ -51,6 +51,9 @@ func (w *changeText) cluster(a, b *modelv1.Cluster) {
 	w.addIf(clusterspec.ContainerDefaults(old) != defaults && featurelevel.OfCluster(b) >= featurelevel.Third, "container defaults %d", defaults)
 	w.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
 	w.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
+	if featurelevel.OfCluster(b) >= featurelevel.Third {
+		w.backups(a, b)
+	}
 	w.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())
 	w.standingToken("manager", a.GetManagerToken(), b.GetManagerToken())
 	w.addIf(a.GetUnlockNumber() != b.GetUnlockNumber() && len(b.GetUnlockKey()) > 0, "unlock key %d", b.GetUnlockNumber())
@@ -59,6 +62,16 @@ func (w *changeText) cluster(a, b *modelv1.Cluster) {
 	w.addIf(a.GetDataKey().GetActive() != b.GetDataKey().GetActive(), "data key %d", b.GetDataKey().GetActive())
 	// This text is part of the state, so it must stay the same at feature level 1.
 	w.addIf(b.GetFeatureLevel() > max(a.GetFeatureLevel(), featurelevel.First), "feature level %d", b.GetFeatureLevel())
+}
+
+// backups describes a changed schedule for backups, and the result of an attempt.
+func (w *changeText) backups(a, b *modelv1.Cluster) {
+	every := clusterspec.BackupInterval(b)
+	w.addIf(every != clusterspec.BackupInterval(a) && every != 0, "backups every %v", every)
+	w.addIf(every != clusterspec.BackupInterval(a) && every == 0, "no scheduled backups")
+	w.addIf(!slices.Equal(a.GetSpec().GetBackup().GetRecipients(), b.GetSpec().GetBackup().GetRecipients()), "other recipients of backups")
+	w.addIf(a.GetBackups().GetSavedAt() != b.GetBackups().GetSavedAt(), "backup saved by %s", b.GetBackups().GetSavedBy())
+	w.addIf(a.GetBackups().GetFailures() < b.GetBackups().GetFailures(), "backup failed")
 }
 
 // encrypts reports whether the packets of networks are encrypted between hosts.

@@ -16,7 +16,7 @@ var actions = []string{
 	"ready", "unknown", "down", "clone", "clock", "promote", "demote", Leader, Reachable, Unreachable, // nodes
 	"update-paused", "update-completed", "rollback-started", "rollback-paused", "rollback-completed", // services
 	"run-started", "run-completed", "run-failed", "run-stopped", "run-timed-out", "run-skipped", // jobs
-	"token-rotated", "new-history", LossesDeferred, "root-rotation-start", "root-rotation-phase", "root-rotation-end",
+	"token-rotated", "backup-saved", "backup-failed", "new-history", LossesDeferred, "root-rotation-start", "root-rotation-phase", "root-rotation-end",
 	"condemn-start", "condemn-step", "condemn-end", ExternalFails, ExternalBack, // the swarm
 	"pending", "accept", "reject", "lapse", // nodes that wait for approval
 	"use", "used-up", "expire", "revoke", // join tokens

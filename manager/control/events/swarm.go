@@ -43,6 +43,17 @@ func (s *eventBuilder) swarm(old, c *modelv1.Cluster) {
 	}
 	s.root(old.GetRoot(), c.GetRoot())
 	s.condemnation(old.GetCondemnation(), c)
+	s.backups(old.GetBackups(), c.GetBackups())
+}
+
+// backups adds the result of a scheduled backup.
+func (s *eventBuilder) backups(was, is *modelv1.BackupStatus) {
+	if is.GetSavedAt() != was.GetSavedAt() {
+		s.add(s.swarmEntry(), "backup-saved", "", map[string]string{"node": is.GetSavedBy(), "bytes": decimal(is.GetSize())})
+	}
+	if is.GetFailures() > was.GetFailures() {
+		s.add(s.swarmEntry(), "backup-failed", is.GetFailure(), nil)
+	}
 }
 
 // condemnation adds the events of the recovery from a compromised manager.
@@ -128,6 +139,8 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	length("deadmanagerremoval", old.GetDeadManagerRemoval(), now.GetDeadManagerRemoval())
 	addChange(out, "witness", witnessMode(old), witnessMode(now))
 	length("tokenrotation", old.GetTokenRotation(), now.GetTokenRotation())
+	length("backupevery", old.GetBackup().GetEvery(), now.GetBackup().GetEvery())
+	addChange(out, "backuprecipients", strings.Join(old.GetBackup().GetRecipients(), " "), strings.Join(now.GetBackup().GetRecipients(), " "))
 	addChange(out, "standingtokens", onOff(!old.GetNoStandingTokens()), onOff(!now.GetNoStandingTokens()))
 	addChange(out, "taskhistory", strconv.FormatInt(old.GetTaskHistory(), 10), strconv.FormatInt(now.GetTaskHistory(), 10))
 	addChange(out, "snapshotinterval", decimal(old.GetSnapshotInterval()), decimal(now.GetSnapshotInterval()))

@@ -1,0 +1,111 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/subprocess"
+	"github.com/skep-project/skep/manager/backup/seal"
+	"github.com/skep-project/skep/manager/store"
+)
+
+const (
+	// CommandTimeout limits one run of a backup command. Then the command and its child processes are killed.
+	CommandTimeout = 5 * time.Minute
+	// maxCommandOutput limits the standard output of a backup command, in bytes. A command that prints more fails.
+	maxCommandOutput = 1 << 20
+)
+
+// A Command is the operator's program that stores scheduled backups outside the host.
+type Command struct {
+	// Line is a shell command. It gets the environment Env, and a name for the file in SKEP_BACKUP_NAME.
+	Line string
+	Env  []string
+	// Timeout limits one run.
+	Timeout time.Duration
+	// Log receives the last line of the command's error output. Errors do not contain it, because every viewer can read them.
+	Log *slog.Logger
+}
+
+// Save encrypts a backup of snap for the recipients of its schedule and writes it to the standard input of the command. It returns
+// the size of the file. The command starts only when the file is complete, so that an error here leaves no partial file there.
+func (c Command) Save(ctx context.Context, snap *store.Snapshot, about About) (size uint64, err error) {
+	file, err := encrypt(snap, about)
+	if err != nil {
+		return 0, err
+	}
+	cluster, err := id.FromBytes(snap.Cluster().GetId())
+	if err != nil {
+		return 0, fmt.Errorf("cluster: %w", err)
+	}
+	name := fmt.Sprintf("skep-%s-%s.backup", cluster.Short(), about.At.UTC().Format("20060102T150405Z"))
+	if output, err := c.run(ctx, name, file); err != nil {
+		if ctx.Err() == nil {
+			c.Log.LogAttrs(ctx, slog.LevelError, "the backup command failed; the leader tries again", slog.Any("err", err), slog.String("error_output", output))
+		}
+		return 0, fmt.Errorf("backup command: %w", err)
+	}
+	c.Log.LogAttrs(ctx, slog.LevelInfo, "scheduled backup saved", slog.String("name", name), slog.Int("bytes", len(file)))
+	return uint64(len(file)), nil
+}
+
+// encrypt returns the file of a scheduled backup.
+func encrypt(snap *store.Snapshot, about About) ([]byte, error) {
+	if snap.Cluster().GetFips() {
+		return nil, errors.New("the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved")
+	}
+	lock, err := seal.ToKeys(snap.Cluster().GetSpec().GetBackup().GetRecipients()...)
+	if err != nil {
+		return nil, err
+	}
+	var file bytes.Buffer
+	w, err := lock.Encrypt(&file)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := Write(w, snap, about); err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return file.Bytes(), nil
+}
+
+// run runs the command and returns the last line of its error output. A command that has not read the whole file fails.
+// A small file fits into the pipe, so only the bytes that are left there show that.
+func (c Command) run(ctx context.Context, name string, file []byte) (output string, err error) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return "", err
+	}
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer r.Close() //nolint:errcheck // the end of a pipe
+	writing.Go(func() {
+		_, _ = w.Write(file) // r stays open until it is empty
+		_ = w.Close()
+	})
+	out, err := subprocess.Run(ctx, subprocess.Program{
+		Args: []string{"/bin/sh", "-c", c.Line}, Env: append(slices.Clone(c.Env), "SKEP_BACKUP_NAME="+name),
+		Input: r, Timeout: c.Timeout, MaxOutput: maxCommandOutput,
+	})
+	left, readErr := io.Copy(io.Discard, r)
+	switch {
+	case err != nil:
+	case readErr != nil:
+		err = readErr
+	case left > 0:
+		err = fmt.Errorf("it has read only %d of %d bytes from its standard input", int64(len(file))-left, len(file))
+	}
+	return subprocess.LastLine(out.Stderr), err
+}
