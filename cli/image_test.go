@@ -1,6 +1,9 @@
 package cli_test
 
 import (
+	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -8,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/iostreams"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // withImages returns a swarm whose host has three images.
@@ -65,4 +69,39 @@ func TestImagePruneAsksForConfirmation(t *testing.T) {
 		}
 	}
 	check(t, clitest.Run(t, clitest.ThreeManagers(), "image", "prune"), 0, "", "no image to remove: all images of this host are needed")
+}
+
+func TestImageLoadSendsTheWholeArchiveToEachNode(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{0, 10, 64 << 10, 200_000} {
+		archive := strings.Repeat("0123456789", size)[:size]
+		file := filepath.Join(t.TempDir(), "app.tar")
+		if err := os.WriteFile(file, []byte(archive), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for args, nodes := range map[string]string{
+			file: "dev01 dev02 dev03 dev10", "-": "dev01 dev02 dev03 dev10", "--node dev10 -": "dev10", "--node dev02 --node dev10 " + file: "dev02 dev10",
+		} {
+			s := clitest.ThreeManagers().AddTokens() // with a node that waits for approval
+			r := clitest.RunIn(t, t.Context(), s, iostreams.Streams{In: strings.NewReader(archive)}, strings.Fields("image load "+args)...)
+			want, out := map[string]string{}, ""
+			for name := range strings.FieldsSeq(nodes) {
+				want[name], out = archive, out+name+": loaded app:1\n"
+			}
+			if r.Code != 0 || r.Out != out || !maps.Equal(s.Archives, want) {
+				t.Errorf("%s with %d bytes: exit %d, output %q, %d archives; want the whole archive on %s\n%s", args, size, r.Code, r.Out, len(s.Archives), nodes, r.Err)
+			}
+		}
+	}
+}
+
+func TestImageLoadNamesTheNodesWithoutTheImages(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.Nodes[1].Node.Status.State = modelv1.NodeState_NODE_STATE_DOWN
+	check(t, clitest.Run(t, s, "image", "load", "-"), 4, "dev03: loaded app:1\n", "load images on dev02: node dev02 is down", "1 of 4 nodes", "--node NODE")
+	check(t, clitest.Run(t, s, "image", "load", "--node", "dev02", "-"), 1, "", "node dev02 is down")
+	check(t, clitest.Run(t, s, "image", "load", "--node", "dev01", t.TempDir()), 1, "", "is a directory")
+	check(t, clitest.Run(t, s, "image", "load", "missing.tar"), 2, "", "open missing.tar")
+	check(t, clitest.Run(t, s, "image", "load"), 2, "", "want one FILE")
 }

@@ -16,7 +16,7 @@ var elsewhere = map[string]map[string]string{
 	"": {
 		"attach": followLogs, "build": buildImages, "builder": buildImages, "buildx": buildImages, "commit": buildImages, "compose": `"ctl stack deploy -c FILE STACK" runs a compose file`,
 		"create": createService, "diff": openShell, "history": listImages, "images": listImages, "import": buildImages, "inspect": `"ctl service inspect", "ctl node inspect" and others show details`,
-		"kill": stopTasks, "load": pullImages, "login": useLogin, "logout": useLogin, "logs": followLogs, "pause": stopTasks, "port": `"ctl service ls" shows the published ports`,
+		"kill": stopTasks, "load": `"ctl image load FILE" stores images on the nodes`, "login": useLogin, "logout": useLogin, "logs": followLogs, "pause": stopTasks, "port": `"ctl service ls" shows the published ports`,
 		"ps": listTasks, "pull": pullImages, "push": buildImages, "rename": `services keep their names: create another one with "ctl service create"`, "restart": restartTasks,
 		"rm": `"ctl service rm SERVICE" removes a service with its containers`, "rmi": pruneImages, "run": createService, "save": buildImages, "search": "search on the website of the registry",
 		"start": startTasks, "stop": stopTasks, "system": `"ctl info" shows this node, and "ctl image prune" and "ctl volume prune" free space`, "tag": buildImages, "unpause": startTasks,

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
@@ -72,7 +73,7 @@ func (s *Server) CopyTo(ctx context.Context, request []byte, stream Stream) erro
 	if err := stream.Send(&controlv1.CopyToResponse{}); err != nil {
 		return err
 	}
-	archive := &archiveReader{stream: stream}
+	archive := &archiveReader{stream: stream, part: &controlv1.CopyToRequest{}}
 	if err := root.Extract(archive, req.GetPath(), source, req.GetKeepOwner()); err != nil {
 		return copyError(err)
 	}
@@ -86,8 +87,14 @@ func (s *Server) CopyTo(ctx context.Context, request []byte, stream Stream) erro
 // end.
 type archiveReader struct {
 	stream Stream
-	data   []byte
-	ended  bool
+	// part receives each message.
+	part interface {
+		proto.Message
+		GetData() []byte
+		GetEnd() bool
+	}
+	data  []byte
+	ended bool
 }
 
 func (r *archiveReader) Read(p []byte) (int, error) {
@@ -95,13 +102,12 @@ func (r *archiveReader) Read(p []byte) (int, error) {
 		if r.ended {
 			return 0, io.EOF
 		}
-		m := &controlv1.CopyToRequest{}
-		if err := r.stream.Recv(m); errors.Is(err, io.EOF) {
+		if err := r.stream.Recv(r.part); errors.Is(err, io.EOF) {
 			return 0, io.ErrUnexpectedEOF
 		} else if err != nil {
 			return 0, err
 		}
-		r.data, r.ended = m.GetData(), m.GetEnd()
+		r.data, r.ended = r.part.GetData(), r.part.GetEnd()
 	}
 	n := copy(p, r.data)
 	r.data = r.data[n:]

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
 // MountFiles mounts the secrets and configs of a task on the host, as its start does. It returns the
@@ -21,3 +22,9 @@ func (r *Runtime) FreeDiskSpace(ctx context.Context, usage func(context.Context)
 
 // SetStartTimeout changes the time limit for the start of an additional process.
 func (r *Runtime) SetStartTimeout(d time.Duration) { r.startTimeout = d }
+
+// RemoveImageForTest removes one image, and all data that no other image needs.
+func (r *Runtime) RemoveImageForTest(ctx context.Context, name string) error {
+	_, err := r.removeImage(ctx, &localv1.Image{Name: name})
+	return err
+}

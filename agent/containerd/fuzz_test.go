@@ -112,3 +112,20 @@ func FuzzImageHealth(f *testing.F) {
 		}
 	})
 }
+
+// FuzzArchiveIndex checks that no archive gives an image the name of another digest.
+func FuzzArchiveIndex(f *testing.F) {
+	f.Add([]byte(`{"manifests":[{"digest":"sha256:1","annotations":{"io.containerd.image.name":"app"}}]}`))
+	f.Add([]byte(`{"manifests":[{"platform":{"os":"linux"},"annotations":{"org.opencontainers.image.ref.name":"a@sha256:` + strings.Repeat("1", 64) + `"}}]}`))
+	f.Fuzz(func(t *testing.T, index []byte) {
+		found, err := namedImages(index)
+		if err == nil && len(found) == 0 {
+			t.Error("got neither an image nor an error")
+		}
+		for _, img := range found {
+			if _, digest, pinned := strings.Cut(img.Name, "@"); pinned && digest != img.Target.Digest.String() {
+				t.Errorf("image %s has the digest %s", img.Name, img.Target.Digest)
+			}
+		}
+	})
+}

@@ -85,6 +85,8 @@ type Swarm struct {
 	NetworkCheck *localv1.CheckNetworkResponse
 	// Images lists the images on the host. Prune removes those that no task uses.
 	Images []*localv1.Image
+	// Archives contains the last archive of images that each node has loaded, by host name.
+	Archives map[string]string
 	// Program is the program that Exec runs. It sends its own end.
 	Program func(start *controlv1.ExecStart, client ProgramStream) error
 	// ContainerRoot is the root directory of every container, for copies.

@@ -49,6 +49,7 @@ func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_COPY_FROM:      accessHandler(server.CopyFrom),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_TO:        accessHandler(server.CopyTo),
 		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(l.saveBackup),
+		dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:     accessHandler(server.LoadImage),
 	}
 }
 

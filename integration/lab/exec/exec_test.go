@@ -28,6 +28,7 @@ func TestUsersLookIntoRunningTasks(t *testing.T) {
 	t.Run("programs", func(*testing.T) { programs(s) })
 	t.Run("files", func(*testing.T) { files(s) })
 	t.Run("usage", func(*testing.T) { usage(s) })
+	t.Run("loaded images", func(*testing.T) { loadedImages(s) })
 	t.Run("permissions", func(*testing.T) { permissions(s) })
 	t.Run("nothing is left", func(*testing.T) { nothingLeft(s) })
 }
@@ -63,6 +64,21 @@ func files(s *fixture.Stage) {
 func usage(s *fixture.Stage) {
 	s.Must("m2", `ctl top web.1`, "CMD", "sleep 1d")
 	s.Must("m2", `ctl stats --no-stream web`, "web.1", "w1", "KiB / ")
+}
+
+// saveImage writes what "docker save own:1" would to /tmp/own.tgz: an image with the files of a task, which no registry has.
+const saveImage = `mkdir /tmp/own && cd /tmp/own && ctl cp web.1:/bin - >layer.tar &&
+	arch=$(ctl version --format '{{.Client.Arch}}') sum=$(sha256sum layer.tar | cut -c-64) &&
+	echo '{"os":"linux","architecture":"'$arch'","config":{"Env":["FROM=archive"]},"rootfs":{"type":"layers","diff_ids":["sha256:'$sum'"]}}' >config.json &&
+	echo '[{"Config":"config.json","RepoTags":["own:1"],"Layers":["layer.tar"]}]' >manifest.json && tar czf /tmp/own.tgz *`
+
+func loadedImages(s *fixture.Stage) {
+	s.Must("m2", saveImage)
+	s.MustExit("m2", `head -c 100000 /tmp/own.tgz | ctl image load --node w1 -`, 1, "load images on w1: read the archive of images")
+	s.Must("m2", `cat /tmp/own.tgz | ctl image load -`, "m1: loaded own:1\nm2: loaded own:1\nw1: loaded own:1\n")
+	s.Must("m2", `ctl service create -q --name own --constraint node.hostname==w1 --no-resolve-image --update-monitor 0s --stop-grace-period 1s own:1 /bin/sleep 1d`)
+	s.Must("m2", `ctl exec own.1 /bin/sh -c 'echo $FROM' && ctl service rm own`, "archive")
+	s.Until("m1", `ctl audit ls --action LoadImage`, "node w1 (asked to load images)")
 }
 
 func permissions(s *fixture.Stage) {

@@ -1,0 +1,184 @@
+package containerd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/content"
+	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/images/archive"
+	"github.com/containerd/containerd/v2/pkg/archive/compression"
+	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
+	"github.com/distribution/reference"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-project/skep/agent/exec"
+)
+
+// maxIndexBytes limits the list of the images in an archive. An archive with a longer one is refused.
+const maxIndexBytes = 1 << 20
+
+// LoadImages stores and unpacks the images of a tar archive in the format of OCI or of "docker save", which may be compressed. It
+// replaces images with the same names, but none unless all can run on this host. The automatic cleanup keeps loaded images,
+// because no registry may have them.
+func (r *Runtime) LoadImages(ctx context.Context, file io.Reader) ([]exec.LoadedImage, error) {
+	unlock, err := r.locks.Lock(ctx, "load images") // containerd names unfinished files after their paths in the archive
+	if err != nil {
+		return nil, err
+	}
+	defer unlock()
+	ctx, release, err := r.lease(r.withNamespace(ctx))
+	if err != nil {
+		return nil, r.wrapError("load images", err)
+	}
+	defer release()
+	found, err := r.importArchive(ctx, file)
+	if err != nil {
+		return nil, fmt.Errorf("read the archive of images: %w", err)
+	}
+	for _, img := range found {
+		if err := r.unpackLoaded(ctx, img); err != nil {
+			return nil, err
+		}
+	}
+	var loaded []exec.LoadedImage
+	for _, img := range found {
+		if err := r.nameLoaded(ctx, img); err != nil {
+			return nil, imageError(img.Name, err)
+		}
+		r.cfg.Log.InfoContext(ctx, "image loaded", slog.String("image", img.Name), slog.String("digest", img.Target.Digest.String()))
+		loaded = append(loaded, exec.LoadedImage{Name: img.Name, Digest: img.Target.Digest.String()})
+	}
+	return loaded, nil
+}
+
+// importArchive stores the files of an archive, and returns its images without storing their names.
+func (r *Runtime) importArchive(ctx context.Context, file io.Reader) ([]images.Image, error) {
+	store := r.client.ContentStore()
+	if err := abortImports(ctx, store); err != nil {
+		return nil, err
+	}
+	plain, err := compression.DecompressStream(file)
+	if err != nil {
+		return nil, err
+	}
+	defer plain.Close() //nolint:errcheck // it was only read
+	list, err := archive.ImportIndex(ctx, store, plain)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := io.Copy(io.Discard, plain); err != nil { // zeros and a checksum follow the last file
+		return nil, err
+	}
+	if list.Size > maxIndexBytes {
+		return nil, fmt.Errorf("its index has %d bytes: at most %d", list.Size, maxIndexBytes)
+	}
+	text, err := content.ReadBlob(ctx, store, list)
+	if err != nil {
+		return nil, err
+	}
+	return namedImages(text)
+}
+
+// abortImports deletes the unfinished files of an interrupted load. containerd would continue them with the bytes of another archive.
+func abortImports(ctx context.Context, store content.Store) error {
+	unfinished, err := store.ListStatuses(ctx)
+	if err != nil {
+		return err
+	}
+	for _, s := range unfinished {
+		if strings.HasPrefix(s.Ref, "tar-") {
+			err = errors.Join(err, ignoreNotFound(store.Abort(ctx, s.Ref)))
+		}
+	}
+	return err
+}
+
+// namedImages returns the images in the index of an archive that have a name, spelled as services spell it. Of several with one
+// name, it prefers the one for this host.
+func namedImages(index []byte) (found []images.Image, err error) {
+	var list ocispec.Index
+	if err := json.Unmarshal(index, &list); err != nil {
+		return nil, fmt.Errorf("its index: %w", err)
+	}
+	for _, m := range list.Manifests {
+		text := m.Annotations[images.AnnotationImageName]
+		if ref := m.Annotations[ocispec.AnnotationRefName]; text == "" && strings.ContainsAny(ref, "/:") { // else it is only a tag
+			text = ref
+		}
+		if text == "" {
+			continue
+		}
+		name, err := reference.ParseNormalizedNamed(text)
+		if err != nil {
+			return nil, fmt.Errorf("image %.200q: %w", text, err)
+		}
+		img := images.Image{Name: reference.TagNameOnly(name).String(), Target: m}
+		if pinned, is := name.(reference.Digested); is && pinned.Digest() != m.Digest {
+			return nil, fmt.Errorf("image %s has the digest %.100s", img.Name, m.Digest)
+		}
+		switch at := slices.IndexFunc(found, func(o images.Image) bool { return o.Name == img.Name }); {
+		case at < 0:
+			found = append(found, img)
+		case m.Platform != nil && platforms.Default().Match(*m.Platform):
+			found[at] = img
+		}
+	}
+	if len(found) == 0 {
+		return nil, errors.New("no image in it has a name: save the image by its name, such as app:1, and not by its id")
+	}
+	return found, nil
+}
+
+// unpackLoaded returns an error unless the archive had all parts of an image for this host. It links them, so that containerd keeps
+// them with the image.
+func (r *Runtime) unpackLoaded(ctx context.Context, rec images.Image) error {
+	store, platform := r.client.ContentStore(), platforms.Default()
+	img := client.NewImageWithPlatform(r.client, rec, platform)
+	if p := rec.Target.Platform; p != nil && p.Architecture != "" && !platform.Match(*p) {
+		return fmt.Errorf("image %s is for %s, this node runs %s", shortReference(rec.Name), platforms.Format(*p), platforms.DefaultString())
+	}
+	available, _, _, missing, err := images.Check(ctx, store, rec.Target, platform)
+	if err != nil {
+		return imageError(rec.Name, err)
+	}
+	if !available || len(missing) > 0 {
+		return fmt.Errorf("image %s: the archive lacks parts of it for %s", shortReference(rec.Name), platforms.DefaultString())
+	}
+	if err := checkPlatform(ctx, img); err != nil {
+		return err
+	}
+	link := images.SetChildrenLabels(store, images.LimitManifests(images.FilterPlatforms(images.ChildrenHandler(store), platform), platform, 1))
+	if err := images.Walk(ctx, link, rec.Target); err != nil {
+		return imageError(rec.Name, err)
+	}
+	snapshotter, err := r.snapshotter(ctx)
+	if err != nil {
+		return err
+	}
+	if err := img.Unpack(ctx, snapshotter, syncLayers); err != nil {
+		return imageError(rec.Name, err)
+	}
+	return nil
+}
+
+// nameLoaded stores the name of an image. A previous image with this name loses its labels.
+func (r *Runtime) nameLoaded(ctx context.Context, img images.Image) error {
+	release, err := r.images.use(ctx, img.Name)
+	if err != nil {
+		return err
+	}
+	defer release()
+	if _, err = r.client.ImageService().Create(ctx, img); errdefs.IsAlreadyExists(err) {
+		_, err = r.client.ImageService().Update(ctx, img)
+	}
+	return err
+}

@@ -1,0 +1,189 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/urfave/cli/v2"
+	"google.golang.org/grpc"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxPart is the most data in one message, in bytes.
+const maxPart = 64 << 10
+
+func load(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:      "load",
+		Usage:     "store the images of an archive on nodes, for swarms without a registry",
+		ArgsUsage: "FILE|-",
+		Description: "FILE is a tar archive from \"docker save\", \"podman save\" or in the format of OCI. It may be compressed with gzip or zstd. " +
+			"The command sends it to one node after the other. Create services of these images with --no-resolve-image. " +
+			"The exit code is 4 if only some of the nodes have the images.",
+		Flags: []cli.Flag{
+			&cli.StringSliceFlag{Name: "node", Usage: "load the images only on `NODE` (default: all nodes)"},
+			conn.TimeoutFlag(conn.AnswerTimeout),
+		},
+		Before: func(c *cli.Context) error {
+			if c.NArg() != 1 {
+				return iostreams.WithHint(iostreams.UsageError("image load: want one FILE, or - for standard input"), "docker save app:1 | ctl image load -")
+			}
+			return nil
+		},
+		Action: conn.Streaming(s, func(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Duration) error {
+			in := s.In
+			if path := c.Args().First(); path != "-" {
+				f, err := os.Open(path)
+				if err != nil {
+					return iostreams.UsageError("image load: %v", err)
+				}
+				defer f.Close()
+				in = f
+			}
+			l := loader{api: api, limit: limit}
+			nodes, err := l.nodes(ctx, c.StringSlice("node"))
+			if err != nil {
+				return err
+			}
+			return l.loadAll(ctx, nodes, in)
+		}),
+	}
+}
+
+// A loader sends an archive to nodes. limit applies to each answer of a manager, and not to the transfer.
+type loader struct {
+	api   *conn.Conn
+	limit time.Duration
+}
+
+// A target is a node that gets the images.
+type target struct{ ref, name string }
+
+// nodes returns the named nodes, or all accepted ones.
+func (l loader) nodes(ctx context.Context, named []string) (out []target, err error) {
+	for _, ref := range named {
+		out = append(out, target{ref, ref})
+	}
+	if len(out) > 0 {
+		return out, nil
+	}
+	ctx, stop := context.WithTimeout(ctx, l.limit)
+	defer stop()
+	all, _, err := conn.ListNodes(ctx, l.api, nil)
+	formatter.SortNodes(all)
+	for _, v := range all {
+		if n := v.GetNode(); n.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING {
+			out = append(out, target{formatter.ID(n.GetId()), formatter.NodeName(n)})
+		}
+	}
+	return out, err
+}
+
+// loadAll continues after an error of a node.
+func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error {
+	archive, done, err := repeatable(in, len(nodes))
+	if err != nil {
+		return fmt.Errorf("image load: %w", err)
+	}
+	defer done()
+	var errs []error
+	for _, n := range nodes {
+		loaded, err := l.load(ctx, n.ref, archive())
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if errdefs.IsNotImplemented(err) {
+			err = iostreams.WithHint(err, "upgrade the managers and the node")
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("load images on %s: %w", n.name, err))
+		}
+		for _, img := range loaded {
+			if err := l.api.Streams().Println("%s: loaded %s", n.name, formatter.Image(img.GetName(), true)); err != nil {
+				return err
+			}
+		}
+	}
+	if len(errs) > 0 && len(errs) < len(nodes) {
+		errs = append(errs, &iostreams.Error{
+			Code: iostreams.ExitPartial, Err: fmt.Errorf("%d of %d nodes have not loaded the images", len(errs), len(nodes)),
+			Hint: "repeat the command for them with --node NODE",
+		})
+	}
+	return errors.Join(errs...)
+}
+
+// repeatable returns a function that reads in from its beginning, up to the given number of times. It copies a pipe
+// to a temporary file if that is necessary.
+func repeatable(in io.Reader, times int) (archive func() io.Reader, done func(), err error) {
+	if times <= 1 {
+		return func() io.Reader { return in }, func() {}, nil
+	}
+	if f, is := in.(*os.File); is {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			return func() io.Reader { return io.NewSectionReader(f, 0, info.Size()) }, func() {}, nil
+		}
+	}
+	f, err := os.CreateTemp("", "ctl-images")
+	if err != nil {
+		return nil, nil, err
+	}
+	_ = os.Remove(f.Name()) // so the file ends with the process, in any case
+	size, err := io.Copy(f, in)
+	if err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	return func() io.Reader { return io.NewSectionReader(f, 0, size) }, func() { _ = f.Close() }, nil
+}
+
+type loadStream = grpc.BidiStreamingClient[controlv1.LoadImageRequest, controlv1.LoadImageResponse]
+
+// load sends the archive to one node.
+func (l loader) load(ctx context.Context, node string, archive io.Reader) ([]*controlv1.LoadedImage, error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	stream, err := conn.Open(ctx, l.api, l.limit, func(ctx context.Context, api controlv1.ControlClient) (loadStream, error) {
+		stream, err := api.LoadImage(ctx)
+		if err != nil {
+			return nil, err
+		}
+		_ = stream.Send(&controlv1.LoadImageRequest{Start: &controlv1.LoadImageStart{Ref: node}}) // Recv returns the reason of an error
+		_, err = stream.Recv()
+		return stream, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := send(stream, archive); err != nil {
+		return nil, err
+	}
+	resp, err := stream.Recv()
+	if err == nil && len(resp.GetImages()) == 0 || errors.Is(err, io.EOF) {
+		err = errors.New("the node did not confirm the images")
+	}
+	return resp.GetImages(), err
+}
+
+// send sends an archive. It returns only the errors of archive: for those of the stream, Recv returns the reason.
+func send(stream loadStream, archive io.Reader) error {
+	for {
+		data, err := io.ReadAll(io.LimitReader(archive, maxPart))
+		if err != nil {
+			return err
+		}
+		end := len(data) < maxPart
+		if sent := stream.Send(&controlv1.LoadImageRequest{Data: data, End: end}) == nil; end || !sent {
+			return nil
+		}
+	}
+}

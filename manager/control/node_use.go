@@ -1,0 +1,50 @@
+package control
+
+import (
+	"context"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/featurelevel"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+)
+
+// LoadImage passes the client's archive of images to a node.
+func (s *Server) LoadImage(client grpc.BidiStreamingServer[controlv1.LoadImageRequest, controlv1.LoadImageResponse]) error {
+	first, err := client.Recv()
+	if err != nil {
+		return err
+	}
+	start := first.GetStart()
+	node, err := s.useNode(client.Context(), dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE, start, start.GetRef(), "asked to load images")
+	if err != nil {
+		return err
+	}
+	defer node.Close()
+	go forward(client.Recv, node) // ends with the client's stream
+	return forwardBack(node, client.Send)
+}
+
+// useNode records the use of a node in the audit trail, and opens a stream to it.
+func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref, use string) (NodeStream, error) {
+	snap := s.snapshot()
+	if has := snap.FeatureLevel(); has < featurelevel.Second {
+		return nil, refuseLevel("streams to nodes need", featurelevel.Second, has)
+	}
+	if s.cfg.OpenNode == nil {
+		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
+	}
+	n, err := s.liveNode(ctx, snap, ref)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.recordUse(ctx, snap, &logv1.AuditObject{Kind: "node", Id: n.GetId(), Name: nodeName(n), Became: use}); err != nil {
+		return nil, err
+	}
+	return s.cfg.OpenNode(ctx, idOf(n.GetId()), kind, req)
+}
