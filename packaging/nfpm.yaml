@@ -39,6 +39,15 @@ contents:
     type: config|noreplace
     expand: true
     file_info: {mode: 0640}
+  - dst: /usr/share/skep
+    type: dir
+    file_info: {mode: 0755}
+  - src: packaging/alerts.yml
+    dst: /usr/share/skep/alerts.yml
+    file_info: {mode: 0644}
+  - src: packaging/dashboard.json
+    dst: /usr/share/skep/dashboard.json
+    file_info: {mode: 0644}
   - dst: /var/lib/skep
     type: dir
     file_info: {mode: 0700}

@@ -17,4 +17,12 @@ var (
 	//
 	//go:embed deb/prerm
 	StopScript string
+	// Alerts contains the alerting rules for Prometheus.
+	//
+	//go:embed alerts.yml
+	Alerts string
+	// Dashboard is the dashboard for Grafana.
+	//
+	//go:embed dashboard.json
+	Dashboard string
 )

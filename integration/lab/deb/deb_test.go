@@ -126,6 +126,7 @@ func checkPrograms(s *fixture.Stage) {
 	s.Must("d1", "zcat /usr/share/man/man8/ctl-daemon.8.gz | mandoc -T ascii | col -b", "--state-dir", version)
 	s.Must("d1", "zcat /usr/share/man/man1/ctl-service-create.1.gz | mandoc -T ascii | col -b", "--replicas")
 	s.Must("d1", "zcat /usr/share/doc/skep/changelog.gz", "# Changelog")
+	s.Must("d1", "ctl metrics alerts | cmp - /usr/share/skep/alerts.yml && ctl metrics dashboard | cmp - /usr/share/skep/dashboard.json")
 	s.Must("d1", "zcat /usr/share/doc/skep/changelog.Debian.gz", "skep (")
 	s.Must("d1", `bash -c '. /usr/share/bash-completion/completions/ctl; complete -p ctl'`, "-F _ctl ctl")
 	s.Must("d1", `HOME=/tmp zsh -fc 'autoload -Uz compinit; compinit -u -D; autoload +X _ctl; print $_comps[ctl]; whence -w _ctl'`, "_ctl\n_ctl: function\n")
