@@ -40,6 +40,7 @@ import (
 	"github.com/skep-project/skep/cli/service"
 	"github.com/skep-project/skep/cli/stack"
 	"github.com/skep-project/skep/cli/stats"
+	"github.com/skep-project/skep/cli/support"
 	"github.com/skep-project/skep/cli/swarm"
 	"github.com/skep-project/skep/cli/top"
 	"github.com/skep-project/skep/cli/ui"
@@ -93,7 +94,7 @@ func newApp(s *iostreams.Streams) *cli.App {
 		Action:      rootAction(s),
 		HideHelp:    true, // every command has its own help flag, because the library modifies its shared one
 		HideVersion: true,
-		Commands: []*cli.Command{swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s), exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), metrics.Command(s), ui.Command(s), container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s), daemon.Command(s), daemon.DNSServerCommand(s), daemon.TunnelCommand(s), daemon.LogWriterCommand(s),
+		Commands: []*cli.Command{swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s), exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s), container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s), daemon.Command(s), daemon.DNSServerCommand(s), daemon.TunnelCommand(s), daemon.LogWriterCommand(s),
 			install.Command(s, func() *cli.App { return newApp(s) }), install.UninstallCommand(s), machine.Command(s), lab.Command(s),
 			completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) })},
 		Reader:                    s.In,

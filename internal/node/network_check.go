@@ -50,6 +50,7 @@ func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_COPY_TO:        accessHandler(server.CopyTo),
 		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(l.saveBackup),
 		dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:     accessHandler(server.LoadImage),
+		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    l.readReport,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
@@ -28,6 +29,19 @@ func (s *Server) LoadImage(client grpc.BidiStreamingServer[controlv1.LoadImageRe
 	defer node.Close()
 	go forward(client.Recv, node) // ends with the client's stream
 	return forwardBack(node, client.Send)
+}
+
+// ReadNodeReport sends the part of a node for a support file to the client.
+func (s *Server) ReadNodeReport(msg *controlv1.ReadNodeReportRequest, client grpc.ServerStreamingServer[controlv1.ReadNodeReportResponse]) error {
+	req := &localv1.ReadReportRequest{Since: msg.GetReport().GetSince()}
+	node, err := s.useNode(client.Context(), dispatchv1.StreamKind_STREAM_KIND_READ_REPORT, req, msg.GetRef(), "asked for its report")
+	if err != nil {
+		return err
+	}
+	defer node.Close()
+	return forwardBack(node, func(m *localv1.ReadReportResponse) error {
+		return client.Send(&controlv1.ReadNodeReportResponse{Report: m})
+	})
 }
 
 // useNode records the use of a node in the audit trail, and opens a stream to it.

@@ -23,6 +23,10 @@ func (loadClient) Recv() (*controlv1.LoadImageRequest, error) {
 	return &controlv1.LoadImageRequest{Start: &controlv1.LoadImageStart{Ref: "dev02"}}, nil
 }
 
+type reportClient struct{ copyClient }
+
+func (reportClient) Send(*controlv1.ReadNodeReportResponse) error { return nil }
+
 func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
@@ -38,6 +42,9 @@ func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 	}
 	for want, use := range map[string]func() error{
 		"dev02 asked to load images": func() error { return w.LoadImage(loadClient{copyClient{ctx: w.ctx()}}) },
+		"dev02 asked for its report": func() error {
+			return w.ReadNodeReport(&controlv1.ReadNodeReportRequest{Ref: "dev02"}, reportClient{copyClient{ctx: w.ctx()}})
+		},
 	} {
 		if err := use(); !errdefs.IsUnavailable(err) || recorded != want {
 			t.Errorf("got %v after the record %q, want the error of the record %q", err, recorded, want)

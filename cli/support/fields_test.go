@@ -1,0 +1,89 @@
+package support
+
+import (
+	"encoding/json"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/skep-project/skep/internal/node/report"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// plant writes a secret into each text of m and of its messages, except into names and ids. It records the fields in seen.
+func plant(m protoreflect.Message, seen map[string]bool) {
+	for i := range m.Descriptor().Fields().Len() {
+		f := m.Descriptor().Fields().Get(i)
+		seen[fieldName(f)] = true
+		secret := protoreflect.ValueOfString("planted")
+		switch {
+		case slices.Contains(nameFields, fieldName(f)), slices.Contains(idFields, fieldName(f)):
+			continue
+		case slices.Contains(textFields, fieldName(f)):
+			secret = protoreflect.ValueOfString("failed with password=planted and h0ney-planted")
+		case f.Kind() == protoreflect.BytesKind:
+			secret = protoreflect.ValueOfBytes([]byte("planted-16-bytes"))
+		}
+		switch {
+		case f.IsMap() && f.MapValue().Kind() == protoreflect.StringKind && f.MapKey().Kind() == protoreflect.StringKind:
+			m.Mutable(f).Map().Set(protoreflect.ValueOfString("label.name.old").MapKey(), secret)
+		case f.IsMap():
+		case f.Kind() == protoreflect.MessageKind && f.IsList():
+			plant(m.Mutable(f).List().AppendMutable().Message(), seen)
+		case f.Kind() == protoreflect.MessageKind:
+			plant(m.Mutable(f).Message(), seen)
+		case f.Kind() != protoreflect.StringKind && f.Kind() != protoreflect.BytesKind:
+		case f.IsList():
+			m.Mutable(f).List().Append(secret)
+		default:
+			m.Set(f, secret)
+		}
+	}
+}
+
+func TestOnlyListedFieldsEnter(t *testing.T) {
+	t.Parallel()
+	seen, mask := map[string]bool{}, &report.Mask{}
+	mask.Add("h0ney-planted")
+	for _, m := range []proto.Message{
+		&controlv1.GetClusterResponse{}, &controlv1.NodeView{}, &controlv1.ServiceView{}, &controlv1.TaskView{}, &modelv1.Network{},
+		&controlv1.ExplainResponse{}, &controlv1.WatchEventsResponse{}, &localv1.InfoResponse{},
+	} {
+		plant(m.ProtoReflect(), seen)
+		text, err := json.Marshal(listed(m.ProtoReflect(), mask))
+		if err != nil || strings.Contains(string(text), "planted") || strings.Contains(string(text), "cGxhbnRl") || !strings.Contains(string(text), report.Masked) {
+			t.Errorf("%T: %s, %v; want marks in place of all secrets", m, text, err)
+		}
+	}
+	for _, name := range slices.Concat(idFields, nameFields, textFields) {
+		if !seen[name] {
+			t.Errorf("the listed field %s is in no message of the file", name)
+		}
+	}
+}
+
+func TestANodeCannotNameTheFilesOfItsReport(t *testing.T) {
+	t.Parallel()
+	parts := []*localv1.ReadReportResponse{{Name: "../../.profile", Data: []byte("x")}, {Name: report.Journal, Data: []byte("pass")}, {Name: report.Journal, Data: []byte("word=planted")}}
+	b := &bundle{}
+	err := b.addReport(unsafeInPath.ReplaceAllString("../a b", "_"), func() (m *localv1.ReadReportResponse, err error) {
+		if len(parts) == 0 {
+			return nil, io.EOF
+		}
+		m, parts = parts[0], parts[1:]
+		return m, nil
+	})
+	if err != nil || len(b.files) != len(reportFiles) || b.files[0] != (file{"_._a_b/journal.txt", "password=***"}) {
+		t.Errorf("got %q, %v; want the usual files, with a masked journal", b.files, err)
+	}
+	endless := &localv1.ReadReportResponse{Name: report.Journal, Data: make([]byte, 1<<20)}
+	if err := b.addReport("n", func() (*localv1.ReadReportResponse, error) { return endless, nil }); err == nil {
+		t.Error("an endless report was accepted")
+	}
+}

@@ -1,0 +1,165 @@
+package report
+
+import (
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Masked replaces a text that may be secret.
+const Masked = "***"
+
+const (
+	// minValue is the length of the shortest value that a Mask finds in a text, in bytes. Shorter ones, such as "true" and "8080",
+	// would hide much and protect little.
+	minValue = 6
+	// minWord is the length from which a word of a value counts although it has only lower-case letters.
+	minWord = 12
+)
+
+// secretName matches the names of settings whose values are secret.
+const secretName = `(?i:passw|passphrase|pwd|secret|token|credential|authorization|(?:api|access|private|auth)[-_]?key)[\w.-]*`
+
+// quotedOrWord matches a value. Its quotes can be escaped, because logs quote errors.
+const quotedOrWord = `(\\"(?:[^\n\\]|\\[^"\n])*\\"|"(?:[^"\n\\]|\\.)*"|'[^'\n]*'|\S+)`
+
+// shapes find secrets by their form or by the words before them. The first group is the secret.
+var shapes = []*regexp.Regexp{
+	regexp.MustCompile(`(?i)(?:SWMTKN|SKEPKEY|AGE-SECRET-KEY)-([\w-]+)`),
+	regexp.MustCompile(`(?s)PRIVATE KEY-----(.*?(?:PRIVATE KEY-----|\z))`),
+	regexp.MustCompile(`://([^\s"]*)@`),
+	regexp.MustCompile(`://[^\s"?]*\?([^\s"]+)`),
+	regexp.MustCompile(`(?i)\b(?:bearer|basic) +(\S+)`),
+	regexp.MustCompile(secretName + `\\?["']? *[=:] *` + quotedOrWord),
+	regexp.MustCompile(`--[\w-]*` + secretName + ` +` + quotedOrWord),
+	// The output of health checks and of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
+	regexp.MustCompile(`(?:unhealthy: |error output |error_output\W|credential helper \S+ for registry \S+ |unexpected argument )(.+)`),
+}
+
+// longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.
+var longWord = regexp.MustCompile(`[A-Za-z0-9+/_-]{24,}`)
+
+// A Mask replaces secrets in texts: those with a known form, and the values that were added to it. The zero Mask has no values.
+type Mask struct {
+	// values are indexed by their first minValue bytes.
+	values map[string][]string
+	public map[string]bool
+}
+
+// Add adds values that may be secret. It also adds their parts, such as the password in a URL, and their escaped forms.
+func (m *Mask) Add(values ...string) {
+	for _, v := range values {
+		m.add(v)
+		for part := range strings.FieldsFuncSeq(v, isSeparator) {
+			if len(part) >= minWord || strings.ContainsFunc(part, func(r rune) bool { return !unicode.IsLower(r) }) {
+				m.add(part)
+			}
+		}
+	}
+}
+
+func isSeparator(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"'=:@;,&?/\`, r) }
+
+func (m *Mask) add(value string) {
+	if _, err := netip.ParseAddr(value); err == nil || len(value) < minValue { // a report is useless without addresses
+		return
+	}
+	if m.values == nil {
+		m.values = map[string][]string{}
+	}
+	quoted := strconv.Quote(value)
+	for _, form := range []string{value, quoted[1 : len(quoted)-1], url.QueryEscape(value)} {
+		if start := form[:minValue]; !slices.Contains(m.values[start], form) {
+			m.values[start] = append(m.values[start], form)
+		}
+	}
+}
+
+// AddVariables adds the values of variables in the form NAME=VALUE.
+func (m *Mask) AddVariables(variables ...string) {
+	for _, v := range variables {
+		_, value, _ := strings.Cut(v, "=")
+		m.Add(value)
+	}
+}
+
+// AddLabels adds the values of labels, except those that name the stack and the image of a service.
+func (m *Mask) AddLabels(labels map[string]string) {
+	for key, value := range labels {
+		if key != "com.docker.stack.namespace" && key != "com.docker.stack.image" {
+			m.Add(value)
+		}
+	}
+}
+
+// AddTemplate adds the variables, arguments, labels and options of volumes in a template.
+func (m *Mask) AddTemplate(t *modelv1.TaskTemplate) {
+	c := t.GetContainer()
+	m.AddVariables(c.GetEnv()...)
+	m.Add(slices.Concat(c.GetCommand(), c.GetArgs(), c.GetHealth().GetTest())...)
+	m.AddLabels(c.GetLabels())
+	for _, mount := range c.GetMounts() {
+		m.AddLabels(mount.GetVolumeLabels())
+		m.AddLabels(mount.GetVolumeOptions())
+	}
+}
+
+// Keep names texts that are public, such as the names of services. The Mask does not replace a value that equals one of them,
+// because the gap would show the value.
+func (m *Mask) Keep(names ...string) {
+	if m.public == nil {
+		m.public = map[string]bool{}
+	}
+	for _, name := range names {
+		m.public[name] = true
+	}
+}
+
+// Apply returns text without secrets. It searches all of them in the original, so that one replacement cannot hide the
+// words by which another secret is found.
+func (m *Mask) Apply(text string) string {
+	hidden := make([]bool, len(text))
+	hide := func(from, to int) {
+		for i := from; i < to; i++ {
+			hidden[i] = true
+		}
+	}
+	for _, shape := range shapes {
+		for _, at := range shape.FindAllStringSubmatchIndex(text, -1) {
+			hide(at[2], at[3])
+		}
+	}
+	for _, at := range longWord.FindAllStringIndex(text, -1) {
+		if w := text[at[0]:at[1]]; w != strings.ToLower(w) && w != strings.ToUpper(w) && strings.ContainsAny(w, "0123456789") {
+			hide(at[0], at[1])
+		}
+	}
+	for i := 0; len(m.values) > 0 && i+minValue <= len(text); i++ {
+		for _, v := range m.values[text[i:i+minValue]] {
+			if strings.HasPrefix(text[i:], v) && !m.public[v] {
+				hide(i, i+len(v))
+			}
+		}
+	}
+	return replaceHidden(text, hidden)
+}
+
+// replaceHidden replaces each run of hidden bytes with Masked.
+func replaceHidden(text string, hidden []bool) string {
+	var out strings.Builder
+	for i := range len(text) {
+		switch {
+		case !hidden[i]:
+			out.WriteByte(text[i])
+		case i == 0 || !hidden[i-1]:
+			out.WriteString(Masked)
+		}
+	}
+	return out.String()
+}

@@ -1,0 +1,94 @@
+package report
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestSecretsWithAKnownFormAreMasked(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"join with SWMTKN-1-abc-def now":                                        "join with SWMTKN-*** now",
+		"skepkey-1-abcd, AGE-SECRET-KEY-1ABC.":                                  "skepkey-***, AGE-SECRET-KEY-***.",
+		"a\n-----BEGIN EC PRIVATE KEY-----\nx\n-----END EC PRIVATE KEY-----\nb": "a\n-----BEGIN EC PRIVATE KEY-----***\nb",
+		`Get "https://bee:ho@n/ey@proxy:3128/": refused`:                        `Get "https://***@proxy:3128/": refused`,
+		`Get "https://s3.test/blob?sig=honey&x=1": EOF`:                         `Get "https://s3.test/blob?***": EOF`,
+		"Authorization: Bearer honey failed":                                    "Authorization: *** *** failed",
+		`DB_PASSWORD=honey api-key: "two words" n=1`:                            `DB_PASSWORD=*** api-key: *** n=1`,
+		`err="got {\"secret\":\"two words\"}" n=1`:                              `err="got {\"secret\":***}" n=1`,
+		"mysql --password honey db":                                             "mysql --password *** db",
+		"task failed: unhealthy: what it printed\nnext":                         "task failed: unhealthy: ***\nnext",
+		`err="exit status 1" error_output="what it printed"`:                    `err="exit status 1" error_output=***`,
+		`ctl: daemon: unexpected argument "honey"`:                              `ctl: daemon: unexpected argument ***`,
+		"hook T0123/B0456/aBcDeFgH0123456789xyz failed":                         "hook *** failed",
+		"node aafxassx3u1qhkhg9y96rbf1b at 10.0.0.1:2377 is down":               "node aafxassx3u1qhkhg9y96rbf1b at 10.0.0.1:2377 is down",
+		"image r.test/app@sha256:" + strings.Repeat("a1", 32):                   "image r.test/app@sha256:" + strings.Repeat("a1", 32),
+	} {
+		if got := new(Mask).Apply(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestKnownValuesAreMaskedInEveryForm(t *testing.T) {
+	t.Parallel()
+	var m Mask
+	m.AddTemplate(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{
+		Env:  []string{"A=postgres://app:h0ney-1@database/shop", `B=say "hi" & go`, "C=true", "D=10.0.0.17", "E=postgres", "F=password"},
+		Args: []string{"--key=h0ney-2"}, Labels: map[string]string{"auth": "h0ney-3", "com.docker.stack.namespace": "my-shop"},
+		Mounts: []*modelv1.Mount{{VolumeOptions: map[string]string{"o": "user=a,pass=h0ney-4"}}},
+	}})
+	m.AddSettings("# SKEP_FLAGS=--not-this-1\nSKEP_FLAGS=\"--log-level debug --unlock-command 'get -u a:h0ney-5' \\\n  --backup-command=honeycomb\"\r\n")
+	m.Keep("postgres")
+	for text, want := range map[string]string{
+		"h0ney-1 h0ney-2 xh0ney-3x h0ney-4 h0ney-5 honeycomb":             "*** *** x***x *** *** ***",
+		`"say \"hi\" & go" say+%22hi%22+%26+go`:                           `"***" ***`,
+		"password=unknown":                                                "***=***",
+		"true 10.0.0.17 postgres my-shop database --log-level not-this-1": "true 10.0.0.17 postgres my-shop database --log-level not-this-1",
+	} {
+		if got := m.Apply(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+// FuzzMask checks that a value is masked whatever surrounds it.
+func FuzzMask(f *testing.F) {
+	f.Add("before ", "h0ney-1", " after")
+	f.Add("password=", "a\"b\\c\n\xff", "://x@")
+	f.Fuzz(func(t *testing.T, before, value, after string) {
+		var m Mask
+		m.AddSettings(before)
+		value = "<<<" + value + ">>>"
+		m.Add(value)
+		if got := m.Apply(before + value + after); strings.Contains(got, value) && !strings.Contains(value, "*") {
+			t.Errorf("%q is in %q", value, got)
+		}
+	})
+}
+
+// The test sets PATH, so it cannot run in parallel.
+func TestALongJournalKeepsItsNewestWholeLines(t *testing.T) {
+	dir := t.TempDir()
+	script := "#!/bin/sh\necho newest token=honey\necho older\nexec /usr/bin/yes an old line\n"
+	if err := os.WriteFile(filepath.Join(dir, "journalctl"), []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	files := Host(t.Context(), &Mask{}, time.Now(), dir)
+	j := files[0]
+	if !strings.HasPrefix(j.Text, "an old line\n") || !strings.HasSuffix(j.Text, "line\nolder\nnewest token=***\n") || len(j.Text) > MaxFile || j.Err == nil {
+		t.Errorf("the journal has %d bytes, begins with %.20q, and has the error %v", len(j.Text), j.Text, j.Err)
+	}
+	if f := files[1]; f.Err == nil || !strings.HasPrefix(f.Err.Error(), "nft: ") {
+		t.Errorf("without nft, the firewall has the error %v", f.Err)
+	}
+	if f := files[2]; !strings.Contains(f.Text, "MiB free") {
+		t.Errorf("the disks are %q", f.Text)
+	}
+}
