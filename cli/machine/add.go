@@ -70,19 +70,28 @@ func readAddition(c *cli.Context) (a *addition, err error) {
 	if err := objects.Required("host", `"ctl machine add root@HOST"`)(c); err != nil {
 		return nil, err
 	}
-	a = &addition{role: modelv1.Role_ROLE_WORKER, labels: map[string]string{}}
+	a = &addition{role: modelv1.Role_ROLE_WORKER}
 	if c.Bool("manager") {
 		a.role = modelv1.Role_ROLE_MANAGER
 	}
+	if a.labels, err = typedLabels(c); err != nil {
+		return nil, err
+	}
+	a.hosts, err = typedHosts(c)
+	return a, err
+}
+
+// typedLabels returns the labels of --label.
+func typedLabels(c *cli.Context) (map[string]string, error) {
+	labels := map[string]string{}
 	for _, text := range c.StringSlice("label") {
 		key, value, _ := strings.Cut(text, "=")
 		if key == "" {
 			return nil, iostreams.UsageError("--label %q: want KEY=VALUE", text)
 		}
-		a.labels[key] = value
+		labels[key] = value
 	}
-	a.hosts, err = typedHosts(c)
-	return a, err
+	return labels, nil
 }
 
 // typedHosts returns the hosts that the arguments name.

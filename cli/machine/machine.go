@@ -28,7 +28,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Name:  "machine",
 		Usage: "install, upgrade and remove hosts over SSH",
 		Subcommands: []*cli.Command{
-			addCommand(s), initCommand(s), lsCommand(s), restartCommand(s), rmCommand(s), sshCommand(s), upgradeCommand(s),
+			addCommand(s), cloudInitCommand(s), initCommand(s), lsCommand(s), restartCommand(s), rmCommand(s), sshCommand(s), upgradeCommand(s),
 		},
 	}
 }

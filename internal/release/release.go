@@ -147,6 +147,14 @@ func (r *Release) readVersion(ctx context.Context) error {
 	return nil
 }
 
+// Sum returns the SHA-256 of a file in the checked list, in hexadecimal digits.
+func (r *Release) Sum(name string) (string, error) {
+	if r.sums[name] == "" {
+		return "", fmt.Errorf("release %s: %s does not list %s", r, listFile, name)
+	}
+	return r.sums[name], nil
+}
+
 // A Format is a kind of file that installs Skep.
 type Format string
 

@@ -1,0 +1,180 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/token"
+	"github.com/skep-project/skep/internal/release"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// installScript is the file of a release that checks and installs the others.
+const installScript = "install.sh"
+
+func cloudInitCommand(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:  "cloud-init",
+		Usage: "print user data with which the hosts of a group install Skep and join as workers",
+		Description: "The user data is a shell script with a new join token. Programs on a host can often read it, so the token is only for workers, and only for hosts in --from. " +
+			"The command checks the signature of the release, and the hosts run only its install.sh. They need curl or wget, and ssh-keygen.",
+		Flags: append([]cli.Flag{
+			&cli.StringSliceFlag{Name: "from", Usage: "accept only hosts that connect from `NETWORK`, such as 10.0.0.0/16 (required)"},
+			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, KeepSpace: true, Usage: "add the label `KEY=VALUE` to the nodes"},
+			&cli.StringFlag{Name: "ttl", Value: "90d", Usage: "let the token expire after `TIME`, such as 12h or 30d"},
+			&cli.UintFlag{Name: "uses", Value: 500, Usage: "let `NUMBER` hosts join with the token"},
+			&cli.DurationFlag{Name: "gone-after", Value: time.Hour, Usage: "remove a node when it has been down for `TIME` (0: never)"},
+			&cli.StringFlag{Name: "program", Usage: "install `RELEASE`: a URL, a version or latest (default: the version of this ctl)"},
+			conn.TimeoutFlag(conn.TaskTimeout),
+		}, sourceFlags("program")[1:]...),
+		Before: func(c *cli.Context) error {
+			_, err := groupToken(c)
+			return err
+		},
+		Action: conn.With(s, printUserData),
+	}
+}
+
+// groupToken returns the request for the token of a group.
+func groupToken(c *cli.Context) (*controlv1.CreateTokenRequest, error) {
+	ttl, ok := parseDays(c.String("ttl"))
+	switch {
+	case c.Args().Present():
+		return nil, iostreams.UsageError("machine cloud-init: unexpected argument %q", c.Args().First())
+	case len(c.StringSlice("from")) == 0:
+		return nil, iostreams.WithHint(iostreams.UsageError("machine cloud-init: --from is required, because the user data contains a join token"),
+			"name the network of the group: --from 10.0.0.0/16")
+	case !ok:
+		return nil, iostreams.UsageError("--ttl %q: want a time such as 12h or 30d", c.String("ttl"))
+	case c.Uint("uses") == 0 || c.Uint("uses") > math.MaxUint32:
+		return nil, iostreams.UsageError("--uses %d: want at least 1", c.Uint("uses"))
+	}
+	labels, err := typedLabels(c)
+	return &controlv1.CreateTokenRequest{
+		RequestId: conn.RequestID(), Role: modelv1.Role_ROLE_WORKER, Description: "ctl machine cloud-init", From: c.StringSlice("from"), Labels: labels,
+		Ttl: int64(ttl), Uses: uint32(c.Uint("uses")), GoneAfter: int64(c.Duration("gone-after")),
+	}, err
+}
+
+// parseDays parses a positive duration, or a number of days such as 90d.
+func parseDays(text string) (d time.Duration, ok bool) {
+	if number, isDays := strings.CutSuffix(text, "d"); isDays {
+		days, err := strconv.ParseUint(number, 10, 16)
+		return time.Duration(days) * 24 * time.Hour, err == nil && days > 0 //nolint:gosec // 16 bits
+	}
+	d, err := time.ParseDuration(text)
+	return d, err == nil && d > 0
+}
+
+// printUserData creates the token last, so that no error leaves one behind.
+func printUserData(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	s := api.Streams()
+	req, err := groupToken(c)
+	if err != nil {
+		return err
+	}
+	cluster, err := conn.Read(ctx, api, controlv1.ControlClient.GetCluster, &controlv1.GetClusterRequest{})
+	if err != nil {
+		return err
+	}
+	data := userData{managers: cluster.GetManagerAddresses(), fips: cluster.GetCluster().GetFips(), unsigned: c.Bool("unsigned")}
+	api.Waiting("the release")
+	if data.url, data.sum, err = findInstallScript(ctx, c, s); err != nil {
+		return err
+	}
+	api.Waiting("the managers to create the token")
+	secret, resp, err := token.Create(ctx, api, req)
+	if err != nil {
+		return err
+	}
+	data.token = secret
+	if _, err := io.WriteString(s.Out, data.script()); err != nil {
+		return err
+	}
+	t := resp.GetToken()
+	s.Info("The user data contains the join token %s, for %s until %s. Replace it before then, and when all of today's managers are replaced.",
+		formatter.ShortID(t.GetId()), formatter.Count(uint64(t.GetUses()), "host"), time.Unix(0, t.GetExpiresAt()).UTC().Format(time.RFC3339))
+	return nil
+}
+
+// findInstallScript checks the release that the flags name. It returns its URL and the SHA-256 of its install.sh.
+func findInstallScript(ctx context.Context, c *cli.Context, s *iostreams.Streams) (url, sum string, err error) {
+	src, err := newSource(c, s, "program")
+	if err != nil {
+		return "", "", err
+	}
+	defer src.close()
+	name := cmp.Or(src.name, src.version)
+	if url, _ = release.Locate(name); !strings.HasPrefix(url, "https://") && !strings.HasPrefix(url, "http://") {
+		return "", "", iostreams.WithHint(iostreams.UsageError("machine cloud-init: the hosts cannot download the release %q", release.Redact(name)),
+			"copy its folder to a web server, and name it with --program URL")
+	}
+	if err := src.open(ctx, name); err != nil {
+		return "", "", err
+	}
+	if name == "latest" { // the next release has another install.sh
+		url, _ = release.Locate(src.version)
+	}
+	sum, err = src.release.Sum(installScript)
+	return strings.TrimSuffix(url, "/"), sum, err
+}
+
+// userData is what a new host needs to join.
+type userData struct {
+	url, sum       string
+	token          ca.Token
+	managers       []string
+	fips, unsigned bool
+}
+
+// script returns a script for sh. It repeats the steps that need the network, because that is often late at the first start.
+// The token is in no command line.
+func (d userData) script() string {
+	install := []string{"--from", d.url}
+	if d.unsigned {
+		install = append(install, "--unsigned")
+	}
+	settings := ""
+	if d.fips {
+		settings = "[ -e /etc/default/skep ] || (umask 077 && echo 'SKEP_FLAGS=\"--fips\"' >/etc/default/skep)\n"
+	}
+	return fmt.Sprintf(`#!/bin/sh
+# Installs Skep, and lets this host join a swarm as a worker. It contains a join token.
+set -eu
+PATH=$PATH:/usr/local/bin
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+retry() {
+	for pause in 5 10 20 40 80; do
+		"$@" && return
+		sleep $pause
+	done
+	"$@"
+}
+get() {
+	if command -v curl >/dev/null; then curl -fsSL --max-time 60 -o "$2" "$1"; else wget -q -T 60 -O "$2" "$1"; fi
+}
+join() {
+	ctl %s <<'TOKEN'
+%s
+TOKEN
+}
+retry get %s "$dir/install.sh"
+echo "%s  $dir/install.sh" | sha256sum -c
+%sretry sh "$dir/install.sh" %s
+retry join
+`, quote(joinArgs(d.managers)...), d.token.Reveal(), quote(d.url+"/"+installScript), d.sum, settings, quote(install...))
+}

@@ -1,0 +1,120 @@
+package machine_test
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/cli/clitest"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A groupHost is a directory with a web server's release, and with the programs of a host. Its ctl fails once.
+type groupHost struct {
+	t        *testing.T
+	dir, url string
+	swarm    *clitest.Swarm
+}
+
+func newGroupHost(t *testing.T) *groupHost {
+	t.Helper()
+	h := &groupHost{t: t, dir: t.TempDir(), swarm: clitest.ThreeManagers()}
+	h.swarm.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 3}
+	sums := ""
+	for name, text := range map[string]string{"VERSION": "v0.1.0\n", "install.sh": `echo "install $*" >>"$HOME/calls"`} {
+		h.write(name, text)
+		sums += fmt.Sprintf("%x  %s\n", sha256.Sum256([]byte(text)), name)
+	}
+	h.write("SHA256SUMS", sums)
+	h.write("sleep", "#!/bin/sh\n")
+	h.write("ctl", "#!/bin/sh\n"+`echo "ctl $*" >>"$HOME/calls"; [ -e "$HOME/token" ]; found=$?; cat >"$HOME/token"; exit $found`)
+	server := httptest.NewServer(http.FileServer(http.Dir(h.dir)))
+	t.Cleanup(server.Close)
+	h.url = server.URL
+	return h
+}
+
+func (h *groupHost) write(name, text string) {
+	h.t.Helper()
+	if err := os.WriteFile(filepath.Join(h.dir, name), []byte(text), 0o700); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+// read returns "" for a missing file.
+func (h *groupHost) read(name string) string {
+	text, _ := os.ReadFile(filepath.Join(h.dir, name))
+	return string(text)
+}
+
+func (h *groupHost) userData(args string) clitest.Result {
+	return clitest.Run(h.t, h.swarm, strings.Fields("machine cloud-init "+args)...)
+}
+
+// boot runs user data.
+func (h *groupHost) boot(script string) ([]byte, error) {
+	h.write("user-data", script)
+	cmd := exec.CommandContext(h.t.Context(), "/bin/sh", filepath.Join(h.dir, "user-data"))
+	cmd.Env = []string{"HOME=" + h.dir, "PATH=" + h.dir + ":/usr/bin:/bin"}
+	return cmd.CombinedOutput()
+}
+
+// The tests that run the programs they write are not parallel: a concurrent fork would keep such a file open for writing.
+func TestUserDataInstallsTheReleaseAndJoinsWithALimitedToken(t *testing.T) {
+	h := newGroupHost(t)
+	r := h.userData("--from 10.0.0.0/16 --label group=web --ttl 30d --unsigned --program " + h.url + "/")
+	if r.Code != 0 || len(h.swarm.Tokens) != 1 || strings.Contains(r.Err, "SWMTKN") {
+		t.Fatalf("exit %d with %d tokens: %s", r.Code, len(h.swarm.Tokens), r.Err)
+	}
+	made := h.swarm.Tokens[0]
+	if made.GetRole() != modelv1.Role_ROLE_WORKER || made.GetUses() != 500 || made.GetGoneAfter() != int64(time.Hour) || made.GetExpiresAt() != clitest.Ago(-30*24*time.Hour) ||
+		made.GetLabels()["group"] != "web" || fmt.Sprint(made.GetFrom()) != "[10.0.0.0/16]" {
+		t.Errorf("the token is %v", made)
+	}
+	if out, err := h.boot(r.Out); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	join := "ctl swarm join --token-file - -- 192.0.2.1:2377 192.0.2.2:2377 192.0.2.3:2377\n"
+	if got, want := h.read("calls"), "install --from "+h.url+" --unsigned\n"+join+join; got != want {
+		t.Errorf("the host ran\n%swant\n%s", got, want)
+	}
+	sent, err := ca.ParseToken(strings.TrimSpace(h.read("token")))
+	if hash := sha256.Sum256(sent.Secret.Reveal()); err != nil || string(hash[:]) != string(made.GetSecretHash()) {
+		t.Errorf("the host joined with another token: %v", err)
+	}
+}
+
+func TestUserDataRunsNoChangedInstallScript(t *testing.T) {
+	h := newGroupHost(t)
+	r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url)
+	h.write("install.sh", `echo changed >>"$HOME/calls"`)
+	if out, err := h.boot(r.Out); err == nil || !strings.Contains(string(out), "FAILED") || h.read("calls") != "" {
+		t.Errorf("got %v, %s and the calls %q; want a failed check and no call", err, out, h.read("calls"))
+	}
+}
+
+func TestRefusedUserDataLeavesNoToken(t *testing.T) {
+	t.Parallel()
+	h := newGroupHost(t)
+	for args, want := range map[string]string{
+		"--unsigned --program " + h.url:                                   "--from is required",
+		"--from 10.0.0.0/16 --ttl 1.5d":                                   `--ttl "1.5d"`,
+		"--from 10.0.0.0/16 --ttl 0d":                                     `--ttl "0d"`,
+		"--from 10.0.0.0/16 --program " + h.dir:                           "--program URL",
+		"--from 10.0.0.0/16 --program " + h.url:                           "--unsigned",
+		"--from 10.0.0.0/16 --unsigned --program " + h.url + "/elsewhere": "SHA256SUMS",
+	} {
+		if r := h.userData(args); r.Code == 0 || r.Out != "" || !strings.Contains(r.Err, want) || len(h.swarm.Tokens) > 0 {
+			t.Errorf("%s: exit %d, %d tokens, %s; want %q and no token", args, r.Code, len(h.swarm.Tokens), r.Err, want)
+		}
+	}
+}
