@@ -31,7 +31,6 @@ done
 install -d "$tree/usr/bin" && ln -s ../lib/skep/ctl "$tree/usr/bin/ctl"
 put 0644 packaging/skep.service usr/lib/systemd/system/skep.service
 install -m 0644 packaging/deb/default "$DEFAULT"
-install -d "$tree/usr/share/skep" # for files that nfpm.yaml names; an rpm owns only the directories of the tree
 
 ctl man "$work/man"
 for page in "$work"/man/man*/*; do
