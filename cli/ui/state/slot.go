@@ -188,7 +188,12 @@ func (t *Slot) failsAgain(now int64) bool {
 		if !t.causedSuccessor(i+1) || life > longestFailingLife {
 			return false
 		}
-		proven = max(proven, 2*life)
+		// The life of the first task that failed includes its wait for a node and for its image. Without an exit code, the
+		// program has not run, or its host has restarted.
+		first := i == 1 && (len(t.Tasks) < 4 || !t.causedSuccessor(3))
+		if status := earlier.GetTask().GetStatus(); !first && status != nil && status.ExitCode != nil {
+			proven = max(proven, 2*life)
+		}
 	}
 	return t.State() != taskstate.Running || time.Duration(now-t.ChangedAt()) < proven
 }

@@ -124,7 +124,7 @@ func (s *Swarm) Replace(service string, slot uint64, node string, state taskstat
 	}
 	t := s.AddTask(s.Service(service), slot, n, state, at)
 	if state == taskstate.Failed {
-		t.Task.Status.Error = "task: non-zero exit (78)"
+		t.Task.Status.Error, t.Task.Status.ExitCode = "task: non-zero exit (78)", new(int32(78))
 	}
 	s.Event(at, "task", taskstate.Name(state), fmt.Sprint(service, ".", slot), t.GetTask().GetStatus().GetError(), "service", service, "node", node)
 	return t
