@@ -347,9 +347,6 @@ func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNo
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)),
 			keepDataHint(snap, names))
 	}
-	if err := checkNoAwaitedVolume(snap, x, ref); err != nil {
-		return nil, err
-	}
 	if store.IsWitness(snap.MemberByNode(x)) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is the witness: its vote must be removed first", ref), "ctl node demote "+ref)
 	}

@@ -126,7 +126,7 @@ func (s *Server) pinVolume(ctx context.Context, msg request, n *modelv1.Node, fo
 
 // mayChoose reports whether an operator can change the node of v to n without ending the pin first.
 func mayChoose(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool {
-	return isAlsoOn(v, n) || succeeds(n, snap.Node(idOf(v.GetNode())), v.GetName(), v.GetId())
+	return isAlsoOn(v, n) || succeedsNodeOf(snap, n, v)
 }
 
 // isAlsoOn reports whether n is one of several nodes with data for v, of which an operator must choose

@@ -76,7 +76,7 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 	hint := "or move the data to a node that satisfies the constraint: "
 	switch {
 	case v.GetUsed():
-	case locatedByTasks(snap, svc)[v.GetName()]: // the data is older than the pin
+	case !locatedByTasks(snap, svc)[v.GetName()].IsZero(): // the data is older than the pin
 		hint += "ctl volume create --opt pin=true --node " + volumeNode(snap, v) + " " + v.GetName() + ", then "
 	default:
 		return "or end the pin, which no task has used, to start with an empty volume: ctl volume unpin " + v.GetName()
@@ -90,11 +90,6 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 // volumeRemedy completes the reason of a task if the node of its pinned volume violates a constraint, or has lost the data.
 func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
 	svc := e.snap.Service(t.Service)
-	if len(refusals) == 1 && isDown(e.snap.Node(refusals[0].Node)) {
-		if names := e.preview.AwaitedVolumes(t.Service, refusals[0].Node); len(names) > 0 {
-			r.evidence = append(r.evidence, awaitedHint(names[0]))
-		}
-	}
 	for _, v := range taskVolumes(e.snap, t) {
 		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
 		if i < 0 {

@@ -155,7 +155,7 @@ func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *c
 	pinned := snap.VolumeByName(v.GetName())
 	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
 	// The services also wait for the data on a host that has joined again, while the pin is on its former record.
-	if view.Pinned || succeeds(n, snap.Node(idOf(pinned.GetNode())), v.GetName(), pinned.GetId()) {
+	if view.Pinned || succeedsNodeOf(snap, n, pinned) {
 		view.Services = append(view.Services, servicesPinnedTo(snap, pinned)...)
 		slices.Sort(view.Services)
 		view.Services = slices.Compact(view.Services)

@@ -160,6 +160,11 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 	if err := checkUsers(snap, v); err != nil {
 		return err
 	}
+	for _, n := range []*modelv1.Node{snap.Node(idOf(v.GetNode())), m.to} {
+		if isDown(n) && !m.owns(v) { // after the beginning of a move, the managers must assume that there are two copies
+			return refuse(cmp.Or(rejoinedHint(snap, v), "try again when the node is back"), "volume %s cannot be moved: node %s is down", name, nodeName(n))
+		}
+	}
 	return checkEarlierUsers(snap, v)
 }
 

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -146,32 +145,5 @@ func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T
 		w.reportVolumes(2)
 		w.scale(1)
 		w.wantPlaces("dev02*")
-	})
-}
-
-func TestANodeStaysWhileAPinThatWasAddedInItsAbsenceWaitsForIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newSearchWorld(t, nil)
-		w.node(4, worker)
-		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-		w.create(plainService("data", 1, "node.hostname==dev04"))
-		w.wantPlaces("dev04")
-		w.markDown(4, w.snapshot().Now().UnixNano())
-		w.change(func(req *controlv1.UpdateServiceRequest) { addPin(req); req.Template.Placement = nil })
-		w.wantPlaces("pending")
-		const hint = "ctl volume create --opt pin=true --node NODE data"
-		remove := func() error {
-			_, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04"})
-			return err
-		}
-		if err := remove(); !strings.HasSuffix(rpc.HintOf(err), hint) || !strings.Contains(w.formatAnswer("db"), hint) {
-			t.Fatalf("got %v and the explanation\n%s\nwant a refusal, and the hint in both", err, w.formatAnswer("db"))
-		}
-		if err := w.createPin("dev03"); err != nil {
-			t.Fatal(err)
-		}
-		if err := remove(); err != nil {
-			t.Errorf("after the choice of a node: %v", err)
-		}
 	})
 }

@@ -8,12 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -23,9 +19,20 @@ import (
 
 // succeeds reports whether n is the host of old as a new node, and has the data with this name and id.
 func succeeds(n, old *modelv1.Node, name string, data []byte) bool {
-	d := n.GetDescription()
-	return isReady(n) && isDown(old) && d.GetHostname() != "" && d.GetHostname() == old.GetDescription().GetHostname() &&
-		len(data) > 0 && bytes.Equal(d.GetVolumes()[name], data)
+	return isSameHost(n, old) && len(data) > 0 && bytes.Equal(n.GetDescription().GetVolumes()[name], data)
+}
+
+// isSameHost reports whether n is the host of old as a new node.
+func isSameHost(n, old *modelv1.Node) bool {
+	host := n.GetDescription().GetHostname()
+	return isReady(n) && isDown(old) && host != "" && host == old.GetDescription().GetHostname()
+}
+
+// succeedsNodeOf reports whether n is the host with the data of v as a new node. Before the first task of a pin, no id is
+// beside the data, so the name of the host must do.
+func succeedsNodeOf(snap *store.Snapshot, n *modelv1.Node, v *modelv1.Volume) bool {
+	old := snap.Node(idOf(v.GetNode()))
+	return succeeds(n, old, v.GetName(), v.GetId()) || !v.GetUsed() && isSameHost(n, old)
 }
 
 // mergeVolumeCopies counts a copy of a pinned volume once if a restored swarm has found it on two records of one host.
@@ -76,9 +83,8 @@ func withoutFormerNodes(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Volume
 
 // rejoinedNode returns the node that succeeds the node of v and has its data, or nil.
 func rejoinedNode(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Node {
-	old := snap.Node(idOf(v.GetNode()))
 	for n := range snap.Nodes() {
-		if succeeds(n, old, v.GetName(), v.GetId()) {
+		if succeedsNodeOf(snap, n, v) {
 			return n
 		}
 	}
@@ -87,7 +93,7 @@ func rejoinedNode(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Node {
 
 // hasOtherCopy reports whether another host than that of n keeps data of v when an operator chooses n.
 func hasOtherCopy(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool {
-	return !succeeds(n, snap.Node(idOf(v.GetNode())), v.GetName(), v.GetId()) ||
+	return !succeedsNodeOf(snap, n, v) ||
 		slices.ContainsFunc(v.GetAlsoOn(), func(x []byte) bool { return !bytes.Equal(x, n.GetId()) })
 }
 
@@ -121,26 +127,4 @@ func keepDataHint(snap *store.Snapshot, names []string) string {
 		}
 	}
 	return "to keep the data, let its host join the swarm again; to give it up, use: ctl volume unpin " + strings.Join(names, " ")
-}
-
-// checkNoAwaitedVolume returns an error if a service has got a pin while the node with its data was away. Only the record of that
-// node keeps the service from starting empty.
-func checkNoAwaitedVolume(snap *store.Snapshot, node id.ID, ref string) error {
-	preview, seen := reconcile.NewPreview(snap), map[id.ID]bool{}
-	for t := range snap.TasksByNode(node) {
-		if seen[t.Service] {
-			continue
-		}
-		seen[t.Service] = true
-		if names := preview.AwaitedVolumes(t.Service, node); len(names) > 0 {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s, for which service %s waits", ref, volumeNames(firstOf(names)), shortServiceName(snap, t)),
-				awaitedHint(names[0]))
-		}
-	}
-	return nil
-}
-
-// awaitedHint returns the next step for a volume whose pin waits for a node that is away.
-func awaitedHint(name string) string {
-	return "if its host has joined again, name the new node, and to give up the data, another one: ctl volume create --opt pin=true --node NODE " + name
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -42,6 +43,10 @@ type newPin struct {
 	known bool
 	// hasDevice is true if the options of the mount name a file system.
 	hasDevice bool
+	// hadData is true if the service had the mount without a pin, and its data is on a node. lastNode is the node of its last task with that, if known.
+	hadData  bool
+	lastNode id.ID
+	labels   map[string]string
 }
 
 // changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
@@ -63,15 +68,16 @@ func (s *Server) changeService(ctx context.Context, msg request, prepare func(*s
 // changeAndPin makes the change of changeService. The warnings are those of the search for data.
 func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
 	var service id.ID
-	var pins newPins
+	var pins, located newPins
 	a, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		if err := fn(tx, x); err != nil || s.cfg.CallNode == nil {
 			return err
 		}
-		if service, pins = x, newPinsOf(tx.Base(), tx.Snapshot, x); len(pins) > 0 {
+		service = x
+		if pins, located = newPinsOf(tx.Base(), tx.Snapshot, x); len(pins) > 0 {
 			return errSearchFirst
 		}
-		return nil
+		return pinToTasks(tx, located)
 	})
 	if !errors.Is(err, errSearchFirst) {
 		return a, nil, err
@@ -85,6 +91,9 @@ func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*st
 		if pinned, err = pinToData(tx, found); err != nil {
 			return err
 		}
+		if err := pinToTasks(tx, located); err != nil {
+			return err
+		}
 		return fn(tx, x)
 	})
 	if err != nil || a.repeated {
@@ -93,21 +102,39 @@ func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*st
 	return a, append(warnings, s.markPinned(ctx, pinned)...), nil
 }
 
-// newPinsOf returns the volumes that a change of a service pins, unless a task shows where their data is.
-func newPinsOf(before, after *store.Snapshot, x id.ID) newPins {
+// newPinsOf returns the volumes that a change of a service pins. The last task shows where the data of the located ones is,
+// and the nodes must be asked for the others.
+func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 	old, next := withTemplate(before, before.Service(x)), withTemplate(after, after.Service(x))
-	pins := pinsOfChange(old, next)
+	pins, located = pinsOfChange(old, next), newPins{}
 	maps.DeleteFunc(pins, func(name string, _ newPin) bool { return after.VolumeByName(name) != nil })
-	if len(pins) == 0 || !keepsPlaces(old, next) {
-		return pins
+	if len(pins) == 0 {
+		return nil, nil
 	}
 	var services []*controlv1.ServiceView
 	for svc := range before.Services() {
 		services = append(services, withTemplate(before, svc))
 	}
-	located, slots := locatedByTasks(after, next.GetService()), countSlots(services)
-	maps.DeleteFunc(pins, func(name string, _ newPin) bool { return located[name] && slots[name] == 1 })
-	return pins
+	nodes, slots := locatedByTasks(after, next.GetService()), countSlots(services)
+	for name, p := range pins {
+		p.lastNode = nodes[name]
+		if pins[name] = p; !p.lastNode.IsZero() && slots[name] == 1 && keepsPlaces(old, next) {
+			located[name] = p
+			delete(pins, name)
+		}
+	}
+	return pins, located
+}
+
+// pinToTasks pins volumes to the nodes of their last tasks. The record exists before the next task does, so that the data is
+// protected also while its node is away. That task has the node write the id beside the data.
+func pinToTasks(tx *store.Tx, located newPins) (err error) {
+	for _, name := range slices.Sorted(maps.Keys(located)) {
+		if p := located[name]; tx.VolumeByName(name) == nil {
+			err = errors.Join(err, tx.PutVolume(&modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.lastNode.Bytes()}))
+		}
+	}
+	return err
 }
 
 // withTemplate returns a view that has only a service and its template. svc can be nil.
@@ -126,7 +153,8 @@ func pinsOfChange(old, next *controlv1.ServiceView) newPins {
 	}
 	for name, m := range slotMounts(next, slotCount(next.GetService())) {
 		if exec.IsPinned(m) && (!had[name] || grows) {
-			pins[name] = newPin{known: had[name], hasDevice: m.GetVolumeOptions()["device"] != ""}
+			pinned, mounted := had[name]
+			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !reconcile.IsShared(m), labels: m.GetVolumeLabels()}
 		}
 	}
 	return pins
@@ -177,17 +205,19 @@ func slotCount(svc *modelv1.Service) uint64 {
 	return max(svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
 }
 
-// locatedByTasks returns the names of the volumes whose last task has used them without a pin, and keeps its
-// record. The reconcile loop pins them to the node of that task.
-func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]bool {
-	located, newest := make(map[string]bool), make(map[string]uint64)
+// locatedByTasks returns the nodes of the volumes whose last task has used them without a pin, and keeps its record, by the
+// names of the volumes.
+func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]id.ID {
+	located, newest := make(map[string]id.ID), make(map[string]uint64)
 	for t := range snap.TasksByService(idOf(svc.GetId())) {
 		if !t.HadContainer() || snap.Node(t.Node) == nil {
 			continue
 		}
 		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
 			if name, err := exec.VolumeName(m, svc, t.Slot); err == nil && featurelevel.IsVolume(m) && t.CreatedIndex >= newest[name] {
-				located[name], newest[name] = !exec.IsPinned(m) && t.Desired != taskstate.Remove, t.CreatedIndex
+				if located[name], newest[name] = t.Node, t.CreatedIndex; exec.IsPinned(m) || t.Desired == taskstate.Remove {
+					delete(located, name)
+				}
 			}
 		}
 	}
@@ -205,7 +235,21 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 	if found, warnings, err = chooseData(pins, views); err != nil {
 		return nil, nil, err
 	}
+	for _, name := range names {
+		if len(silent) > 0 && !pins[name].isAmong(name, found) {
+			return nil, nil, rpc.Refuse(
+				rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of the service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
+				"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
+		}
+	}
 	return found, append(warnings, silentWarnings(names, silent)...), nil
+}
+
+// isAmong reports whether found has the data that the service is known to have, if any.
+func (p newPin) isAmong(name string, found []*controlv1.VolumeView) bool {
+	return !p.hadData || slices.ContainsFunc(found, func(v *controlv1.VolumeView) bool {
+		return v.GetVolume().GetName() == name && (p.lastNode.IsZero() || idOf(v.GetNode()) == p.lastNode)
+	})
 }
 
 // chooseData returns the volumes in views that have the data for pins. It leaves out names that are pinned already.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -96,7 +95,6 @@ func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
 	if err := w.update("db", addPin); err != nil {
 		t.Fatal(err)
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(1).Bytes()}}})
 	const want = "ctl volume create --opt pin=true --node dev01 data, then ctl service scale db=0, then ctl volume move --to NODE data"
 	if got := moveHint(w.snapshot(), w.snapshot().Service(x), w.snapshot().VolumeByName("data")); !strings.HasSuffix(got, want) {
 		t.Errorf("hint %q, want %q", got, want)

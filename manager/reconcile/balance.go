@@ -96,8 +96,12 @@ var sharedVolumes = []string{"nfs", "nfs4", "cifs", "smb3"}
 // hasLocalData reports whether m is a volume whose data does not follow a task to another node. An
 // anonymous volume is deleted with its task anyway.
 func hasLocalData(m *modelv1.Mount) bool {
-	shared := slices.Contains(sharedVolumes, strings.ToLower(m.GetVolumeOptions()["type"]))
-	return featurelevel.IsVolume(m) && m.GetSource() != "" && (!shared || exec.IsPinned(m))
+	return featurelevel.IsVolume(m) && m.GetSource() != "" && (!IsShared(m) || exec.IsPinned(m))
+}
+
+// IsShared reports whether the volume of m has the same data on each node.
+func IsShared(m *modelv1.Mount) bool {
+	return slices.Contains(sharedVolumes, strings.ToLower(m.GetVolumeOptions()["type"]))
 }
 
 // placeMoved places tasks of a service whose update moves tasks.

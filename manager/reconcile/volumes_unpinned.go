@@ -28,21 +28,6 @@ func (d *servicePlanner) locateData(volumes []schedule.Volume) {
 	}
 }
 
-// AwaitedVolumes returns the names of the volumes that a service pins to a node with its next task there, because earlier tasks
-// have left data on it. The managers have no record of them until then.
-func (p *Preview) AwaitedVolumes(service, node id.ID) (names []string) {
-	svc := p.round.snap.Service(service)
-	d := servicePlanner{round: p.round, service: svc, id: service, tasks: slices.Collect(p.round.snap.TasksByService(service))}
-	for name, t := range d.unpinnedUsers() {
-		pinned, _ := exec.PinnedVolumes(d.snap.Revision(service, svc.GetTarget()).GetTemplate(), svc, t.Slot) // the reason of the task has the error
-		if t.Node == node && !svc.GetRemoving() && d.snap.VolumeByName(name) == nil && slices.ContainsFunc(pinned, func(v exec.PinnedVolume) bool { return v.Name == name }) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
 // usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
 func (d *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
 	return slices.Contains(t.Volumes, v.ID) || slices.ContainsFunc(d.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {

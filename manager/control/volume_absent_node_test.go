@@ -1,0 +1,127 @@
+package control
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// withAbsentData returns a swarm in which db ran on dev04 with an ordinary volume, and dev04 does not answer. dev03 has an
+// old copy.
+func withAbsentData(t *testing.T) searchWorld {
+	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+	w.node(4, worker)
+	w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	others := func(a modelv1.Availability) {
+		for _, name := range []string{"dev01", "dev02", "dev03"} {
+			w.setAvailability(name, a)
+		}
+	}
+	others(modelv1.Availability_AVAILABILITY_PAUSE)
+	w.create(plainService("data", 1))
+	w.wantPlaces("dev04")
+	others(modelv1.Availability_AVAILABILITY_ACTIVE)
+	return w
+}
+
+// pinAndLose adds the pin just before the managers give dev04 up.
+func (w searchWorld) pinAndLose() {
+	w.Helper()
+	if err := w.update("db", addPin); err != nil {
+		w.Fatal(err)
+	}
+	w.markDown(4, w.snapshot().Now().UnixNano())
+	w.wantPlaces("pending")
+}
+
+func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
+	for name, meanwhile := range map[string]func(searchWorld){
+		"the node is not removed": func(w searchWorld) {
+			if _, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04"}); !errdefs.IsFailedPrecondition(err) {
+				w.Errorf("node rm: got %v, want a refusal", err)
+			}
+		},
+		"the pin is not created elsewhere": func(w searchWorld) {
+			if err := w.createPin(self); !errdefs.IsAlreadyExists(err) {
+				w.Errorf("volume create: got %v, want a refusal", err)
+			}
+		},
+		"another service pins the name": func(w searchWorld) { w.create(pinnedService("backup", "data")) },
+		"it is scaled down and up":      func(w searchWorld) { w.scale(0); w.pass(time.Minute); w.scale(1) },
+		"a day passes":                  func(w searchWorld) { w.pass(25 * time.Hour); w.node(5, worker) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := withAbsentData(t)
+				w.pinAndLose()
+				meanwhile(w)
+				w.wantPlaces("pending")
+				w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+				w.pass(time.Minute)
+				w.wantPlaces("dev04*")
+			})
+		})
+	}
+}
+
+func TestAPinThatWaitsGoesToItsHostAfterItHasJoinedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withAbsentData(t)
+		w.pinAndLose()
+		w.nodes[5] = []*modelv1.NodeVolume{{Name: "data"}}
+		w.joinAs(5, "dev04", id.ID{})
+		if got, want := w.formatAnswer("db"), "ctl volume create --opt pin=true --node dev04 data"; !strings.Contains(got, want) {
+			t.Errorf("the explanation lacks %q:\n%s", want, got)
+		}
+		if err := w.removeVolume("dev04/data"); err == nil {
+			t.Fatal("volume rm has deleted the data for which the service waits")
+		}
+		if err := w.createPin("dev04"); err != nil || idOf(w.snapshot().VolumeByName("data").GetNode()) != num(5) {
+			t.Errorf("got %v and the pin %v, want it on the new node", err, w.snapshot().VolumeByName("data"))
+		}
+	})
+}
+
+func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) {
+	for name, pin := range map[string]func(searchWorld) error{
+		"other constraints, and an old copy elsewhere": func(w searchWorld) error {
+			return w.update("db", func(req *controlv1.UpdateServiceRequest) {
+				addPin(req)
+				req.Template.Placement.Constraints = []string{"node.hostname!=dev01"}
+			})
+		},
+		"no task, and no other copy": func(w searchWorld) error {
+			w.nodes[3] = nil
+			w.scale(0)
+			return w.update("db", addPin)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := withAbsentData(t)
+				if err := pin(w); !strings.Contains(rpc.HintOf(err), "ctl volume create") || w.snapshot().VolumeByName("data") != nil {
+					t.Errorf("got %v, want a refusal that leaves no pin", err)
+				}
+			})
+		})
+	}
+}
+
+func TestAMoveFromANodeThatIsDownLeavesNoMark(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.pin("data")
+		w.markDown(3, w.snapshot().Now().UnixNano())
+		if err := w.moveData(); !errdefs.IsFailedPrecondition(err) || w.snapshot().VolumeByName("data").GetMoved() {
+			t.Errorf("got %v and the pin %v, want a refusal before the move begins", err, w.snapshot().VolumeByName("data"))
+		}
+	})
+}
