@@ -70,7 +70,7 @@ func (r *Runtime) importArchive(ctx context.Context, file io.Reader) ([]images.I
 	if err != nil {
 		return nil, err
 	}
-	defer plain.Close() //nolint:errcheck // it was only read
+	defer plain.Close()
 	list, err := archive.ImportIndex(ctx, store, plain)
 	if err != nil {
 		return nil, err

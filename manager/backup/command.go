@@ -90,7 +90,7 @@ func (c Command) run(ctx context.Context, name string, file []byte) (output stri
 	}
 	var writing sync.WaitGroup
 	defer writing.Wait()
-	defer r.Close() //nolint:errcheck // the end of a pipe
+	defer r.Close()
 	writing.Go(func() {
 		_, _ = w.Write(file) // r stays open until it is empty
 		_ = w.Close()
