@@ -124,7 +124,11 @@ func (j *Journal) initialize() error {
 				return err
 			}
 		}
-		return j.putMessage(tx.Bucket(tableFacts), factHead, j.head(id.ID{}, 0))
+		head, err := row(tableFacts, factHead, j.head(id.ID{}, 0))
+		if err != nil {
+			return err
+		}
+		return j.putAll(tx, []write{head})
 	})
 }
 
@@ -231,24 +235,23 @@ func (j *Journal) Failure() error {
 	return j.failure
 }
 
+// putAll writes rows. They share a derived key, whose derivation costs several times as much as the encryption of a row.
 func (j *Journal) putAll(tx *bolt.Tx, writes []write) error {
+	wrapper, err := sealed.NewWrapper(j.kek)
+	if err != nil {
+		return err
+	}
 	for _, w := range writes {
-		if err := j.put(tx.Bucket(w.table), w); err != nil {
+		if b := tx.Bucket(w.table); w.value == nil {
+			err = b.Delete(w.key)
+		} else {
+			err = b.Put(w.key, wrapper.Wrap(w.value, j.rowAAD(w.table, w.key)))
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-func (j *Journal) put(b *bolt.Bucket, w write) error {
-	if w.value == nil {
-		return b.Delete(w.key)
-	}
-	blob, err := sealed.Wrap(j.kek, w.value, j.rowAAD(w.table, w.key))
-	if err != nil {
-		return err
-	}
-	return b.Put(w.key, blob)
 }
 
 // rowAAD returns the data that a row's encryption is bound to.
@@ -259,14 +262,6 @@ func (j *Journal) rowAAD(table, key []byte) []byte {
 		aad = append(aad, part...)
 	}
 	return aad
-}
-
-func (j *Journal) putMessage(b *bolt.Bucket, key []byte, m proto.Message) error {
-	w, err := row(tableFacts, key, m)
-	if err != nil {
-		return err
-	}
-	return j.put(b, w)
 }
 
 // row returns the write that stores a message.

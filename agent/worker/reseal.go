@@ -63,8 +63,7 @@ func (j *Journal) copyWithKey(kek sealed.Secret) (*bolt.DB, error) {
 
 func (j *Journal) copyTables(next *Journal, from, to *bolt.Tx) error {
 	return from.ForEach(func(table []byte, rows *bolt.Bucket) error {
-		b, err := to.CreateBucketIfNotExists(table)
-		if err != nil {
+		if _, err := to.CreateBucketIfNotExists(table); err != nil {
 			return err
 		}
 		return rows.ForEach(func(key, blob []byte) error {
@@ -72,7 +71,7 @@ func (j *Journal) copyTables(next *Journal, from, to *bolt.Tx) error {
 			if err != nil {
 				return err
 			}
-			return next.put(b, write{table: table, key: key, value: value})
+			return next.putAll(to, []write{{table: table, key: key, value: value}})
 		})
 	})
 }

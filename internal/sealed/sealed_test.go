@@ -231,6 +231,37 @@ func TestUnwrapNeedsSameKeyAndAAD(t *testing.T) {
 	}
 }
 
+func TestTheBlobsOfAWrapperDifferAndOpenOnlyInTheirPlace(t *testing.T) {
+	t.Parallel()
+	kek := NewSecret(bytes.Repeat([]byte{1}, 32))
+	w, err := NewWrapper(kek)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, b := w.Wrap([]byte("row"), []byte("a")), w.Wrap([]byte("row"), []byte("a"))
+	if plain, err := Unwrap(kek, b, []byte("a")); err != nil || string(plain) != "row" || bytes.Equal(a, b) {
+		t.Errorf("got %q, %v from the blobs %x and %x; want the row from two different ones", plain, err, a, b)
+	}
+	if _, err := Unwrap(kek, a, []byte("b")); !errors.Is(err, ErrWrongKey) {
+		t.Errorf("another place: %v, want ErrWrongKey", err)
+	}
+}
+
+func BenchmarkWrap(b *testing.B) {
+	kek, row := NewSecret(bytes.Repeat([]byte{1}, 32)), make([]byte, 100)
+	b.Run("a key each", func(b *testing.B) {
+		for b.Loop() {
+			_, _ = Wrap(kek, row, nil)
+		}
+	})
+	b.Run("one key", func(b *testing.B) {
+		w, _ := NewWrapper(kek)
+		for b.Loop() {
+			w.Wrap(row, nil)
+		}
+	})
+}
+
 func FuzzOpenNeverPanics(f *testing.F) {
 	ring, cluster := NewKeyring(), id.New()
 	f.Add([]byte{8, 1})

@@ -1,9 +1,11 @@
 package sealed
 
 import (
+	"crypto/cipher"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/containerd/errdefs"
 )
@@ -20,18 +22,40 @@ var ErrWrongKey = fmt.Errorf("encrypted data cannot be decrypted with this key: 
 // needs the same value. The result consists of one format byte, 16 bytes of salt, 12 of
 // nonce, the ciphertext and 16 of tag.
 func Wrap(kek Secret, plaintext, aad []byte) ([]byte, error) {
-	if kek.Len() < 16 {
-		return nil, fmt.Errorf("wrap: key-encryption key of %d bytes, want 16 or more: %w", kek.Len(), errdefs.ErrInvalidArgument)
-	}
-	out := make([]byte, 1+SaltBytes, 1+SaltBytes+overhead+len(plaintext))
-	out[0] = wrapFormat
-	_, _ = rand.Read(out[1:]) // never fails: the Go runtime would end the process
-	aead, err := derive(kek, out[1:], "skep wrap v1")
+	w, err := NewWrapper(kek)
 	if err != nil {
 		return nil, err
 	}
-	return aead.Seal(out, nil, plaintext, aad), nil
+	return w.Wrap(plaintext, aad), nil
 }
+
+// A Wrapper is Wrap for many blobs, with one salt and so with one derivation of the key. Each blob gets a random nonce, so a
+// Wrapper must not encrypt more than 2³² of them.
+type Wrapper struct {
+	head []byte // the format and the salt
+	aead cipher.AEAD
+}
+
+// NewWrapper returns a Wrapper with a new salt.
+func NewWrapper(kek Secret) (Wrapper, error) {
+	if kek.Len() < 16 {
+		return Wrapper{}, fmt.Errorf("wrap: key-encryption key of %d bytes, want 16 or more: %w", kek.Len(), errdefs.ErrInvalidArgument)
+	}
+	head := make([]byte, 1+SaltBytes)
+	head[0] = wrapFormat
+	_, _ = rand.Read(head[1:]) // never fails: the Go runtime would end the process
+	aead, err := derive(kek, head[1:], "skep wrap v1")
+	return Wrapper{head, aead}, err
+}
+
+// Wrap returns a blob that Unwrap decrypts.
+func (w Wrapper) Wrap(plaintext, aad []byte) []byte {
+	out := append(make([]byte, 0, len(w.head)+overhead+len(plaintext)), w.head...)
+	return w.aead.Seal(out, nil, plaintext, aad)
+}
+
+// Format implements [fmt.Formatter]. It prints no part of the key.
+func (Wrapper) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, "[wrapper]") }
 
 // Unwrap decrypts a blob that Wrap encrypted with the same kek and aad. Otherwise it
 // returns ErrWrongKey.
