@@ -165,7 +165,22 @@ func (a *addition) prepare(ctx context.Context) (fresh []*host, err error) {
 			fresh = append(fresh, h)
 		}
 	}
+	if len(fresh) > 0 && a.role == modelv1.Role_ROLE_WORKER {
+		if err := a.checkVersion(ctx); err != nil {
+			return nil, err
+		}
+	}
 	return fresh, a.choosePayloads(ctx, a.source, fresh)
+}
+
+// checkVersion returns an error if the new workers would be newer than a manager.
+func (a *addition) checkVersion(ctx context.Context) error {
+	all, err := a.listNodes(ctx)
+	if at := slices.IndexFunc(all, func(n *node) bool { return inRaft(n) && older(versionOf(n), a.source.version) }); at >= 0 {
+		return iostreams.WithHint(fmt.Errorf("the workers would get %s, which is newer than the version of the %s %s; no host was changed", a.source.version, roleOf(all[at]), nameOf(all[at])),
+			`run "ctl machine upgrade" first, or name the version of the managers with --program`)
+	}
+	return err
 }
 
 // inspect returns an error if the host cannot join. It sets the node of a host that is in the swarm.
@@ -229,7 +244,11 @@ func (a *addition) adopt(ctx context.Context, h *host, labels map[string]string)
 func (a *addition) steps(h *host, addressLabels map[string]string) []step {
 	n := &joining{addition: a, host: h, nodeLabels: maps.Clone(a.labels)}
 	maps.Copy(n.nodeLabels, addressLabels)
-	return append(a.installSteps(h), step{name: "join", do: n.join, undo: n.undo})
+	steps := append(a.installSteps(h), step{name: "join", do: n.join, undo: n.undo})
+	if h.facts.daemon.Swarm.PendingFingerprint != "" { // "ctl install" would wait for its node
+		return slices.Insert(steps, 0, step{name: "cancel the former request", do: n.cancelRequest})
+	}
+	return steps
 }
 
 // installSteps returns the steps that give a host a daemon. The copy stays until cleanUp, because it undoes the installation.
@@ -294,7 +313,7 @@ func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 		_ = j.await(limited, h, func() (string, error) { // the faults are the result
 			resp, err := j.api.CheckNodeNetwork(limited, &controlv1.CheckNodeNetworkRequest{Ref: idOf(h.node)})
 			if err != nil {
-				return "", nil //nolint:nilerr // the node has joined, whether or not it answers this
+				return "", nil // the node has joined, whether or not it answers this
 			}
 			if faults = resp.GetNetwork().GetFaults(); len(faults) == 0 {
 				return "", nil
@@ -304,7 +323,7 @@ func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 		if len(faults) == 0 || ctx.Err() != nil {
 			return nil
 		}
-		return fmt.Errorf(`%s; see "ctl node inspect --pretty %s"`, strings.Join(faults, "; "), nameOf(h.node))
+		return fmt.Errorf(`%s; "ctl node inspect --pretty %s" shows %s`, faults[0], nameOf(h.node), formatter.Count(uint64(len(faults)), "fault"))
 	})
 	for i, err := range faults {
 		if err != nil {

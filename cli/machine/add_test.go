@@ -95,7 +95,7 @@ func TestUndoingKeepsWhatAHostHadBefore(t *testing.T) {
 	inWorld(t, "m1 b", func(w *world) {
 		w.hosts["b"].format, w.hosts["b"].program = release.OneFile, v1
 		w.failAt("b join")
-		wantError(t, w.add(worker, w.own(v2), "b"), "the host keeps Skep")
+		wantError(t, w.add(manager, w.own(v2), "b"), "the host keeps Skep")
 		w.wantEvents("", "uninstall", "purge")
 	})
 }
@@ -147,6 +147,13 @@ func TestNoHostChangesIfOneIsUnfit(t *testing.T) {
 	}
 }
 
+func TestAWorkerGetsNoNewerVersionThanTheManagers(t *testing.T) {
+	inWorld(t, "m1 b", func(w *world) {
+		wantError(t, w.add(worker, w.own(v2), "b"), "v0.2.0, which is newer than the version of the manager m1")
+		w.wantEvents("")
+	})
+}
+
 func TestTheOtherHostsJoinIfOneFails(t *testing.T) {
 	inWorld(t, "m1 b c", func(w *world) {
 		w.failAt("b install")
@@ -173,9 +180,8 @@ func TestASecondAddEndsTheRequestOfAKilledOne(t *testing.T) {
 		b := w.hosts["b"]
 		b.format, b.program, b.state = release.OneFile, v1, "pending"
 		b.node, _ = w.use(&modelv1.JoinToken{}, "b", keyOf("b"))
-		w.after["b install"] = func() error { b.state = "pending"; return nil }
 		w.must(w.add(worker, w.own(v1), "b"))
-		w.wantEvents("b install, b leave, RemoveNode, CreateToken, b join, AcceptNode, b unstage")
+		w.wantEvents("RejectNode, b leave, b install, CreateToken, b join, AcceptNode, b unstage")
 	})
 }
 
@@ -183,7 +189,7 @@ func TestAHostWithThePackageGetsThePackage(t *testing.T) {
 	for has, want := range map[string]string{v1: "b copy, b dpkg", v2: "b start"} {
 		inWorld(t, "m1 b", func(w *world) {
 			w.hosts["b"].format, w.hosts["b"].program = release.Deb, has
-			w.must(w.add(worker, w.newRelease(v2), "b"))
+			w.must(w.add(manager, w.newRelease(v2), "b"))
 			w.wantEvents(want, "copy", "dpkg", "install", "start")
 		})
 	}

@@ -180,6 +180,14 @@ func (w *world) AcceptNode(ctx context.Context, q *controlv1.AcceptNodeRequest, 
 	})
 }
 
+func (w *world) RejectNode(ctx context.Context, q *controlv1.RejectNodeRequest, _ ...option) (*controlv1.RejectNodeResponse, error) {
+	return call(ctx, w, func() (*controlv1.RejectNodeResponse, error) {
+		n, err := w.node(q.GetRef())
+		w.deleteNode(n.GetNode().GetId())
+		return nil, errors.Join(err, w.event("RejectNode"))
+	})
+}
+
 // CheckNodeNetwork reports a fault for a node with the name firewalled.
 func (w *world) CheckNodeNetwork(ctx context.Context, q *controlv1.CheckNodeNetworkRequest, _ ...option) (*controlv1.CheckNodeNetworkResponse, error) {
 	return call(ctx, w, func() (*controlv1.CheckNodeNetworkResponse, error) {

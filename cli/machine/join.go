@@ -36,9 +36,6 @@ type joining struct {
 }
 
 func (n *joining) join(ctx context.Context) error {
-	if err := n.cancelRequest(ctx); err != nil {
-		return err
-	}
 	token, err := n.createToken(ctx)
 	if err != nil {
 		return err
@@ -67,20 +64,16 @@ func joinArgs(managers []string) []string {
 	return append([]string{"swarm", "join", "--token-file", "-", "--"}, managers...)
 }
 
-// cancelRequest ends the request to join that a ctl has left when it was killed.
+// cancelRequest ends the request to join that a ctl has left when it was killed. The rejection also ends its "ctl swarm join".
 func (n *joining) cancelRequest(ctx context.Context) error {
 	swarm := n.host.facts.daemon.Swarm
-	if swarm.PendingFingerprint == "" {
-		return nil
+	old, _ := n.getNode(ctx, swarm.NodeID) // without an answer, the request expires by itself
+	if old.GetNode().GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING && fingerprint(old.GetNode().GetEnrolmentKey()) == swarm.PendingFingerprint {
+		if _, err := n.api.RejectNode(ctx, &controlv1.RejectNodeRequest{RequestId: conn.RequestID(), Ref: idOf(old)}); err != nil {
+			return err
+		}
 	}
-	if err := n.host.leave(ctx); err != nil {
-		return err
-	}
-	old, err := n.getNode(ctx, swarm.NodeID)
-	if err != nil || old.GetNode().GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING || fingerprint(old.GetNode().GetEnrolmentKey()) != swarm.PendingFingerprint {
-		return nil //nolint:nilerr // the request expires by itself
-	}
-	return n.removeNode(ctx, idOf(old))
+	return n.host.leave(ctx)
 }
 
 var patternCharacter = regexp.MustCompile(`[*?[\\]`)

@@ -75,7 +75,7 @@ func (p *sshProgram) resolve(ctx context.Context, a address) (address, error) {
 	config := fields(out, " ")
 	resolved, err := parseAddress(config["user"] + "@[" + config["hostname"] + "]:" + config["port"])
 	if err != nil {
-		return a, nil //nolint:nilerr // only this operator's configuration knows such a host, under the name that was typed
+		return a, nil // only this operator's configuration knows such a host, under the name that was typed
 	}
 	return resolved, nil
 }

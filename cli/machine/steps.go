@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -77,6 +78,8 @@ func (j *job) do(ctx context.Context, h *host, name string, do func(context.Cont
 		err = fmt.Errorf("gave up after %v: %s", j.limit, detail)
 	case limited.Err() != nil:
 		err = iostreams.WithHint(fmt.Errorf("gave up after %v", j.limit), "use a longer --timeout")
+	case strings.HasPrefix(err.Error(), name+": "): // the ctl of the host has named the step
+		return err
 	}
 	return fmt.Errorf("%s: %w", name, err)
 }
