@@ -170,7 +170,7 @@ var scriptNames = [][2]string{
 	{"uname -s", "inspect"}, {"/dev/tcp", "port"}, {"info --timeout", "info"}, {"version --timeout", "version"}, {"sha256sum", "copy"}, {"rm -rf", "unstage"},
 	{"uninstall --purge", "purge"}, {"uninstall", "uninstall"}, {"dpkg --remove", "uninstall"}, {"--previous", "back"}, {"ctl install", "install"}, {"dpkg --force-confold -i", "dpkg"},
 	{"swarm join", "join"}, {"swarm leave", "leave"}, {"swarm init", "init"}, {"node update", "label"}, {"user create", "user"},
-	{"systemctl restart", "restart"}, {"systemctl start", "start"}, {"systemctl reboot", "reboot"},
+	{"MainPID", "start"}, {"systemctl restart", "restart"}, {"systemctl reboot", "reboot"},
 }
 
 func (h *fakeHost) run(ctx context.Context, script string, input io.Reader) (string, error) {

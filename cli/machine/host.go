@@ -134,7 +134,8 @@ func (h *host) unstage(ctx context.Context) error {
 
 // installScript installs the payload, or starts what is installed.
 func (h *host) installScript() string {
-	const start = "systemctl start skep"
+	// The scripts of a package do not start a daemon, and a policy of the host can keep them from restarting one.
+	const start = `{ [ "/proc/$(systemctl show --property=MainPID --value skep)/exe" -ef ` + packagedProgram + " ] || " + restartScript + "; }"
 	switch {
 	case h.payload == nil && h.facts.packaged():
 		return start

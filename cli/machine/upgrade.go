@@ -209,11 +209,8 @@ const backScript = installedProgram + " install --previous"
 
 func (u *upgrade) upgradeOne(ctx context.Context, h *host) error {
 	script := h.installScript()
-	switch {
-	case u.toKept():
+	if u.toKept() {
 		script = backScript
-	case h.payload == nil && h.facts.packaged():
-		script = restartScript // its daemon is still that of the former package
 	}
 	install := step{name: "install", do: func(ctx context.Context) error {
 		_, err := h.change(ctx, script, nil)
@@ -222,7 +219,7 @@ func (u *upgrade) upgradeOne(ctx context.Context, h *host) error {
 		}
 		return err
 	}}
-	// Without another program, "ctl install" restarts no daemon that runs.
+	// Without another program, a daemon that runs is not restarted.
 	if err := u.restartOne(ctx, h, install, comeback{version: u.versionFor(h), session: h.payload != nil || u.toKept()}); err != nil {
 		return err
 	}
