@@ -82,13 +82,13 @@ func (d *deployment) checkNewPins(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	volumes, _, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{}, false) // the managers warn of a node that does not answer
+	volumes, silent, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{}, false)
 	if err != nil {
 		return err
 	}
 	for _, v := range pinning {
 		old, next := d.change(v)
-		if err := control.CheckNewPins(old, next, services, volumes); err != nil {
+		if err := control.CheckNewPins(old, next, services, volumes, silent); err != nil {
 			d.fault(v.Path.With("volumes"), fmt.Errorf("%w; %s", err, rpc.HintOf(err)))
 		}
 	}

@@ -92,15 +92,21 @@ func CheckVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate
 // new service. Both need only the service and its template.
 func PinsVolumes(old, next *controlv1.ServiceView) bool { return len(pinsOfChange(old, next)) > 0 }
 
-// CheckNewPins returns an error if a change of a service pins a volume for which several nodes have data. services and
-// volumes are all those of the swarm.
-func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.ServiceView, volumes []*controlv1.VolumeView) error {
+// CheckNewPins returns an error if a change of a service pins a volume for which several nodes have data, or only a silent
+// one can. services and volumes are all those of the swarm, and silent has the warnings of the list of volumes.
+func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.ServiceView, volumes []*controlv1.VolumeView, silent []string) error {
 	pins := pinsOfChange(old, next)
 	if keepsPlaces(old, next) { // the only user of a volume keeps the data of its last task
 		own, all := countSlots([]*controlv1.ServiceView{old}), countSlots(services)
 		maps.DeleteFunc(pins, func(name string, p newPin) bool { return !p.known && own[name] == 1 && all[name] == 1 })
 	}
-	_, _, err := chooseData(pins, volumes)
+	found, _, err := chooseData(pins, volumes)
+	for _, name := range slices.Sorted(maps.Keys(pins)) {
+		pinned := slices.ContainsFunc(volumes, func(v *controlv1.VolumeView) bool { return v.GetPinned() && v.GetVolume().GetName() == name })
+		if err == nil && !pinned {
+			err = pins[name].checkFound(name, found, silent)
+		}
+	}
 	return err
 }
 

@@ -116,9 +116,11 @@ func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 		services = append(services, withTemplate(before, svc))
 	}
 	nodes, slots := locatedByTasks(after, next.GetService()), countSlots(services)
+	// A restored state can be older than the pin and a move of the volume, so its tasks prove nothing until all nodes have reported.
+	current := !slices.ContainsFunc(slices.Collect(after.Nodes()), after.AwaitsVolumes)
 	for name, p := range pins {
 		p.lastNode = nodes[name]
-		if pins[name] = p; !p.lastNode.IsZero() && slots[name] == 1 && keepsPlaces(old, next) {
+		if pins[name] = p; current && !p.lastNode.IsZero() && slots[name] == 1 && keepsPlaces(old, next) {
 			located[name] = p
 			delete(pins, name)
 		}
@@ -131,7 +133,11 @@ func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 func pinToTasks(tx *store.Tx, located newPins) (err error) {
 	for _, name := range slices.Sorted(maps.Keys(located)) {
 		if p := located[name]; tx.VolumeByName(name) == nil {
-			err = errors.Join(err, tx.PutVolume(&modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.lastNode.Bytes()}))
+			v := &modelv1.Volume{Id: id.New().Bytes(), Name: name, Labels: p.labels, Node: p.lastNode.Bytes()}
+			if earlier := tx.Node(p.lastNode).GetDescription().GetVolumes()[name]; !idOf(earlier).IsZero() { // the node accepts no other id
+				v.Id, v.Used = earlier, true
+			}
+			err = errors.Join(err, tx.PutVolume(v))
 		}
 	}
 	return err
@@ -236,13 +242,30 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		return nil, nil, err
 	}
 	for _, name := range names {
-		if len(silent) > 0 && !pins[name].isAmong(name, found) {
-			return nil, nil, rpc.Refuse(
-				rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of the service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
-				"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
+		p, absent := pins[name], silent
+		if last := snap.Node(p.lastNode); isDown(last) {
+			absent = []string{"node " + nodeName(last) + " is down"} // silent omits a node that has left
+			for _, v := range found {
+				if v.GetVolume().GetName() == name && isSameHost(snap.Node(idOf(v.GetNode())), last) {
+					p.lastNode = idOf(v.GetNode())
+				}
+			}
+		}
+		if err := p.checkFound(name, found, absent); err != nil {
+			return nil, nil, err
 		}
 	}
 	return found, append(warnings, silentWarnings(names, silent)...), nil
+}
+
+// checkFound returns an error if found lacks the data of the service, and nodes have not answered. silent has their errors.
+func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []string) error {
+	if len(silent) == 0 || p.isAmong(name, found) {
+		return nil
+	}
+	return rpc.Refuse(
+		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of the service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
+		"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
 }
 
 // isAmong reports whether found has the data that the service is known to have, if any.

@@ -1,0 +1,108 @@
+package control
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func pinInsteadOfConstraint(req *controlv1.UpdateServiceRequest) {
+	addPin(req)
+	req.Template.Placement = nil
+}
+
+// The pin is newer than the backup, and the operator repeats it before the node with the data has joined.
+func TestAPinThatIsRepeatedAfterARestoreGetsItsData(t *testing.T) {
+	for name, tt := range map[string]struct {
+		node   byte
+		others []byte
+		want   string
+	}{"not moved": {1, []byte{2, 3}, "dev01*"}, "moved": {3, []byte{1, 2}, "dev03*"}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newSearchWorld(t, nil)
+				w.upgrade()
+				w.create(plainService("data", 1))
+				w.wantPlaces("dev01")
+				w.restore()
+				delete(w.nodes, tt.node)
+				w.rejoin(id.ID{}, tt.others...)
+				refusal := w.update("db", addPin)
+				w.nodes[tt.node] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
+				w.rejoin(num(90), tt.node)
+				if refusal != nil {
+					w.change(addPin)
+				}
+				w.wantPlaces(tt.want)
+			})
+		})
+	}
+}
+
+func TestAPinThatIsAddedAgainGetsTheDataOfTheEarlierOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.upgrade()
+		w.pin("data")
+		w.create(plainService("data", 1, "node.hostname==dev03"))
+		w.wantPlaces("dev03*")
+		w.unpin()
+		w.change(addPin)
+		w.wantPlaces("dev03*")
+		if err := w.createPin("dev03"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.node(4, worker)
+		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.create(plainService("data", 1, "node.hostname==dev04"))
+		w.wantPlaces("dev04")
+		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING, LostSince: w.snapshot().Now().UnixNano()})
+		w.wantPlaces("pending")
+		refusal := w.update("db", pinInsteadOfConstraint)
+		w.wantPlaces("pending")
+		w.nodes[5] = []*modelv1.NodeVolume{{Name: "data"}}
+		w.joinAs(5, "dev04", id.ID{})
+		if refusal != nil {
+			w.change(pinInsteadOfConstraint)
+		}
+		_, _ = w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(4).String()})
+		w.pass(time.Minute)
+		w.settle(nil)
+		if v := w.snapshot().VolumeByName("data"); idOf(v.GetNode()) != num(5) {
+			t.Errorf("the volume is pinned to %s, want dev04, which has the data", volumeNode(w.snapshot(), v))
+		}
+	})
+}
+
+func TestTheCheckOfAStackRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newSearchWorld(t, nil)
+		w.node(4, worker)
+		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.create(plainService("data", 1, "node.hostname==dev04"))
+		w.wantPlaces("dev04")
+		old := w.view("db")
+		next := proto.CloneOf(old)
+		pinInsteadOfConstraint(&controlv1.UpdateServiceRequest{Template: next.GetTemplate()})
+		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		check := CheckNewPins(old, next, []*controlv1.ServiceView{old}, list.GetVolumes(), list.GetWarnings())
+		if update := w.update("db", pinInsteadOfConstraint); check == nil || update == nil {
+			t.Errorf("check: %v, update: %v; want two refusals", check, update)
+		}
+	})
+}
