@@ -100,6 +100,9 @@ func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.Servic
 		own, all := countSlots([]*controlv1.ServiceView{old}), countSlots(services)
 		maps.DeleteFunc(pins, func(name string, p newPin) bool { return !p.known && own[name] == 1 && all[name] == 1 })
 	}
+	for _, v := range services {
+		pins.addUser(v)
+	}
 	found, _, err := chooseData(pins, volumes)
 	for _, name := range slices.Sorted(maps.Keys(pins)) {
 		pinned := slices.ContainsFunc(volumes, func(v *controlv1.VolumeView) bool { return v.GetPinned() && v.GetVolume().GetName() == name })

@@ -98,6 +98,11 @@ func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) 
 				req.Template.Placement.Constraints = []string{"node.hostname!=dev01"}
 			})
 		},
+		"volume create": func(w searchWorld) error { return w.createPin(self) },
+		"another service": func(w searchWorld) error {
+			_, err := w.CreateService(w.ctx(), pinnedService("backup", "data"))
+			return err
+		},
 		"no task, and no other copy": func(w searchWorld) error {
 			w.nodes[3] = nil
 			w.scale(0)

@@ -43,7 +43,7 @@ type newPin struct {
 	known bool
 	// hasDevice is true if the options of the mount name a file system.
 	hasDevice bool
-	// hadData is true if the service had the mount without a pin, and its data is on a node. lastNode is the node of its last task with that, if known.
+	// hadData is true if a service had the mount without a pin, and its data is on a node. lastNode is the node of its last task with that, if known.
 	hadData  bool
 	lastNode id.ID
 	labels   map[string]string
@@ -237,6 +237,11 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 	if len(names) <= maxSearchedNames {
 		req.Names = names
 	}
+	for svc := range snap.Services() {
+		if used := pins.addUser(withTemplate(snap, svc)); len(used) > 0 {
+			pins.addLastNodes(snap, used, locatedByTasks(snap, svc))
+		}
+	}
 	views, silent := s.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), req)
 	if found, warnings, err = chooseData(pins, views); err != nil {
 		return nil, nil, err
@@ -258,13 +263,35 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 	return found, append(warnings, silentWarnings(names, silent)...), nil
 }
 
+// addUser marks the pins whose volumes a service has without a pin, and returns their names. Whoever asks for the pin, that
+// service follows it and must find its data.
+func (pins newPins) addUser(v *controlv1.ServiceView) (names []string) {
+	for name, m := range slotMounts(v, slotCount(v.GetService())) {
+		if p, asked := pins[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
+			p.hadData = true
+			pins[name], names = p, append(names, name)
+		}
+	}
+	return names
+}
+
+// addLastNodes sets the last nodes of some pins. Of several users of a volume, one whose node is away counts.
+func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
+	for _, name := range names {
+		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !isReady(snap.Node(node))) {
+			p.lastNode = node
+			pins[name] = p
+		}
+	}
+}
+
 // checkFound returns an error if found lacks the data of the service, and nodes have not answered. silent has their errors.
 func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []string) error {
 	if len(silent) == 0 || p.isAmong(name, found) {
 		return nil
 	}
 	return rpc.Refuse(
-		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of the service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
+		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of a service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
 		"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
 }
 
