@@ -103,6 +103,12 @@ func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) 
 			_, err := w.CreateService(w.ctx(), pinnedService("backup", "data"))
 			return err
 		},
+		"no task, and a host that has left": func(w searchWorld) error {
+			w.nodes[3] = nil
+			w.scale(0)
+			w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
+			return w.update("db", addPin)
+		},
 		"no task, and no other copy": func(w searchWorld) error {
 			w.nodes[3] = nil
 			w.scale(0)

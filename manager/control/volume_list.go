@@ -103,10 +103,14 @@ func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*m
 // those that the node was asked for; empty means all.
 func nodeVolumes(snap *store.Snapshot, n *modelv1.Node, answer []*modelv1.NodeVolume, failed error, names []string) (views []*controlv1.VolumeView) {
 	for _, v := range answer {
-		views = append(views, volumeView(snap, n, sanitizeVolume(v)))
+		v = sanitizeVolume(v)
+		if pin := snap.VolumeByName(v.GetName()); pin != nil && !pin.GetUsed() && len(v.GetId()) == 0 && bytes.Equal(pin.GetNode(), n.GetId()) {
+			v.Id = pin.GetId() // the first task of the pin writes it
+		}
+		views = append(views, volumeView(snap, n, v))
 	}
 	for v := range snap.VolumesByNode(idOf(n.GetId())) {
-		listed := slices.ContainsFunc(answer, func(a *modelv1.NodeVolume) bool { return bytes.Equal(a.GetId(), v.GetId()) })
+		listed := slices.ContainsFunc(views, func(a *controlv1.VolumeView) bool { return bytes.Equal(a.GetVolume().GetId(), v.GetId()) })
 		if listed || len(names) > 0 && !slices.Contains(names, v.GetName()) {
 			continue
 		}

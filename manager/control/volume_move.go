@@ -60,6 +60,9 @@ func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeReques
 	if m.to, err = s.liveNode(ctx, snap, msg.GetNode()); err != nil {
 		return nil, err
 	}
+	if err := s.markOlderData(ctx, snap, snap.VolumeByName(msg.GetRef())); err != nil {
+		return nil, err
+	}
 	started, err := m.begin(ctx)
 	if awaited, waits := errors.AsType[stoppingTaskError](err); waits {
 		return &controlv1.MoveVolumeResponse{Warnings: []string{awaited.Error()}}, nil

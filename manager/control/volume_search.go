@@ -247,59 +247,11 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		return nil, nil, err
 	}
 	for _, name := range names {
-		p, absent := pins[name], silent
-		if last := snap.Node(p.lastNode); isDown(last) {
-			absent = []string{"node " + nodeName(last) + " is down"} // silent omits a node that has left
-			for _, v := range found {
-				if v.GetVolume().GetName() == name && isSameHost(snap.Node(idOf(v.GetNode())), last) {
-					p.lastNode = idOf(v.GetNode())
-				}
-			}
-		}
-		if err := p.checkFound(name, found, absent); err != nil {
+		if err := pins[name].checkAbsentNodes(snap, name, found, silent); err != nil {
 			return nil, nil, err
 		}
 	}
 	return found, append(warnings, silentWarnings(names, silent)...), nil
-}
-
-// addUser marks the pins whose volumes a service has without a pin, and returns their names. Whoever asks for the pin, that
-// service follows it and must find its data.
-func (pins newPins) addUser(v *controlv1.ServiceView) (names []string) {
-	for name, m := range slotMounts(v, slotCount(v.GetService())) {
-		if p, asked := pins[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
-			p.hadData = true
-			pins[name], names = p, append(names, name)
-		}
-	}
-	return names
-}
-
-// addLastNodes sets the last nodes of some pins. Of several users of a volume, one whose node is away counts.
-func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
-	for _, name := range names {
-		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !isReady(snap.Node(node))) {
-			p.lastNode = node
-			pins[name] = p
-		}
-	}
-}
-
-// checkFound returns an error if found lacks the data of the service, and nodes have not answered. silent has their errors.
-func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []string) error {
-	if len(silent) == 0 || p.isAmong(name, found) {
-		return nil
-	}
-	return rpc.Refuse(
-		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of a service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
-		"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
-}
-
-// isAmong reports whether found has the data that the service is known to have, if any.
-func (p newPin) isAmong(name string, found []*controlv1.VolumeView) bool {
-	return !p.hadData || slices.ContainsFunc(found, func(v *controlv1.VolumeView) bool {
-		return v.GetVolume().GetName() == name && (p.lastNode.IsZero() || idOf(v.GetNode()) == p.lastNode)
-	})
 }
 
 // chooseData returns the volumes in views that have the data for pins. It leaves out names that are pinned already.
@@ -424,6 +376,21 @@ func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
 		return tx.PutVolume(stored)
 	})
 	return err
+}
+
+// markOlderData is markData if the node of v has data that is older than the pin, and has no id yet. v can be nil.
+func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *modelv1.Volume) error {
+	if v == nil || v.GetUsed() || v.GetRemoving() || !isReady(snap.Node(idOf(v.GetNode()))) {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, volumeTimeout)
+	defer stop()
+	req, resp := &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, &dispatchv1.ListVolumesResponse{}
+	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
+	if err != nil || !slices.ContainsFunc(resp.GetVolumes(), func(data *modelv1.NodeVolume) bool { return len(data.GetId()) == 0 }) {
+		return err
+	}
+	return s.markData(ctx, v)
 }
 
 // nodeForVolume returns the node on which msg creates the volume of a mount. Clients send "self" if the user names no node.

@@ -1,0 +1,91 @@
+package control
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/reconcile"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A search for the data of a new pin finds only that of the nodes that answer. If a service has the volume already, its
+// data can be on another one, and the pin must wait.
+
+// addUser marks the pins whose volumes a service has without a pin, and returns their names. Whoever asks for the pin, that
+// service follows it and must find its data.
+func (pins newPins) addUser(v *controlv1.ServiceView) (names []string) {
+	for name, m := range slotMounts(v, slotCount(v.GetService())) {
+		if p, asked := pins[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
+			p.hadData = true
+			pins[name], names = p, append(names, name)
+		}
+	}
+	return names
+}
+
+// addLastNodes sets the last nodes of some pins. Of several users of a volume, one whose node is away counts.
+func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
+	for _, name := range names {
+		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !isReady(snap.Node(node))) {
+			p.lastNode = node
+			pins[name] = p
+		}
+	}
+}
+
+// checkAbsentNodes returns an error if the data of a service can be on a node that has not listed its volumes. silent has the
+// errors of those that were asked.
+func (p newPin) checkAbsentNodes(snap *store.Snapshot, name string, found []*controlv1.VolumeView, silent []string) error {
+	if !p.hadData {
+		return nil
+	}
+	for _, v := range found {
+		if v.GetVolume().GetName() == name && isSameHost(snap.Node(idOf(v.GetNode())), snap.Node(p.lastNode)) {
+			p.lastNode = idOf(v.GetNode())
+		}
+	}
+	if len(silent) == 0 { // a node that has left is not asked
+		silent = absentHosts(snap, isDown, "is down")
+	}
+	if err := p.checkFound(name, found, silent); err != nil {
+		return err
+	}
+	// What was found can be the empty volume of a task that has replaced one on a node that is still missing.
+	return p.checkFound(name, nil, absentHosts(snap, snap.AwaitsVolumes, "has not joined since the restore"))
+}
+
+// absentHosts returns "node NAME state" for each absent node whose host has not joined again as a new one.
+func absentHosts(snap *store.Snapshot, isAbsent func(*modelv1.Node) bool, state string) (texts []string) {
+	nodes := slices.Collect(snap.Nodes())
+	for _, old := range nodes {
+		if isAbsent(old) && old.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING &&
+			!slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
+			texts = append(texts, "node "+nodeName(old)+" "+state)
+		}
+	}
+	return texts
+}
+
+// checkFound returns an error if found lacks the data of the service, and nodes have not answered. silent has their errors.
+func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []string) error {
+	if len(silent) == 0 || p.isAmong(name, found) {
+		return nil
+	}
+	return rpc.Refuse(
+		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of a service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
+		"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
+}
+
+// isAmong reports whether found has the data that the service is known to have, if any.
+func (p newPin) isAmong(name string, found []*controlv1.VolumeView) bool {
+	return !p.hadData || slices.ContainsFunc(found, func(v *controlv1.VolumeView) bool {
+		return v.GetVolume().GetName() == name && (p.lastNode.IsZero() || idOf(v.GetNode()) == p.lastNode)
+	})
+}

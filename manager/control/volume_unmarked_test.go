@@ -1,0 +1,74 @@
+package control
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// The node with the data joins later than one lease after the restore, so the task of the backup has started empty elsewhere.
+func TestARepeatedPinDoesNotTakeTheVolumeOfAReplacementAfterARestore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withAbsentData(t)
+		w.nodes[3] = nil
+		w.upgrade()
+		w.restore()
+		w.rejoin(id.ID{}, 1, 2, 3)
+		w.markDown(4, w.snapshot().Now().UnixNano())
+		w.pass(time.Minute)
+		w.wantPlaces("dev01")
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data"}}
+		refusal := w.update("db", addPin)
+		w.settle(nil)
+		w.nodes[4] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
+		w.rejoin(num(90), 4)
+		if refusal != nil {
+			w.change(addPin)
+		}
+		if w.wantPlaces("dev04*"); t.Failed() {
+			t.Log(w.formatAnswer("db"))
+		}
+	})
+}
+
+// withUnmarkedData returns a swarm in which the data of db is pinned to dev04, which is back, and no task has written the id beside it.
+func withUnmarkedData(t *testing.T) searchWorld {
+	w := withAbsentData(t)
+	w.pinAndLose()
+	w.scale(0)
+	w.nodes[3], w.nodes[4] = nil, []*modelv1.NodeVolume{{Name: "data"}}
+	w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+	w.pass(time.Minute)
+	w.settle(nil)
+	return w
+}
+
+func TestAPinThatNoTaskHasUsedCanBeMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withUnmarkedData(t)
+		if _, err := w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"}); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAPinThatNoTaskHasUsedIsOneVolume(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := withUnmarkedData(t)
+		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		if got := list.GetVolumes(); err != nil || len(got) != 1 || !got[0].GetPinned() {
+			t.Errorf("got %v, %v; want one pinned volume", got, err)
+		}
+		if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+			t.Fatal(err)
+		}
+		w.settle(nil)
+		if err := w.removeVolume("data"); err != nil || w.snapshot().VolumeByName("data") != nil {
+			t.Errorf("volume rm: %v, and the pin is %v", err, w.snapshot().VolumeByName("data"))
+		}
+	})
+}
