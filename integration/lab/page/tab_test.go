@@ -240,7 +240,8 @@ func (b *tab) source() *cluster.Member {
 func (b *tab) calm() {
 	b.Helper()
 	b.must(b.fleet.AwaitReady(b.Context(), waitLimit))
-	b.await("head", `^All services are running\. Nothing is being changed`)
+	// If a host returns before its tasks are replaced, they have failed.
+	b.await("head", `^All services are running\. (Nothing is being changed|.* again after .* UTC\.$)`)
 	b.await("facts", `3 of 3 reachable.*4 of 4 ready`)
 	b.expect(false)
 	b.mu.Lock()
