@@ -41,7 +41,7 @@ func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map
 }
 
 // checkAbsentNodes returns an error if the data of a service can be on a node that has not listed its volumes. silent has the
-// errors of those that were asked.
+// reasons of those that have not answered.
 func (p newPin) checkAbsentNodes(snap *store.Snapshot, name string, found []*controlv1.VolumeView, silent []string) error {
 	if !p.hadData {
 		return nil
@@ -50,9 +50,6 @@ func (p newPin) checkAbsentNodes(snap *store.Snapshot, name string, found []*con
 		if v.GetVolume().GetName() == name && isSameHost(snap.Node(idOf(v.GetNode())), snap.Node(p.lastNode)) {
 			p.lastNode = idOf(v.GetNode())
 		}
-	}
-	if len(silent) == 0 { // a node that has left is not asked
-		silent = absentHosts(snap, isDown, "is down")
 	}
 	if err := p.checkFound(name, found, silent); err != nil {
 		return err
@@ -80,7 +77,7 @@ func (p newPin) checkFound(name string, found []*controlv1.VolumeView, silent []
 	}
 	return rpc.Refuse(
 		rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: the data of a service may be on a node that does not answer: %s", name, strings.Join(firstOf(silent), "; ")),
-		"try again when it is back, or give that data up and choose another node: ctl volume create --opt pin=true --node NODE "+name)
+		"try again when it is back or removed with \"ctl node rm\", or choose the node: ctl volume create --opt pin=true --node NODE "+name)
 }
 
 // isAmong reports whether found has the data that the service is known to have, if any.

@@ -136,3 +136,23 @@ func TestAMoveFromANodeThatIsDownLeavesNoMark(t *testing.T) {
 		}
 	})
 }
+
+func TestANewPinWarnsOfAHostThatHasLeft(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nil)
+	w.observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
+	resp, err := w.CreateService(w.ctx(), pinnedService("db", "data"))
+	if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, "node dev03 has left the swarm") {
+		t.Errorf("got the warnings %q, %v; want one that names dev03", got, err)
+	}
+}
+
+func TestTheDataOfAPinExistsBeforeItsFirstTask(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+	for _, used := range []bool{false, true} {
+		if exists, _ := w.nodeHasData(t.Context(), &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: used}); exists == used {
+			t.Errorf("used: %v: got %v for data without an id", used, exists)
+		}
+	}
+}

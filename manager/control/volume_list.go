@@ -90,13 +90,16 @@ func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*m
 	}
 	asked.Wait()
 	for i, n := range nodes {
-		left := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_LEAVING
-		if errs[i] != nil && !left { // no service can use the volumes of a node that has left
+		if errs[i] != nil && !hasLeft(n) { // no service can use the volumes of a node that has left
 			warnings = append(warnings, errs[i].Error())
 		}
 		views = append(views, nodeVolumes(snap, n, answers[i].GetVolumes(), errs[i], req.GetNames())...)
 	}
 	return views, warnings
+}
+
+func hasLeft(n *modelv1.Node) bool {
+	return isDown(n) && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_LEAVING
 }
 
 // nodeVolumes returns the volumes in a node's answer, and its pinned volumes that are not there. names are

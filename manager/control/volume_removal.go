@@ -75,7 +75,9 @@ func (s *Server) nodeHasData(ctx context.Context, v *modelv1.Volume) (exists, an
 	defer stop()
 	req, resp := &dispatchv1.ListVolumesRequest{Names: []string{v.GetName()}}, &dispatchv1.ListVolumesResponse{}
 	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, req, resp)
-	return slices.ContainsFunc(resp.GetVolumes(), func(found *modelv1.NodeVolume) bool { return bytes.Equal(found.GetId(), v.GetId()) }), err == nil
+	return slices.ContainsFunc(resp.GetVolumes(), func(found *modelv1.NodeVolume) bool {
+		return bytes.Equal(found.GetId(), v.GetId()) || !v.GetUsed() && len(found.GetId()) == 0 // the first task writes the id
+	}), err == nil
 }
 
 // deleteVolume deletes a volume that no task uses on its node, and then the record of a pinned one.

@@ -243,6 +243,7 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		}
 	}
 	views, silent := s.volumesOf(ctx, snap, slices.Collect(snap.Nodes()), req)
+	silent = append(silent, absentHosts(snap, hasLeft, "has left the swarm")...) // it can join again
 	if found, warnings, err = chooseData(pins, views); err != nil {
 		return nil, nil, err
 	}
