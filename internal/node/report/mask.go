@@ -38,8 +38,8 @@ var shapes = []*regexp.Regexp{
 	regexp.MustCompile(`(?i)\b(?:bearer|basic) +(\S+)`),
 	regexp.MustCompile(secretName + `\\?["']? *[=:] *` + quotedOrWord),
 	regexp.MustCompile(`--[\w-]*` + secretName + ` +` + quotedOrWord),
-	// The output of health checks and of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
-	regexp.MustCompile(`(?:unhealthy: |error output |error_output\W|credential helper \S+ for registry \S+ |unexpected argument )(.+)`),
+	// The command and the output of health checks, the output of the operator's programs, and a word of SKEP_FLAGS with wrong quotes.
+	regexp.MustCompile(`(?:unhealthy: |its health check is: |error output |error_output\W|credential helper \S+ for registry \S+ |unexpected argument )(.+)`),
 }
 
 // longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.

@@ -21,6 +21,7 @@ func TestSecretsWithAKnownFormAreMasked(t *testing.T) {
 		"Authorization: Bearer honey failed":                                    "Authorization: *** *** failed",
 		`DB_PASSWORD=honey api-key: "two words" n=1`:                            `DB_PASSWORD=*** api-key: *** n=1`,
 		`err="got {\"secret\":\"two words\"}" n=1`:                              `err="got {\"secret\":***}" n=1`,
+		"its health check is: redis-cli -a changeme ping":                       "its health check is: ***",
 		"mysql --password honey db":                                             "mysql --password *** db",
 		"task failed: unhealthy: what it printed\nnext":                         "task failed: unhealthy: ***\nnext",
 		`err="exit status 1" error_output="what it printed"`:                    `err="exit status 1" error_output=***`,
