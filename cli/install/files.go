@@ -124,11 +124,10 @@ func (in installation) update(files []file) error {
 		if has == next[i] {
 			continue
 		}
-		if f.editable && has != (entry{}) && !slices.Contains(former, has) {
-			if err := (file{path: f.path + ".saved", data: data, mode: 0o600}).write(); err != nil {
+		if has != (entry{}) && !slices.Contains(former, has) {
+			if err := in.saveForeign(f, data); err != nil {
 				return err
 			}
-			in.warn(fmt.Sprintf(`%[1]s had other content, which is now in %[1]s.saved; "systemctl edit skep" makes changes that last`, f.path))
 		}
 		if err := f.write(); err != nil {
 			return err
@@ -136,6 +135,25 @@ func (in installation) update(files []file) error {
 	}
 	former = slices.DeleteFunc(former, func(e entry) bool { return slices.ContainsFunc(next, func(n entry) bool { return n.path == e.path }) })
 	return errors.Join(in.removeFiles(former), in.writeList(next))
+}
+
+// saveForeign keeps what an operator has put at the path of f, if that is a program or a file that operators edit.
+func (in installation) saveForeign(f file, data []byte) error {
+	saved := file{path: f.path + ".saved", data: data, mode: 0o600}
+	text := fmt.Sprintf("%s had other content, which is now in %s", f.path, saved.path)
+	switch {
+	case f.editable:
+		text += `; "systemctl edit skep" makes changes that last`
+	case f.mode&0o100 != 0:
+		saved.mode = 0o700
+	default:
+		return nil
+	}
+	err := saved.write()
+	if err == nil {
+		in.warn(text)
+	}
+	return err
 }
 
 // removeFiles removes files, except those that an operator has changed.

@@ -167,3 +167,14 @@ func TestTheDirectoriesOfTheDaemonFollowItsFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestAnotherProgramWithTheNameIsKept(t *testing.T) {
+	h := newTestHost(t)
+	h.must(h.files("ctl=a script")[0].write())
+	for _, version := range []string{"ctl=1", "ctl=2"} {
+		program := h.files(version)
+		program[0].mode = 0o755
+		h.must(h.update(program))
+		h.want(1, version, "ctl.saved=a script")
+	}
+}
