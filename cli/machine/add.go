@@ -255,7 +255,7 @@ func (a *addition) steps(h *host, addressLabels map[string]string) []step {
 func (j *job) installSteps(h *host) []step {
 	return []step{
 		{name: "copy", do: h.copy, undo: h.unstage},
-		{name: "install", do: func(ctx context.Context) error { return j.install(ctx, h) }, undo: h.undoInstall},
+		{name: "install", do: func(ctx context.Context) error { return j.installOnFreeHost(ctx, h) }, undo: h.undoInstall},
 	}
 }
 

@@ -163,6 +163,16 @@ func (j *job) install(ctx context.Context, h *host) error {
 	})
 }
 
+// installOnFreeHost is install, and returns an error if the daemon then has a node. It can have one in a directory that only
+// its flags name, and the undoing of a later step would delete that node.
+func (j *job) installOnFreeHost(ctx context.Context, h *host) error {
+	if err := j.install(ctx, h); err != nil || !h.facts.hasNode() || h.facts.daemon.Swarm.LocalNodeState == "pending" {
+		return err
+	}
+	h.facts.data = true
+	return h.facts.checkFree()
+}
+
 // undoInstall removes the one file from a host that had none. It deletes data only if the host had none either.
 func (h *host) undoInstall(ctx context.Context) error {
 	if h.facts.format != "" {
