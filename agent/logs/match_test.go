@@ -47,6 +47,7 @@ func TestAMatchFindsTheTextAsWrittenAndAsShown(t *testing.T) {
 		{"status=504", `{"msg":"slow","status":504}`, true},
 		{`"status":504`, `{"msg":"slow","status":504}`, true},
 		{"jürgen/a", `{"msg":"in","user":"J\u00fcrgen\/a"}`, true},
+		{"0\uFFFD0", "0\xe5\xe50", true},
 		{"status=500", `{"msg":"slow","status":504}`, false},
 	} {
 		if got := NewMatch(c.text).Selects([]byte(c.line)); got != c.want {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // colours matches the sequences with which programs colour their output.
@@ -36,7 +37,7 @@ func Readable(line []byte) string {
 
 // differsIfReadable reports whether Readable can change the words of a line.
 func differsIfReadable(line []byte) bool {
-	return bytes.HasPrefix(line, []byte("{")) || bytes.IndexByte(line, '\x1b') >= 0
+	return bytes.HasPrefix(line, []byte("{")) || bytes.IndexByte(line, '\x1b') >= 0 || !utf8.Valid(line)
 }
 
 // pairs formats fields as " key=value", sorted. A string without spaces loses its quotes.
