@@ -98,6 +98,9 @@ func TestEachLogLineIsShownOnce(t *testing.T) {
 func TestTenTabsCauseTheCallsOfOne(t *testing.T) {
 	calls := func(tabs int) (n int) {
 		serve(t, uitest.Healthy, func(s *site) {
+			// At the start, the lists are read a second time if the first events come before them. The pause ends between two calls.
+			time.Sleep(10 * time.Millisecond)
+			s.swarm.Edit(func(s *uitest.Swarm) { clear(s.Calls) })
 			for range tabs {
 				s.follow(s.get("/"))
 			}
