@@ -185,7 +185,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/install cli/lab cli/machine cli/registry cli/ui internal/dockerapi internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus packaging
 
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby

@@ -1,7 +1,7 @@
 // Package inventory shows the containers of this node to programs at a socket of the daemon: their tasks, networks, output,
 // usage and events, in the types of the control API. It needs no manager, and changes nothing.
 //
-// Package agent knows the containers, and package internal/dockerapi translates the answers.
+// Package agent knows the containers, and package cli/dockerapi translates the answers.
 //
 // Invariant: a role sees no more here than the managers would show it. Each method has the policy of a method of the control API.
 package inventory

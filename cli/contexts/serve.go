@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/registry"
-	"github.com/skep-project/skep/internal/dockerapi"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

@@ -1,10 +1,14 @@
 package daemon
 
 import (
+	"context"
+	"log/slog"
+	"net"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/node"
 	"github.com/skep-project/skep/internal/rpc"
@@ -32,4 +36,25 @@ func dockerSockets(values []string) (sockets []node.DockerSocket, err error) {
 		sockets = append(sockets, node.DockerSocket{Path: path, Role: role})
 	}
 	return sockets, nil
+}
+
+// dockerAPI returns the functions with which the node serves Docker's API.
+func dockerAPI(log *slog.Logger) node.DockerAPI {
+	return node.DockerAPI{
+		Listen: dockerapi.Listen,
+		Serve: func(ctx context.Context, l net.Listener, b node.DockerBackend) error {
+			return dockerapi.New(dockerapi.Config{Control: b.Control, Role: b.Role, Node: dockerNode{b}, Log: log}).Serve(ctx, l)
+		},
+	}
+}
+
+// dockerNode implements [dockerapi.Node].
+type dockerNode struct{ node.DockerBackend }
+
+func (d dockerNode) Inventory() (v dockerapi.Inventory, isManager bool) {
+	inventory, isManager := d.DockerBackend.Inventory()
+	if inventory == nil {
+		return nil, false // an interface with a nil pointer is not nil
+	}
+	return inventory, isManager
 }

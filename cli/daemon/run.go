@@ -69,7 +69,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		BootIDFile: s.Getenv("SKEP_BOOT_ID_FILE"), TunnelOnly: s.Getenv("SKEP_TUNNEL_ONLY") == "1", HostDown: hostShutdown(ctx), Metrics: address, Log: log,
 		UnlockCommand: c.String("unlock-command"), UnlockEnv: unlockEnv(s.Getenv),
 		BackupCommand: strings.TrimSpace(c.String("backup-command")), BackupEnv: append(unlockEnv(s.Getenv), helperEnv(os.Environ())...),
-		DockerSockets: sockets, FIPS: fips, FIPSModule: module,
+		DockerSockets: sockets, DockerAPI: dockerAPI(log), FIPS: fips, FIPSModule: module,
 	}, func() { log.Info("daemon is ready", "run_dir", c.String("run-dir")) })
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	dockerfilter "github.com/skep-project/skep/internal/dockerapi/filter"
+	dockerfilter "github.com/skep-project/skep/cli/dockerapi/filter"
 )
 
 // A Position is a time or a position in the event stream, after an index.

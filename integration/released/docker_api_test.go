@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )

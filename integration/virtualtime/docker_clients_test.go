@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

@@ -458,7 +458,7 @@ func TestRequestHeadersAreSetInOnePlace(t *testing.T) {
 // validation and the audit trail of the control API.
 func TestDockersAPIUsesOnlyTheControlAPI(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.test || s.dir != "internal/dockerapi" {
+		if s.test || s.dir != "cli/dockerapi" {
 			continue
 		}
 		for _, imported := range s.imports() {

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"log/slog"
 	"net"
 	"os"
@@ -14,7 +15,6 @@ import (
 	"github.com/skep-project/skep/agent"
 	"github.com/skep-project/skep/agent/access"
 	"github.com/skep-project/skep/agent/inventory"
-	"github.com/skep-project/skep/internal/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -28,20 +28,28 @@ type DockerSocket struct {
 	Role modelv1.UserRole
 }
 
+// DockerAPI is the translation of Docker's API, which the caller of Run provides.
+type DockerAPI struct {
+	// Listen opens a unix socket with a mode. The node calls it before it creates other files, so it may change the umask.
+	Listen func(path string, mode fs.FileMode) (net.Listener, error)
+	// Serve serves the API on l until ctx ends, and closes l.
+	Serve func(ctx context.Context, l net.Listener, backend DockerBackend) error
+}
+
 // dockerListener is an open DockerSocket.
 type dockerListener struct {
 	DockerSocket
 	net.Listener
 }
 
-// listenDocker opens the sockets for Docker's API, before the node creates other files: see dockerapi.Listen. The
-// node starts without those that fail, because its containers do not need them.
+// listenDocker opens the sockets for Docker's API, before the node creates other files. The node
+// starts without those that fail, because its containers do not need them.
 func (n *Node) listenDocker(ctx context.Context) (open []dockerListener) {
 	for _, d := range n.cfg.DockerSockets {
 		err := os.MkdirAll(filepath.Dir(d.Path), 0o755) // the mode of the socket decides who may connect
 		var l net.Listener
 		if err == nil {
-			l, err = dockerapi.Listen(d.Path, 0o660)
+			l, err = n.cfg.DockerAPI.Listen(d.Path, 0o660)
 		}
 		if err != nil {
 			n.logDockerFailure(ctx, d, err)
@@ -66,30 +74,35 @@ func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 		return
 	}
 	defer calls.Close()
-	api := dockerapi.New(dockerapi.Config{Control: controlv1.NewControlClient(calls), Role: d.Role, Node: dockerNode{n, d.Role}, Log: n.cfg.Log})
+	backend := DockerBackend{Control: controlv1.NewControlClient(calls), Role: d.Role, node: n}
 	g, serving := errgroup.WithContext(ctx)
 	g.Go(func() error { return n.server.ServeUnix(own) })
-	g.Go(func() error { return errors.Join(api.Serve(serving, d.Listener), own.Close()) })
+	g.Go(func() error { return errors.Join(n.cfg.DockerAPI.Serve(serving, d.Listener, backend), own.Close()) })
 	if err := g.Wait(); err != nil {
 		n.logDockerFailure(ctx, d.DockerSocket, err)
 	}
 }
 
-// dockerNode is this node for the callers of a socket with Docker's API.
-type dockerNode struct {
+// A DockerBackend is this node for the callers of one DockerSocket.
+type DockerBackend struct {
+	// Control calls the control API with Role, the role of the socket.
+	Control controlv1.ControlClient
+	Role    modelv1.UserRole
+
 	node *Node
-	role modelv1.UserRole
 }
 
-func (d dockerNode) Info() *localv1.InfoResponse { return d.node.info() }
+// Info returns the state of the daemon.
+func (d DockerBackend) Info() *localv1.InfoResponse { return d.node.info() }
 
-func (d dockerNode) Inventory() (v dockerapi.Inventory, isManager bool) {
+// Inventory returns the containers of the node, or nil while the node is locked or in no swarm.
+func (d DockerBackend) Inventory() (v *inventory.Inventory, isManager bool) {
 	_, life, _ := d.node.get()
 	if life == nil {
 		return nil, false
 	}
 	isManager = life.isManager() && life.hasLog() // after a demotion, the certificate changes later than the role
-	return inventory.Inventory{Agent: inventoryAgent{life.agent, life.access(), life}, Role: d.role}, isManager
+	return &inventory.Inventory{Agent: inventoryAgent{life.agent, life.access(), life}, Role: d.Role}, isManager
 }
 
 // inventoryAgent combines the parts of the agent that know its containers.

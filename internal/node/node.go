@@ -90,8 +90,9 @@ type Config struct {
 	BackupEnv     []string
 	// Metrics is the address for metrics and health checks. Zero disables them.
 	Metrics metrics.Address
-	// DockerSockets are the sockets at which the node serves Docker's API.
+	// DockerSockets are the sockets at which the node serves Docker's API. They require DockerAPI.
 	DockerSockets []DockerSocket
+	DockerAPI     DockerAPI
 	// FIPS is true if the cryptography of this process runs in FIPS 140-3 mode.
 	// FIPSModule is the version of the cryptographic module.
 	FIPS       bool

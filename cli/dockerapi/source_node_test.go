@@ -19,7 +19,7 @@ import (
 	"github.com/skep-project/skep/agent/inventory"
 	"github.com/skep-project/skep/agent/worker"
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"

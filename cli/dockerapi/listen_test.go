@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 )
 
 // TestListenReplacesOnlyAStaleSocket is not parallel, because Listen changes the umask of the process.

@@ -7,8 +7,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-project/skep/cli/dockerapi/filter"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/dockerapi/filter"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 

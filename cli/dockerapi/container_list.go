@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-project/skep/cli/dockerapi/filter"
 	"github.com/skep-project/skep/internal/containerip"
-	"github.com/skep-project/skep/internal/dockerapi/filter"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"

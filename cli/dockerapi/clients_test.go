@@ -17,7 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"

@@ -8,7 +8,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/skep-project/skep/internal/ps"
+	"github.com/skep-project/skep/cli/dockerapi/ps"
 	"github.com/skep-project/skep/internal/rpc"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/internal/dockerapi/filter"
+	"github.com/skep-project/skep/cli/dockerapi/filter"
 )
 
 var now = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

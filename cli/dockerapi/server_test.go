@@ -16,7 +16,7 @@ import (
 	"github.com/moby/moby/api/types/system"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/internal/dockerapi"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
