@@ -73,11 +73,15 @@ func (n *NAT) apply(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	isRouter := forwardsAll()
+	if isRouter { // then the operator has closed them
+		closed = nil
+	}
 	if err := n.note(closed); err != nil {
 		return err
 	}
 	guarded := n.record.Links
-	if forwardsAll() {
+	if isRouter {
 		guarded = nil
 	}
 	want := rules(n.Name, n.Bridge, n.Subnet, guarded)

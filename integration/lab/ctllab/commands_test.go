@@ -87,6 +87,17 @@ func TestDownRemovesALabAfterARestartOfTheMachine(t *testing.T) {
 	m.wantState(before)
 }
 
+func TestALinkThatTheOperatorHasClosedStaysClosed(t *testing.T) {
+	m := newMachine(t)
+	const forwarding = "/proc/sys/net/ipv4/conf/eth0/forwarding"
+	m.must("echo 1 >/proc/sys/net/ipv4/ip_forward && echo 0 >" + forwarding)
+	before := m.state()
+	m.must("ctl lab up one")
+	m.must("nft list ruleset; cat "+forwarding, "masquerade", "}\n0\n")
+	m.must("ctl lab down")
+	m.wantState(before)
+}
+
 func TestAFailedStartLeavesNothing(t *testing.T) {
 	m := newMachine(t)
 	m.must("mkdir /tmp/alone /tmp/noexec && cp /run/package/ctl /tmp/alone && mount -t tmpfs -o noexec none /tmp/noexec && ln -s $(command -v nft) /tmp/alone")

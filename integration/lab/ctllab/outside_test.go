@@ -74,7 +74,8 @@ func (m machine) installOneFile() {
 	m.must("cat /run/package/ctl /run/skep-lab/host/bundle >/tmp/skep_linux && chmod +x /tmp/skep_linux && umount /run/package && ln -sf /tmp/skep_linux /run/skep-lab/bin/ctl")
 }
 
-// startServer boots the host "server" and returns its address. It has that address for each name, and tells web clients theirs.
+// startServer boots the host "server" and returns its address. Its name server answers each name with that address. Its web server answers
+// with the address of the client.
 func (m machine) startServer() string {
 	m.Helper()
 	h := m.Hosts["server"]
