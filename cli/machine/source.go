@@ -70,6 +70,22 @@ func (p *payload) staged() string {
 	return stagingDir + "/skep." + string(p.format)
 }
 
+// versionScript returns the script that prints the build of the staged program. It unpacks a package without installing it, with
+// the host's own package manager, because small hosts have neither cpio nor tar.
+func (p *payload) versionScript() string {
+	const root = stagingDir + "/root"
+	var unpack string
+	switch p.format {
+	case release.Deb:
+		unpack = "dpkg-deb --extract " + p.staged() + " " + root
+	case release.RPM:
+		unpack = "rpm --root " + root + " --install --nodeps --noscripts --notriggers --noplugins --excludedocs " + p.staged()
+	default:
+		return p.staged() + ownDaemon + versionArgs
+	}
+	return fmt.Sprintf("trap 'rm -rf %[1]s' EXIT; mkdir -p %[1]s && %[2]s >&2 && %[1]s%[3]s", root, unpack, packagedProgram+ownDaemon+versionArgs)
+}
+
 // newSource reads the flags. The caller closes the result.
 func newSource(c *cli.Context, s *iostreams.Streams, flag string) (*source, error) {
 	src := &source{flag: flag, name: c.String(flag), version: version.Version}

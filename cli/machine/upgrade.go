@@ -10,7 +10,6 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/release"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -183,14 +182,14 @@ func (u *upgrade) replace(ctx context.Context, hosts []*host) error {
 	return err
 }
 
-// try returns an error if the next program does not run on a host, or cannot read the log of its manager. It cannot try a package.
+// try returns an error if the next program does not run on a host, or cannot read the log of its manager.
 func (u *upgrade) try(ctx context.Context, h *host, level uint32) error {
 	next := h.facts.previous
 	if !u.toKept() {
-		if h.payload == nil || h.payload.format != release.OneFile {
+		if h.payload == nil {
 			return nil
 		}
-		out, err := h.shell.run(ctx, h.payload.staged()+ownDaemon+versionArgs, nil)
+		out, err := h.shell.run(ctx, h.payload.versionScript(), nil)
 		if err != nil {
 			return err
 		}

@@ -181,6 +181,18 @@ func TestPackagesAreUpgradedFromARelease(t *testing.T) {
 	})
 }
 
+func TestAManagerGetsNoPackageThatCannotReadItsLog(t *testing.T) {
+	inWorld(t, "m1", func(w *world) {
+		w.hosts["m1"].format = release.Deb
+		w.must(w.upgrade(w.newRelease(v2)))
+		w.level = 4
+		src := w.newRelease(v1)
+		defer src.close()
+		wantError(t, (&upgrade{job: w.job, source: src, back: true}).upgrade(w.ctx, nil), "supports the feature level 3, and the swarm is at level 4", "no host was changed")
+		w.wantEvents("m1 dpkg", "dpkg")
+	})
+}
+
 func TestAnAliasIsUsedOnlyIfItLeadsToTheStoredHost(t *testing.T) {
 	for alias, want := range map[string]string{"alias-w1": "root@alias-w1:22", "alias-m1": "root@w1:22", "-x": "root@w1:22"} {
 		inWorld(t, "m1 w1", func(w *world) {
