@@ -64,6 +64,7 @@ type addition struct {
 	labels map[string]string
 
 	managers []string // their addresses
+	fips     bool     // the swarm requires FIPS 140-3 mode
 }
 
 func readAddition(c *cli.Context) (a *addition, err error) {
@@ -111,7 +112,7 @@ func (a *addition) add(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.managers = cluster.GetManagerAddresses()
+	a.managers, a.fips = cluster.GetManagerAddresses(), cluster.GetCluster().GetFips()
 	labels := map[*host]map[string]string{}
 	for _, h := range a.hosts {
 		resolved, err := a.ssh.resolve(ctx, h.address)
@@ -214,6 +215,9 @@ func (a *addition) inspect(ctx context.Context, h *host) error {
 	if err := h.facts.checkSystem(space); err != nil {
 		return err
 	}
+	if err := h.facts.checkFIPS(); a.fips && err != nil {
+		return err
+	}
 	return a.checkPort(ctx, h)
 }
 
@@ -245,6 +249,9 @@ func (a *addition) steps(h *host, addressLabels map[string]string) []step {
 	n := &joining{addition: a, host: h, nodeLabels: maps.Clone(a.labels)}
 	maps.Copy(n.nodeLabels, addressLabels)
 	steps := append(a.installSteps(h), step{name: "join", do: n.join, undo: n.undo})
+	if a.fips && !h.facts.settings {
+		steps = slices.Insert(steps, 0, step{name: "turn on FIPS 140-3 mode", do: h.writeFIPSSettings, undo: h.removeSettings})
+	}
 	if h.facts.daemon.Swarm.PendingFingerprint != "" { // "ctl install" would wait for its node
 		return slices.Insert(steps, 0, step{name: "cancel the former request", do: n.cancelRequest})
 	}

@@ -147,6 +147,33 @@ func TestNoHostChangesIfOneIsUnfit(t *testing.T) {
 	}
 }
 
+func TestAHostJoinsAFIPSSwarmInThatMode(t *testing.T) {
+	const outside, inside = `{"Swarm":{"LocalNodeState":"inactive"}}`, `{"FIPS":true,"Swarm":{"LocalNodeState":"inactive"}}`
+	for name, c := range map[string]struct {
+		facts                   map[string]string
+		failAt, events, refusal string
+	}{
+		"an empty host":        {events: "b fips, b install"},
+		"its join fails":       {failAt: "b join", events: "b fips, b install, b purge, b unset", refusal: "the changes were undone"},
+		"its own settings":     {facts: map[string]string{"settings": "yes"}, events: "b install"},
+		"a daemon in the mode": {facts: map[string]string{"settings": "yes", "info": inside}, events: "b install"},
+		"a daemon outside it":  {facts: map[string]string{"settings": "yes", "info": outside}, refusal: "the swarm requires FIPS 140-3 mode"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, "m1 b", func(w *world) {
+				w.fips, w.hosts["b"].extra = true, c.facts
+				w.failAt(c.failAt)
+				if err := w.add(worker, w.own(v1), "b"); c.refusal == "" {
+					w.must(err)
+				} else {
+					wantError(t, err, c.refusal)
+				}
+				w.wantEvents(c.events, "fips", "install", "purge", "unset")
+			})
+		})
+	}
+}
+
 func TestAWorkerGetsNoNewerVersionThanTheManagers(t *testing.T) {
 	inWorld(t, "m1 b", func(w *world) {
 		wantError(t, w.add(worker, w.own(v2), "b"), "v0.2.0, which is newer than the version of the manager m1")

@@ -149,7 +149,7 @@ func (d userData) script() string {
 	}
 	settings := ""
 	if d.fips {
-		settings = "[ -e /etc/default/skep ] || (umask 077 && echo 'SKEP_FLAGS=\"--fips\"' >/etc/default/skep)\n"
+		settings = fipsScript + "\n"
 	}
 	return fmt.Sprintf(`#!/bin/sh
 # Installs Skep, and lets this host join a swarm as a worker. It contains a join token.

@@ -20,6 +20,7 @@ const (
 	packagedProgram  = "/usr/lib/skep/ctl"
 	installedList    = "/usr/local/lib/skep/installed"
 	stateDir         = "/var/lib/skep"
+	settingsFile     = "/etc/default/skep"
 	// stagingDir has the file that is about to be installed. Many hosts run no programs from /tmp.
 	stagingDir = "/usr/local/lib/skep-incoming"
 )
@@ -38,7 +39,8 @@ echo boot=$(cat /proc/sys/kernel/random/boot_id)
 command -v nft >/dev/null && echo nft=yes
 echo programSpace=$(df -Pk /usr/local | tail -n 1)
 echo stateSpace=$( (df -Pk ` + stateDir + ` || df -Pk /var/lib) | tail -n 1)
-[ -e /etc/default/skep ] || [ -n "$(ls -A ` + stateDir + `; ls -A /var/log/skep)" ] && echo data=yes
+[ -e ` + settingsFile + ` ] && echo settings=yes
+[ -e ` + settingsFile + ` ] || [ -n "$(ls -A ` + stateDir + `; ls -A /var/log/skep)" ] && echo data=yes
 [ -e ` + stateDir + `/keys/identity.json ] && echo identity=yes
 if [ -e ` + packagedProgram + ` ]; then
 	ctl=` + packagedProgram + `
@@ -62,6 +64,8 @@ type facts struct {
 	programSpace, stateSpace int64
 	// data means that the host has settings, state or logs of Skep. identity means that these include a node.
 	data, identity bool
+	// settings means that the host has the file with the flags of the daemon.
+	settings bool
 	// format says how Skep is installed. Empty: it is not.
 	format release.Format
 	// foreign means that another file has the path of the one file.
@@ -83,6 +87,7 @@ type build struct {
 // daemonInfo is a part of the output of "ctl info".
 type daemonInfo struct {
 	Name  string
+	FIPS  bool
 	Swarm struct {
 		LocalNodeState, NodeID, PendingFingerprint, Error string
 		OutOfContact                                      bool
@@ -101,7 +106,7 @@ func parseFacts(text string) facts {
 	f := facts{
 		system: v["system"], processor: v["processor"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: v["nft"] != "",
 		programSpace: freeBytes(v["programSpace"]), stateSpace: freeBytes(v["stateSpace"]),
-		data: v["data"] != "", identity: v["identity"] != "", foreign: v["foreign"] != "",
+		data: v["data"] != "", identity: v["identity"] != "", settings: v["settings"] != "", foreign: v["foreign"] != "",
 		build: parseBuild(v["build"]), previous: parseBuild(v["previous"]), daemon: parseInfo(v["info"]),
 	}
 	f.sum, _, _ = strings.Cut(v["sum"], " ")
@@ -184,4 +189,13 @@ func (f facts) checkFree() error {
 		return iostreams.WithHint(fmt.Errorf("it belongs to another swarm, or was removed from this one: its node is %s", rpc.OneLine(state, 20)), `on the host: "ctl swarm leave"`)
 	}
 	return nil
+}
+
+// checkFIPS returns an error if the host has a daemon outside FIPS 140-3 mode.
+func (f facts) checkFIPS() error {
+	if f.daemon.Swarm.LocalNodeState == "" || f.daemon.FIPS {
+		return nil
+	}
+	return iostreams.WithHint(errors.New("the swarm requires FIPS 140-3 mode, and the daemon of the host runs outside it"),
+		"on the host: add --fips to SKEP_FLAGS in "+settingsFile+`, and run "systemctl restart skep"`)
 }

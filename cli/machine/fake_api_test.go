@@ -89,7 +89,9 @@ func call[A proto.Message](ctx context.Context, w *world, method func() (A, erro
 }
 
 func (w *world) GetCluster(context.Context, *controlv1.GetClusterRequest, ...option) (*controlv1.GetClusterResponse, error) {
-	return &controlv1.GetClusterResponse{ManagerAddresses: []string{"192.0.2.1:2377"}, FeatureLevel: &controlv1.FeatureLevelStatus{Level: w.level}}, nil
+	return &controlv1.GetClusterResponse{
+		Cluster: &modelv1.Cluster{Fips: w.fips}, ManagerAddresses: []string{"192.0.2.1:2377"}, FeatureLevel: &controlv1.FeatureLevelStatus{Level: w.level},
+	}, nil
 }
 
 func (w *world) ListNodes(ctx context.Context, _ *controlv1.ListNodesRequest, _ ...option) (*controlv1.ListNodesResponse, error) {

@@ -46,6 +46,7 @@ type world struct {
 	tasks    []*controlv1.TaskView
 	pinned   []string
 	level    uint32
+	fips     bool
 	// events has what has changed a host or the swarm, such as "b install" and "AcceptNode".
 	events []string
 	// after runs once after an event, and returns its error.
@@ -170,7 +171,7 @@ var scriptNames = [][2]string{
 	{"uname -s", "inspect"}, {"/dev/tcp", "port"}, {"info --timeout", "info"}, {"version --timeout", "version"}, {"sha256sum", "copy"}, {"rm -rf", "unstage"},
 	{"uninstall --purge", "purge"}, {"uninstall", "uninstall"}, {"dpkg --remove", "uninstall"}, {"--previous", "back"}, {"ctl install", "install"}, {"dpkg --force-confold -i", "dpkg"},
 	{"swarm join", "join"}, {"swarm leave", "leave"}, {"swarm init", "init"}, {"node update", "label"}, {"user create", "user"},
-	{"MainPID", "start"}, {"systemctl restart", "restart"}, {"systemctl reboot", "reboot"},
+	{"--fips", "fips"}, {"rm -f /etc/default/skep", "unset"}, {"MainPID", "start"}, {"systemctl restart", "restart"}, {"systemctl reboot", "reboot"},
 }
 
 func (h *fakeHost) run(ctx context.Context, script string, input io.Reader) (string, error) {

@@ -132,6 +132,19 @@ func (h *host) unstage(ctx context.Context) error {
 	return err
 }
 
+// fipsScript gives a host without settings those of a daemon in FIPS 140-3 mode.
+const fipsScript = "[ -e " + settingsFile + ` ] || (umask 077 && echo 'SKEP_FLAGS="--fips"' >` + settingsFile + ")"
+
+func (h *host) writeFIPSSettings(ctx context.Context) error {
+	_, err := h.change(ctx, fipsScript, nil)
+	return err
+}
+
+func (h *host) removeSettings(ctx context.Context) error {
+	_, err := h.change(ctx, "rm -f "+settingsFile, nil)
+	return err
+}
+
 // installScript installs the payload, or starts what is installed.
 func (h *host) installScript() string {
 	// The scripts of a package do not start a daemon, and a policy of the host can keep them from restarting one.

@@ -66,6 +66,9 @@ func (a *addition) printAdd(addressLabels map[*host]map[string]string) error {
 		labels := maps.Clone(a.labels)
 		maps.Copy(labels, addressLabels[h])
 		l.next()
+		if a.fips {
+			l.on(h.name, fipsScript)
+		}
 		l.install(h, a.source)
 		l.on(onManager, ctlLine(append([]string{"swarm", "token", "create", "--quiet", "--role", role, "--ttl", tokenLife.String()}, labelArgs("--label", labels)...)...))
 		l.on(h.name+", with that token as input", ctlLine(joinArgs(a.managers)...))
