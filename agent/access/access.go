@@ -1,5 +1,5 @@
 // Package access lets users look into the containers of this node: it runs programs in them, lists their
-// processes and what they use, and copies files. It also tells how far their images are pulled, and loads images.
+// processes and what they use, and copies files. It also reports the progress of pulls, and loads images.
 //
 // The managers authorise the users, find the node of a task and open the streams, see package
 // manager/streams. Package agent/containerd starts the processes.
