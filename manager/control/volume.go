@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -137,8 +138,13 @@ func isAlsoOn(v *modelv1.Volume, n *modelv1.Node) bool {
 
 // GetVolume returns one volume.
 func (s *Server) GetVolume(ctx context.Context, msg *controlv1.GetVolumeRequest) (*controlv1.GetVolumeResponse, error) {
-	v, err := s.findVolume(ctx, s.snapshot(), msg.GetRef())
-	return &controlv1.GetVolumeResponse{Volume: v}, err
+	snap := s.snapshot()
+	v, err := s.findVolume(ctx, snap, msg.GetRef())
+	if err != nil {
+		return nil, err
+	}
+	addNamingServices(snap, v)
+	return &controlv1.GetVolumeResponse{Volume: v}, nil
 }
 
 // findVolume returns the volume to which ref refers: "NAME", or "NODE/NAME" if several nodes have one. A
@@ -207,7 +213,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
 	if len(v.GetServices()) > 0 {
-		return nil, refuseUsedVolume(snap, name, v.GetServices())
+		return nil, cmp.Or(refuseOldCopy(snap, v), refuseUsedVolume(snap, name, v.GetServices()))
 	}
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, name)
@@ -218,6 +224,25 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 		return nil, err
 	}
 	return resp, s.deleteVolume(ctx, snap, v)
+}
+
+// refuseOldCopy returns the error for the removal of a volume that only ended tasks of a service use, or nil. The service
+// can run with a volume of that name on another node, so it must keep its mount.
+func refuseOldCopy(snap *store.Snapshot, v *controlv1.VolumeView) error {
+	runs := slices.ContainsFunc(v.GetVolume().GetTasks(), func(x []byte) bool {
+		t := snap.Task(idOf(x))
+		return t != nil && !t.Terminal()
+	})
+	name, user := v.GetVolume().GetName(), v.GetServices()[0]
+	if runs || v.GetPinned() || succeedsNodeOf(snap, snap.Node(idOf(v.GetNode())), snap.VolumeByName(name)) {
+		return nil
+	}
+	hint := "remove the service first, which leaves its volumes: ctl service rm " + user
+	if x, _ := snap.Holder(store.ClaimServiceName, user); snap.Service(x).GetSpec().GetReplicated() != nil {
+		hint = "stop the service for the removal, and then scale it up again: ctl service scale " + user + "=0"
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data",
+		name, serviceNames(v.GetServices()), v.GetNodeName()), hint)
 }
 
 // refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or

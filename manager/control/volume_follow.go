@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -77,6 +78,14 @@ func checkEarlierUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 type ownVolume struct {
 	pinned *modelv1.Volume
 	tasks  []*store.Task
+	// left means that the successors of the tasks get the pinned volume.
+	left bool
+}
+
+// leaving describes a volume that is left.
+func (o ownVolume) leaving(snap *store.Snapshot) string {
+	return fmt.Sprintf("its next task leaves the data of volume %s on %s, and gets the volume that is pinned to %s",
+		o.pinned.GetName(), nodeName(snap.Node(o.tasks[0].Node)), volumeNode(snap, o.pinned))
 }
 
 // ownVolumes returns the volumes that tasks of a service use in place of pinned ones. It ignores tasks that have ended.
@@ -84,12 +93,16 @@ func ownVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task)
 	for _, t := range tasks {
 		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
 			v := reconcile.NamedVolume(snap, svc, m, t.Slot)
-			if v == nil || t.Terminal() || !reconcile.HasOwnData(snap, t, v) {
+			if v == nil || t.Terminal() || !reconcile.IsAwayFrom(snap, t, v) {
 				continue
 			}
-			i := slices.IndexFunc(out, func(o ownVolume) bool { return o.pinned == v })
+			left := exec.IsPinned(m) || !reconcile.HasOwnData(snap, t, v)
+			if left && t.Desired > taskstate.Running { // it has its successor, for example on a node that is lost
+				continue
+			}
+			i := slices.IndexFunc(out, func(o ownVolume) bool { return o.pinned == v && o.left == left })
 			if i < 0 {
-				i, out = len(out), append(out, ownVolume{pinned: v})
+				i, out = len(out), append(out, ownVolume{pinned: v, left: left})
 			}
 			if !slices.Contains(out[i].tasks, t) {
 				out[i].tasks = append(out[i].tasks, t)
@@ -99,14 +112,18 @@ func ownVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task)
 	return out
 }
 
-// ownVolumeWarnings returns a warning for each service that does not follow the pinned volume with the name.
+// ownVolumeWarnings returns a warning for each service whose tasks do not use the pinned volume with the name.
 func ownVolumeWarnings(snap *store.Snapshot, name string) (warnings []string) {
 	for svc := range snap.Services() {
 		if !mayMount(snap, idOf(svc.GetId()), name) {
 			continue
 		}
 		for _, o := range ownVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
-			if service := svc.GetSpec().GetName(); o.pinned.GetName() == name {
+			switch service := svc.GetSpec().GetName(); {
+			case o.pinned.GetName() != name:
+			case o.left:
+				warnings = append(warnings, fmt.Sprintf("service %s still runs: %s; see: ctl explain %[1]s", service, o.leaving(snap)))
+			default:
 				warnings = append(warnings, fmt.Sprintf("service %s keeps its own volume %s on node %s, and does not use the pinned one; see: ctl explain %s",
 					service, name, nodeName(snap.Node(o.tasks[0].Node)), service))
 			}
@@ -134,6 +151,12 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
 	name := svc.GetSpec().GetName()
 	for _, o := range ownVolumes(e.snap, svc, tasks) {
+		if o.left {
+			volume, node := o.pinned.GetName(), e.nodeRef(o.tasks[0].Node)
+			e.add(rankDegraded, name+": "+o.leaving(e.snap), "ctl volume unpin "+volume, append(e.places(o.tasks),
+				fmt.Sprintf(`to keep that data, end the pin and run "ctl volume create --opt pin=true --node %s %s"; to leave it, restart the service`, node, volume))...)
+			continue
+		}
 		text := fmt.Sprintf("%s: it has its own volume %s, and does not use the one that is pinned to %s", name, o.pinned.GetName(), volumeNode(e.snap, o.pinned))
 		command, evidence := "ctl volume ls", e.places(o.tasks)
 		if svc.GetSpec().GetReplicated() != nil {

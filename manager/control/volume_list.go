@@ -65,6 +65,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 			resp.Volumes = append(resp.Volumes, v)
 		}
 	}
+	addNamingServices(snap, resp.GetVolumes()...)
 	resp.Warnings = warnings
 	return resp, nil
 }
@@ -172,13 +173,13 @@ func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *c
 
 // volumeUsers returns the services that use a volume of a node, by name. The container of an ended task
 // counts, because its successor may need the data, unless the service does not mount the volume any more, or
-// the volume has moved to another node. ended has the tasks that do not count.
+// gets it on another node. ended has the tasks that do not count.
 func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (services []string, ended [][]byte) {
 	pinned := snap.Volume(idOf(v.GetId()))
 	moved := pinned != nil && !bytes.Equal(pinned.GetNode(), node)
 	for _, task := range v.GetTasks() {
 		t := snap.Task(idOf(task))
-		if t == nil || t.Terminal() && (moved || !mayMount(snap, t.Service, v.GetName())) {
+		if t == nil || t.Terminal() && (moved || !mayMount(snap, t.Service, v.GetName()) || usesPinElsewhere(snap, snap.Service(t.Service), node, v.GetName())) {
 			ended = append(ended, task)
 			continue
 		}

@@ -333,7 +333,7 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 	}
 	remedy := "mend the cause"
 	if name := m.volume.GetName(); m.to.GetDescription().GetVolumes()[name] != nil {
-		remedy = fmt.Sprintf(`if the copy on node %s is old, delete it with "ctl volume rm %[1]s/%s"`, nodeName(m.to), name)
+		remedy = fmt.Sprintf(`compare the copy on node %s, which can be the newer one; if it is old, delete it with "ctl volume rm %[1]s/%s"`, nodeName(m.to), name)
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "move volume %s from node %s to node %s: %v", m.volume.GetName(), nodeName(m.from), nodeName(m.to), err),
 		fmt.Sprintf("the volume is unchanged on node %s; %s, then repeat the command", nodeName(m.from), remedy))

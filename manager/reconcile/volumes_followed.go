@@ -194,9 +194,12 @@ func (f *Follower) keepsOwnData(t *store.Task, v *modelv1.Volume) bool {
 // if v has moved away from there, if that host has joined again as the node of v, or if an operator has given up
 // that data by ending its pin.
 func HasOwnData(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
-	return !t.Node.IsZero() && !onHostOf(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
-		return x == idOf(v.GetId()) || snap.Volume(x) == nil
-	})
+	return IsAwayFrom(snap, t, v) && !slices.ContainsFunc(t.Volumes, func(x id.ID) bool { return snap.Volume(x) == nil })
+}
+
+// IsAwayFrom reports whether t, whose mount names v, is on another host and has not got v.
+func IsAwayFrom(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
+	return !t.Node.IsZero() && !onHostOf(snap, t, v) && !slices.Contains(t.Volumes, idOf(v.GetId()))
 }
 
 // onHostOf reports whether t is on the node of v, or on a former record of its host.

@@ -1,0 +1,148 @@
+package control
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/containerd/errdefs"
+
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// wantUsers checks the volumes in the list, each as NODE/NAME[SERVICES].
+func (w pinWorld) wantUsers(want ...string) {
+	w.Helper()
+	resp, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+	var got []string
+	for _, v := range resp.GetVolumes() {
+		got = append(got, fmt.Sprint(v.GetNodeName(), "/", v.GetVolume().GetName(), v.GetServices()))
+	}
+	if err != nil || !slices.Equal(got, want) {
+		w.Errorf("the volumes are %q, %v; want %q", got, err, want)
+	}
+}
+
+// tasksOn returns the ids of all tasks of a node, as its agent lists them for a volume.
+func (w pinWorld) tasksOn(node byte) (ids [][]byte) {
+	for t := range w.snapshot().TasksByNode(num(node)) {
+		ids = append(ids, t.ID.Bytes())
+	}
+	return ids
+}
+
+func TestAServiceWithoutTasksIsListedWithTheVolumesThatItNames(t *testing.T) {
+	t.Parallel()
+	for source, named := range map[string][]string{
+		"data":                               {"data"},
+		"{{.Service.Name}}-data":             {"db-data"},
+		"data{{.Task.Slot}}":                 {"data12", "data2"},
+		"data1{{.Task.Slot}}":                {"data12"},
+		"d{{.Task.Slot}}0-{{.Task.Slot}}":    {"d30-3"},
+		"data{{.Task.Slot}}{{.Task.ID}}-any": nil,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newPinWorld(t)
+			w.create(plainService(source, 0))
+			var want []string
+			for _, name := range []string{"d30-3", "d30-4", "data", "data12", "data2", "datax", "db-data"} {
+				w.nodes[1] = append(w.nodes[1], &modelv1.NodeVolume{Name: name})
+				want = append(want, "dev01/"+name+map[bool]string{true: "[db]", false: "[]"}[slices.Contains(named, name)])
+			}
+			w.wantUsers(want...)
+			if err := w.removeVolume("data"); err != nil {
+				t.Errorf("source %s: remove the volume by its name: %v", source, err)
+			}
+		})
+	}
+}
+
+func TestTheOldCopyOfAVolumeThatIsPinnedElsewhereCanBeRemoved(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.upgrade()
+		w.create(pinnedDB())
+		w.wantPlaces("dev01*")
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.snapshot().VolumeByName("data").GetId(), Tasks: w.tasksOn(1)}}
+		w.unpin()
+		w.pin("data")
+		w.wantUsers("dev01/data[db]", "dev03/data[db]")
+		w.restart()
+		w.wantPlaces("dev03*")
+		w.nodes[2] = []*modelv1.NodeVolume{{Name: "data"}} // from before the pin
+		w.wantUsers("dev01/data[]", "dev02/data[db]", "dev03/data[db]")
+		if err := errors.Join(w.removeVolume("dev01/data"), w.removeVolume("dev02/data")); err != nil {
+			t.Fatal(err)
+		}
+		w.wantUsers("dev03/data[db]")
+	})
+}
+
+// TestTheHintForAnOldCopyLeavesTheServiceItsMount: without the mount, the service would lose the volume on its present node.
+func TestTheHintForAnOldCopyLeavesTheServiceItsMount(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.create(plainService("data", 1))
+		w.wantPlaces("dev01")
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Tasks: w.tasksOn(1)}}
+		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+		w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.settle(nil)
+		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "a later task on node dev01 gets its data", "ctl service scale db=0")
+		w.scale(0)
+		if err := w.removeVolume("dev01/data"); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+func pinnedDB() *controlv1.CreateServiceRequest {
+	req := plainService("data", 1)
+	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
+	return req
+}
+
+func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]func(searchWorld){
+		"a mount with the option": func(w searchWorld) { w.create(pinnedDB()) },
+		"a mount that has followed a pin": func(w searchWorld) {
+			if err := w.createPin("dev01"); err != nil {
+				w.Fatal(err)
+			}
+			w.reportVolumes(1)
+			w.create(plainService("data", 1))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newSearchWorld(t, nil)
+				w.upgrade()
+				start(w)
+				w.wantPlaces("dev01*")
+				w.unpin()
+				const want = "its next task leaves the data of volume data on dev01, and gets the volume that is pinned to dev03"
+				if got := strings.Join(w.pin("data"), "\n"); !strings.Contains(got, want) {
+					t.Errorf("warnings %q, want %q", got, want)
+				}
+				w.wantFinding(want, "ctl volume unpin data")
+				w.unpin()
+				if err := w.createPin("dev01"); err != nil {
+					t.Fatal(err)
+				}
+				w.reportVolumes(1)
+				if got := ownVolumeWarnings(w.snapshot(), "data"); len(got) > 0 {
+					t.Errorf("warnings %q after the hint was followed, want none", got)
+				}
+				w.restart()
+				w.wantPlaces("dev01*")
+			})
+		})
+	}
+}
