@@ -2,7 +2,6 @@ package control
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -212,8 +211,8 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetFault() != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
-	if len(v.GetServices()) > 0 {
-		return nil, cmp.Or(refuseOldCopy(snap, v), refuseUsedVolume(snap, name, v.GetServices()))
+	if err := checkUnused(snap, v); err != nil {
+		return nil, err
 	}
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, name)
@@ -226,32 +225,13 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	return resp, s.deleteVolume(ctx, snap, v)
 }
 
-// refuseOldCopy returns the error for the removal of a volume that only ended tasks of a service use, or nil. The service
-// can run with a volume of that name on another node, so it must keep its mount.
-func refuseOldCopy(snap *store.Snapshot, v *controlv1.VolumeView) error {
-	runs := slices.ContainsFunc(v.GetVolume().GetTasks(), func(x []byte) bool {
-		t := snap.Task(idOf(x))
-		return t != nil && !t.Terminal()
-	})
-	name, user := v.GetVolume().GetName(), v.GetServices()[0]
-	if runs || v.GetPinned() || succeedsNodeOf(snap, snap.Node(idOf(v.GetNode())), snap.VolumeByName(name)) {
-		return nil
-	}
-	hint := "remove the service first, which leaves its volumes: ctl service rm " + user
-	if x, _ := snap.Holder(store.ClaimServiceName, user); snap.Service(x).GetSpec().GetReplicated() != nil {
-		hint = "stop the service for the removal, and then scale it up again: ctl service scale " + user + "=0"
-	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data",
-		name, serviceNames(v.GetServices()), v.GetNodeName()), hint)
-}
-
 // refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or
 // has lost the mount, uses it until its tasks have ended.
 func refuseUsedVolume(snap *store.Snapshot, name string, services []string) error {
 	for _, user := range services {
 		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, serviceNames(services)),
-				"remove it from the service with: ctl service update --mount-rm TARGET "+user)
+				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
 		}
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, serviceNames(services)),
@@ -322,7 +302,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 			return nil
 		}
 		resp.Warnings = []string{fmt.Sprintf("volume %s: its data stays on node %s; the next task can start on another node, with an empty volume", v.GetName(), volumeNode(tx.Snapshot, v))}
-		resp.Warnings = append(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName())...)
+		resp.Warnings = slices.Concat(resp.Warnings, lostPinWarnings(tx.Snapshot, v.GetName()), runningCopyWarnings(tx.Snapshot, v))
 		return errors.Join(releaseVolume(tx, v.GetName()), tx.Delete(store.KindVolume, x.Bytes()))
 	})
 	return resp, err

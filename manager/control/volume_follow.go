@@ -132,6 +132,22 @@ func ownVolumeWarnings(snap *store.Snapshot, name string) (warnings []string) {
 	return warnings
 }
 
+// runningCopyWarnings returns a warning for each service whose tasks run with another copy of v, and do not stay with it.
+func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []string) {
+	for svc := range snap.Services() {
+		if !mayMount(snap, idOf(svc.GetId()), v.GetName()) {
+			continue
+		}
+		for _, o := range ownVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
+			if o.left && o.pinned == v {
+				warnings = append(warnings, fmt.Sprintf("service %s runs with the volume %s on node %s; keep that data with: ctl volume create --opt pin=true --node %[3]s %[2]s",
+					svc.GetSpec().GetName(), v.GetName(), nodeName(snap.Node(o.tasks[0].Node))))
+			}
+		}
+	}
+	return warnings
+}
+
 // lostPinWarnings returns a warning if services follow the pinned volume with the name. Their mounts do not pin the next one.
 func lostPinWarnings(snap *store.Snapshot, name string) []string {
 	var services []string

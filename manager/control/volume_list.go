@@ -159,7 +159,7 @@ func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView)
 // volumeView returns a volume that a node has, with its users.
 func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *controlv1.VolumeView {
 	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: nodeName(n)}
-	view.Services, _ = volumeUsers(snap, n.GetId(), v)
+	view.Services = volumeUsers(snap, n.GetId(), v)
 	pinned := snap.VolumeByName(v.GetName())
 	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
 	// The services also wait for the data on a host that has joined again, while the pin is on its former record.
@@ -173,14 +173,13 @@ func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *c
 
 // volumeUsers returns the services that use a volume of a node, by name. The container of an ended task
 // counts, because its successor may need the data, unless the service does not mount the volume any more, or
-// gets it on another node. ended has the tasks that do not count.
-func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (services []string, ended [][]byte) {
+// gets it on another node.
+func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (services []string) {
 	pinned := snap.Volume(idOf(v.GetId()))
 	moved := pinned != nil && !bytes.Equal(pinned.GetNode(), node)
 	for _, task := range v.GetTasks() {
 		t := snap.Task(idOf(task))
 		if t == nil || t.Terminal() && (moved || !mayMount(snap, t.Service, v.GetName()) || usesPinElsewhere(snap, snap.Service(t.Service), node, v.GetName())) {
-			ended = append(ended, task)
 			continue
 		}
 		if name := snap.Service(t.Service).GetSpec().GetName(); !slices.Contains(services, name) {
@@ -188,7 +187,7 @@ func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (serv
 		}
 	}
 	slices.Sort(services)
-	return services, ended
+	return services
 }
 
 // mayMount reports whether new tasks of a service may mount a volume with the name.

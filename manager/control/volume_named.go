@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -25,7 +26,7 @@ func addNamingServices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 			for _, v := range views {
 				name := v.GetVolume().GetName()
 				wasPinned := len(v.GetVolume().GetId()) > 0 // prune keeps it for that reason
-				if !matchesVolume(pattern, name) || wasPinned && usesPinElsewhere(snap, svc, v.GetNode(), name) {
+				if !matchesVolume(pattern, name, idOf(v.GetNode())) || wasPinned && usesPinElsewhere(snap, svc, v.GetNode(), name) {
 					continue
 				}
 				if at, found := slices.BinarySearch(v.GetServices(), svc.GetSpec().GetName()); !found {
@@ -52,8 +53,8 @@ func volumePatterns(snap *store.Snapshot, svc *modelv1.Service) (patterns []stri
 	return patterns
 }
 
-// matchesVolume reports whether a result of volumePatterns is the name in some slot.
-func matchesVolume(pattern, name string) bool {
+// matchesVolume reports whether a result of volumePatterns is the name in some slot. The slot of a global service is the id of its node.
+func matchesVolume(pattern, name string, node id.ID) bool {
 	mark := strconv.FormatUint(anySlot, 10)
 	before, _, varies := strings.Cut(pattern, mark)
 	rest, found := strings.CutPrefix(name, before)
@@ -65,7 +66,7 @@ func matchesVolume(pattern, name string) bool {
 			return true
 		}
 	}
-	return false
+	return strings.ReplaceAll(pattern, mark, node.String()) == name
 }
 
 // usesPinElsewhere reports whether new tasks of a service get a pinned volume of another node instead of the volume with its

@@ -83,22 +83,39 @@ func TestTheOldCopyOfAVolumeThatIsPinnedElsewhereCanBeRemoved(t *testing.T) {
 	})
 }
 
-// TestTheHintForAnOldCopyLeavesTheServiceItsMount: without the mount, the service would lose the volume on its present node.
-func TestTheHintForAnOldCopyLeavesTheServiceItsMount(t *testing.T) {
+func TestTheOldCopyOfAnOrdinaryVolumeCanBeRemovedOnceItsSlotRunsElsewhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
+		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
+		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_PAUSE)
 		w.create(plainService("data", 1))
 		w.wantPlaces("dev01")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Tasks: w.tasksOn(1)}}
 		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
 		w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
-		w.settle(nil)
-		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "a later task on node dev01 gets its data", "ctl service scale db=0")
-		w.scale(0)
+		w.wantPlaces("pending")
+		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "a later task on node dev01 gets its data", "ctl service ps db")
+		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_ACTIVE)
+		w.wantPlaces("dev02")
+		w.wantUsers("dev01/data[db]")
 		if err := w.removeVolume("dev01/data"); err != nil {
 			t.Fatal(err)
 		}
+		w.wantUsers()
+	})
+}
+
+func TestAGlobalServiceIsListedWithTheVolumeOfItsSlotOnEachNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		req := plainService("data-{{.Task.Slot}}", 0, "node.hostname==none")
+		req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+		w.create(req)
+		name := "data-" + num(2).String()
+		w.nodes[2] = []*modelv1.NodeVolume{{Name: name}}
+		w.wantUsers("dev02/" + name + "[db]")
 	})
 }
 
@@ -132,7 +149,9 @@ func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 					t.Errorf("warnings %q, want %q", got, want)
 				}
 				w.wantFinding(want, "ctl volume unpin data")
-				w.unpin()
+				if got, want := w.unpin(), "keep that data with: ctl volume create --opt pin=true --node dev01 data"; !strings.Contains(got, want) {
+					t.Errorf("warnings %q, want %q", got, want)
+				}
 				if err := w.createPin("dev01"); err != nil {
 					t.Fatal(err)
 				}

@@ -11,6 +11,8 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -80,10 +82,49 @@ func (s *Server) nodeHasData(ctx context.Context, v *modelv1.Volume) (exists, an
 	}), err == nil
 }
 
+func isLive(snap *store.Snapshot, task []byte) bool {
+	t := snap.Task(idOf(task))
+	return t != nil && !t.Terminal()
+}
+
+// checkUnused returns an error if a service needs a volume. A service does not need the copy of an ended task whose successor
+// runs on another node.
+func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
+	name, tasks := v.GetVolume().GetName(), v.GetVolume().GetTasks()
+	if len(v.GetServices()) == 0 {
+		return nil
+	}
+	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
+	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
+		return refuseUsedVolume(snap, name, v.GetServices())
+	}
+	awaited := proto.CloneOf(v.GetVolume())
+	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
+	services := volumeUsers(snap, v.GetNode(), awaited)
+	if len(services) == 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, serviceNames(services), v.GetNodeName()),
+		"repeat the command when its task runs on another node, or when the service is removed; see: ctl service ps "+services[0])
+}
+
+// runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.
+func runsElsewhere(snap *store.Snapshot, ended *store.Task) bool {
+	if ended == nil || ended.Slot == 0 {
+		return false
+	}
+	for t := range snap.TasksByService(ended.Service) {
+		if t.Slot == ended.Slot && t.Node != ended.Node && t.Desired == taskstate.Running && t.Observed == taskstate.Running {
+			return true
+		}
+	}
+	return false
+}
+
 // deleteVolume deletes a volume that no task uses on its node, and then the record of a pinned one.
 func (s *Server) deleteVolume(ctx context.Context, snap *store.Snapshot, v *controlv1.VolumeView) error {
 	name := v.GetVolume().GetName()
-	_, ended := volumeUsers(snap, v.GetNode(), v.GetVolume())
+	ended := slices.DeleteFunc(slices.Clone(v.GetVolume().GetTasks()), func(task []byte) bool { return isLive(snap, task) })
 	req := &dispatchv1.RemoveVolumeRequest{Name: name, Ended: ended, Copy: v.GetVolume().GetCopy()}
 	err := s.cfg.CallNode(ctx, idOf(v.GetNode()), dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME, req, &dispatchv1.RemoveVolumeResponse{})
 	switch {
