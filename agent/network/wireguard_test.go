@@ -171,6 +171,13 @@ func TestChangesOfTheTunnelEndInTheNewFile(t *testing.T) {
 	})
 }
 
+func TestANewPrivateKeyLeavesTheSocketOpen(t *testing.T) {
+	w := wireguard{node: 1, port: 51820, peers: map[wgtypes.Key]wireguardPeer{publicKeyOf(2): {2, netip.MustParseAddrPort("10.99.0.12:51820")}}}
+	if got, want := tunnelChanges(w.text(testKey(1)), w.text(testKey(101))), fmt.Sprintf("private_key=%x\n", testKey(101).Reveal()); got != want {
+		t.Errorf("commands %q; want %q", got, want)
+	}
+}
+
 func TestTextOfATunnelIsWireGuards(t *testing.T) {
 	w := wireguard{node: 1, port: 51820, peers: map[wgtypes.Key]wireguardPeer{publicKeyOf(2): {2, netip.MustParseAddrPort("10.99.0.12:51820")}}}
 	want := fmt.Sprintf("private_key=%x\nlisten_port=51820\npublic_key=%x\nendpoint=10.99.0.12:51820\npersistent_keepalive_interval=25\nreplace_allowed_ips=true\nallowed_ip=198.19.0.2/32\n",
