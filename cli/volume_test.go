@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
@@ -67,4 +68,40 @@ func TestPruneAsksBeforeItDeletesVolumes(t *testing.T) {
 		t.Errorf("%d volumes left, want the pinned one and the one in use", len(s.Volumes))
 	}
 	check(t, clitest.Run(t, s, "volume", "prune", "-a"), 0, "", "no volume to delete")
+}
+
+// TestAFilteredListNamesTheNodeOfAnOldCopy: for "ctl volume rm", the name alone is the pinned volume.
+func TestAFilteredListNamesTheNodeOfAnOldCopy(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.AddVolume(0, "db", 0, "shop").Pinned = true
+	s.AddVolume(2, "db", 0)
+	s.AddVolume(2, "other", 0)
+	for _, filter := range []string{"node=dev03", "dangling=true"} {
+		if r := clitest.Run(t, s, "volume", "ls", "-q", "--filter", filter); r.Out != "dev03/db\nother\n" {
+			t.Errorf("with %s: got %+v, want dev03/db and other", filter, r)
+		}
+	}
+}
+
+// A lateYes runs its function, and then answers a question with yes.
+type lateYes func()
+
+func (y lateYes) Read(p []byte) (int, error) {
+	y()
+	return copy(p, "y\n"), nil
+}
+
+func TestPruneKeepsAVolumeThatGetsAServiceDuringItsQuestion(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	wanted := s.AddVolume(0, "data", 0)
+	s.AddVolume(1, "old", 0)
+	answer := lateYes(func() {
+		wanted.Services = []string{"shop"}
+		s.AddVolume(2, "unlisted", 0)
+	})
+	if r := clitest.RunIn(t, t.Context(), s, iostreams.Streams{In: answer}, "volume", "prune", "--all"); r.Code != 0 || r.Out != "dev02/old\n" {
+		t.Errorf("got %+v, want the deletion of dev02/old alone", r)
+	}
 }

@@ -40,11 +40,13 @@ func (s *Swarm) CreateVolume(_ context.Context, q *controlv1.CreateVolumeRequest
 	return &controlv1.CreateVolumeResponse{Volume: v}, nil
 }
 
-// ListVolumes implements the Control service. It ignores the filter.
-func (s *Swarm) ListVolumes(context.Context, *controlv1.ListVolumesRequest) (*controlv1.ListVolumesResponse, error) {
+// ListVolumes implements the Control service. Of the filter, it applies only the names of nodes.
+func (s *Swarm) ListVolumes(_ context.Context, q *controlv1.ListVolumesRequest) (*controlv1.ListVolumesResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &controlv1.ListVolumesResponse{Volumes: slices.Clone(s.Volumes), Warnings: s.VolumeWarnings}, s.recordCall("ListVolumes")
+	nodes := q.GetFilter().GetNodes()
+	volumes := slices.DeleteFunc(slices.Clone(s.Volumes), func(v *controlv1.VolumeView) bool { return len(nodes) > 0 && !slices.Contains(nodes, v.GetNodeName()) })
+	return &controlv1.ListVolumesResponse{Volumes: volumes, Warnings: s.VolumeWarnings}, s.recordCall("ListVolumes")
 }
 
 // GetVolume implements the Control service.

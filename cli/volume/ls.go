@@ -46,14 +46,19 @@ func ls(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			look, all := formatter.OptionsFrom(s, c), slices.Clone(volumes)
+			if printsRefs := look.Quiet || look.Format != ""; printsRefs && len(filter.GetNodes())+len(filter.GetLabels()) > 0 {
+				if all, _, err = conn.ListVolumes(ctx, api, &controlv1.Filter{Names: filter.GetNames()}, false); err != nil {
+					return err
+				}
+			}
 			volumes = slices.DeleteFunc(volumes, func(v *controlv1.VolumeView) bool {
 				return !selected(v.GetVolume().GetName(), v.GetVolume().GetLabels()) || !passes(v, c.StringSlice("filter"))
 			})
-			look := formatter.OptionsFrom(s, c)
 			if c.Bool("size") && look.Format == "" && !look.Quiet {
 				look.Format = "table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Pinned}}\t{{.Services}}\t{{.Size}}"
 			}
-			return table.Print(s.Out, look, rows(volumes, c.Bool("size")))
+			return table.Print(s.Out, look, rows(volumes, all, c.Bool("size")))
 		}),
 	}
 }
@@ -98,9 +103,10 @@ func passes(v *controlv1.VolumeView, filters []string) bool {
 	return true
 }
 
-func rows(volumes []*controlv1.VolumeView, sizes bool) []formatter.Row {
+// rows returns a row for each of volumes. all also has those that a filter has left out: the name alone can refer to one of them.
+func rows(volumes, all []*controlv1.VolumeView, sizes bool) []formatter.Row {
 	sameName := make(map[string]int)
-	for _, v := range volumes {
+	for _, v := range all {
 		sameName[v.GetVolume().GetName()]++
 	}
 	out := make([]formatter.Row, 0, len(volumes))

@@ -42,10 +42,10 @@ func prune(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			found = slices.DeleteFunc(found, func(v *controlv1.VolumeView) bool {
+			stays := func(v *controlv1.VolumeView) bool {
 				return !labels.Matches(v.GetVolume().GetLabels(), 0) || len(v.GetServices()) > 0 || v.GetPinned() || len(v.GetVolume().GetId()) > 0 || !v.GetVolume().GetAnonymous() && !c.Bool("all")
-			})
-			if len(found) == 0 {
+			}
+			if found = slices.DeleteFunc(found, stays); len(found) == 0 {
 				s.Info("no volume to delete")
 				return nil
 			}
@@ -53,10 +53,24 @@ func prune(s *iostreams.Streams) *cli.Command {
 				if err := confirm(ctx, s, found); err != nil {
 					return err
 				}
+				now, _, err := conn.ListVolumes(ctx, api, selected, false) // a service can have got one of them meanwhile
+				if err != nil {
+					return err
+				}
+				found = stillIn(found, slices.DeleteFunc(now, stays))
 			}
 			return removeAll(ctx, s, api, found)
 		}),
 	}
+}
+
+// stillIn returns the volumes of earlier that are also in now.
+func stillIn(earlier, now []*controlv1.VolumeView) []*controlv1.VolumeView {
+	refs := make(map[string]bool)
+	for _, v := range now {
+		refs[ref(v)] = true
+	}
+	return slices.DeleteFunc(earlier, func(v *controlv1.VolumeView) bool { return !refs[ref(v)] })
 }
 
 // errNotConfirmed is returned if the user did not answer yes.
@@ -64,7 +78,7 @@ var errNotConfirmed = errors.New("volume prune: not confirmed, nothing was delet
 
 // confirm lists the volumes to delete and asks for confirmation.
 func confirm(ctx context.Context, s *iostreams.Streams, found []*controlv1.VolumeView) error {
-	if err := table.Print(s.Err, formatter.Options{Format: "table {{.Name}}\t{{.Node}}\t{{.Size}}"}, rows(found, true)); err != nil {
+	if err := table.Print(s.Err, formatter.Options{Format: "table {{.Name}}\t{{.Node}}\t{{.Size}}"}, rows(found, found, true)); err != nil {
 		return err
 	}
 	var total int64
