@@ -102,7 +102,7 @@ func arpRequestOf(self, to number) []byte {
 	b = binary.BigEndian.AppendUint16(b, unix.ETH_P_IP)
 	b = append(b, 6, 4) // the sizes of their addresses
 	b = binary.BigEndian.AppendUint16(b, arpRequest)
-	b = append(b, self.hardwareAddr().net()...)
+	b = append(b, self.hardwareAddr().bytes()...)
 	b = append(b, make([]byte, 4+6)...)
 	return append(b, to.nextHop().AsSlice()...)
 }

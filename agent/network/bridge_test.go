@@ -24,7 +24,7 @@ func TestMachinesOnABridgeOfTheHostReachEachOther(t *testing.T) {
 	must(t, err)
 	var machines []testContainer
 	for i, name := range []string{"vm1", "vm2"} {
-		vm := newKernel(t)
+		vm := newNamespace(t)
 		port := netlink.NewVeth(netlink.NewLinkAttrs())
 		port.Name, port.MasterIndex, port.PeerName, port.PeerNamespace = name, bridge.Attrs().Index, "eth0", vm.fd()
 		must(t, k.LinkAdd(port))

@@ -36,7 +36,7 @@ func newLoggedTunnel(t *testing.T, bind *testBind, node number) *loggedTunnel {
 	x := &loggedTunnel{node: node, link: tuntest.NewChannelTUN()}
 	w := wireguard{node: node, port: wireguardPort, peers: map[wgtypes.Key]wireguardPeer{
 		x.peer(): {3 - node, netip.AddrPortFrom(netip.MustParseAddr("10.99.0.1"), wireguardPort)}}}
-	file := filepath.Join(t.TempDir(), tunnelFile)
+	file := filepath.Join(t.TempDir(), "tunnel")
 	must(t, os.WriteFile(file, w.text(testKey(int(node))).Reveal(), 0o600))
 	log := &device.Logger{Errorf: device.DiscardLogf, Verbosef: func(format string, args ...any) {
 		x.mu.Lock()
@@ -52,25 +52,25 @@ func newLoggedTunnel(t *testing.T, bind *testBind, node number) *loggedTunnel {
 }
 
 // receive reads the packets that arrive until the device is closed. The device could not delete a key while a packet waits.
-func (x *loggedTunnel) receive() {
+func (l *loggedTunnel) receive() {
 	for {
 		select {
-		case <-x.link.Inbound:
-			x.received.Add(1)
-		case <-x.Wait():
+		case <-l.link.Inbound:
+			l.received.Add(1)
+		case <-l.Wait():
 			return
 		}
 	}
 }
 
 // peer returns the key of the other node.
-func (x *loggedTunnel) peer() wgtypes.Key { return publicKeyOf(3 - int(x.node)) }
+func (l *loggedTunnel) peer() wgtypes.Key { return publicKeyOf(3 - int(l.node)) }
 
 // count returns how many events contain a text.
-func (x *loggedTunnel) count(text string) (n int) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for _, e := range x.events {
+func (l *loggedTunnel) count(text string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.events {
 		if strings.Contains(e, text) {
 			n++
 		}
@@ -79,17 +79,17 @@ func (x *loggedTunnel) count(text string) (n int) {
 }
 
 // ping sends a packet to a container on the other node.
-func (x *loggedTunnel) ping() {
-	x.link.Outbound <- tuntest.Ping((3 - x.node).tunnelAddress(), x.node.tunnelAddress())
+func (l *loggedTunnel) ping() {
+	l.link.Outbound <- tuntest.Ping((3 - l.node).tunnelAddress(), l.node.tunnelAddress())
 }
 
 // reaches sends packets until the other node has received one.
-func (x *loggedTunnel) reaches(t *testing.T, other *loggedTunnel) {
+func (l *loggedTunnel) reaches(t *testing.T, other *loggedTunnel) {
 	t.Helper()
 	before := other.received.Load()
 	eventually(t, func() error {
-		if x.ping(); other.received.Load() == before {
-			return fmt.Errorf("node %d has received no packet of node %d", other.node, x.node)
+		if l.ping(); other.received.Load() == before {
+			return fmt.Errorf("node %d has received no packet of node %d", other.node, l.node)
 		}
 		return nil
 	})

@@ -31,7 +31,7 @@ func TestNftablesMustBe106OrLater(t *testing.T) {
 }
 
 func TestFaultIsNilOnAHostThatCanConnectContainers(t *testing.T) {
-	newWire(t) // or skip the test
+	needKernel(t)
 	if err := errors.Join(Fault(t.Context()), EncryptionFault()); err != nil {
 		t.Error(err)
 	}
@@ -43,7 +43,7 @@ func TestFaultIsNilOnAHostThatCanConnectContainers(t *testing.T) {
 }
 
 func TestFaultBlamesTheKernelOnlyForRulesThatItRefuses(t *testing.T) {
-	newWire(t) // or skip the test
+	needKernel(t)
 	for limit, want := range map[time.Duration]string{
 		0:               "the host is too busy to load the firewall rules for containers, and tries again: nft did not finish within 0s",
 		firstNftTimeout: "the kernel does not accept the firewall rules for containers: nft: exit status 1",
@@ -56,7 +56,7 @@ func TestFaultBlamesTheKernelOnlyForRulesThatItRefuses(t *testing.T) {
 }
 
 func TestFaultOfAHostThatCannotEncrypt(t *testing.T) {
-	newWire(t) // or skip the test
+	needKernel(t)
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // for ever: the thread ends with the goroutine, and its mounts with it

@@ -81,7 +81,7 @@ func startTunnel(t *testing.T, bind *testBind, node number) (link *tuntest.Chann
 	peer := 3 - node
 	w := wireguard{node: node, port: wireguardPort, peers: map[wgtypes.Key]wireguardPeer{
 		publicKeyOf(int(peer)): {peer, netip.AddrPortFrom(netip.MustParseAddr("10.99.0.1"), wireguardPort)}}}
-	file := filepath.Join(t.TempDir(), tunnelFile)
+	file := filepath.Join(t.TempDir(), "tunnel")
 	must(t, os.WriteFile(file, w.text(testKey(int(node))).Reveal(), 0o600))
 	link = tuntest.NewChannelTUN()
 	d := &tunnelDevice{file: file, first: map[wgtypes.Key]int{}, hasRoute: func(string) bool { return true }, Device: device.NewDevice(link.TUN(), bind, device.NewLogger(device.LogLevelSilent, ""))}
@@ -126,7 +126,7 @@ func TestAHostWithoutARouteIsNotForgotten(t *testing.T) {
 	for _, routed := range []bool{true, false} {
 		w := wireguard{node: 1, port: wireguardPort, peers: map[wgtypes.Key]wireguardPeer{
 			publicKeyOf(2): {2, netip.AddrPortFrom(netip.MustParseAddr("10.99.0.1"), wireguardPort)}}}
-		file := filepath.Join(t.TempDir(), tunnelFile)
+		file := filepath.Join(t.TempDir(), "tunnel")
 		must(t, os.WriteFile(file, w.text(testKey(1)).Reveal(), 0o600))
 		bind, _ := newTestBinds()
 		asked := ""

@@ -30,11 +30,11 @@ func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
 	must(t, p.h2.manager.Detach(t.Context(), taskID(p.t2)))
 	p.h1.applied()
 	p.h3.applied()
-	router, err := openKernel(p.h2.manager.RouterNamespace())
+	router, err := openNamespace(p.h2.manager.RouterNamespace())
 	must(t, err)
 	defer router.close()
 	for address, port := range entries {
-		eventually(t, func() error { return router.forgotten(port) })
+		eventually(t, func() error { return forgotten(router, port) })
 		c, err := dialFrom(p.w.outside, port, address)
 		must(t, err)
 		answer, err := io.ReadAll(c)
@@ -50,13 +50,13 @@ func TestTheLastContainerCanEndTogetherWithTheRouter(t *testing.T) {
 	p.h1.stop()
 	p.h1.applyHere()
 	m := p.h1.manager
-	must(t, deleteNamespace(m.cfg.namespace(taskID(p.t1).String())))
+	must(t, deleteNamespace(m.router.taskNamespace(taskID(p.t1))))
 	m.SetState(nil, 2)
 	must(t, m.reconcile(t.Context()))
 	must(t, p.h1.isUntouched())
 }
 
-func dialFrom(k *kernel, port int, address string) (c net.Conn, err error) {
+func dialFrom(k *netNamespace, port int, address string) (c net.Conn, err error) {
 	err = k.run(func() error {
 		c, err = (&net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
 		return err
@@ -74,7 +74,7 @@ func closeSilently(t *testing.T, c net.Conn) {
 }
 
 // forgotten returns an error while the namespace tracks a connection from a client's port.
-func (k *kernel) forgotten(port int) error {
+func forgotten(k *netNamespace, port int) error {
 	for _, family := range []netlink.InetFamily{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		flows, err := k.ConntrackTableList(netlink.ConntrackTable, family)
 		if err != nil {

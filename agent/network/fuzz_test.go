@@ -28,7 +28,7 @@ func FuzzState(f *testing.F) {
 		if proto.Unmarshal(data, in) != nil {
 			return
 		}
-		s, err := parseState(in)
+		s, err := parseNextState(in, nil, false)
 		if s == nil {
 			if err == nil {
 				t.Error("no state and no error")
@@ -39,11 +39,11 @@ func FuzzState(f *testing.F) {
 		for x := range s.tasks.all() {
 			attached[x] = true
 		}
-		o := plan(s, attached, testUnderlay)
+		o := (&applied{state: s, attached: attached, key: testKey(1), underlay: testUnderlay}).plan().ipv4
 		for e, value := range o.router.elements {
 			checkText(t, e.key+value)
 		}
-		nameList{}.update(s, func(task string) string { return task })
+		nameList{}.update(s, func(task id.ID) string { return task.String() })
 	})
 }
 

@@ -51,7 +51,7 @@ type nameList struct {
 
 // update returns the names of the next state, and whether they differ. If only services differ from the last state, the
 // cost depends on them. namespace returns the path of a task's network namespace.
-func (l nameList) update(s *state, namespace func(task string) string) (next nameList, changed bool) {
+func (l nameList) update(s *state, namespace func(task id.ID) string) (next nameList, changed bool) {
 	var services map[id.ID]none
 	onlyServices := false
 	if l.state != nil {
@@ -144,7 +144,7 @@ func (s *state) hasLocal(service id.ID) bool {
 
 // nameservers returns the name servers of the local tasks whose service has its own. namespace
 // returns the path of a task's network namespace.
-func (s *state) nameservers(namespace func(task string) string) map[netip.Addr]dns.Nameservers {
+func (s *state) nameservers(namespace func(task id.ID) string) map[netip.Addr]dns.Nameservers {
 	var all map[netip.Addr]dns.Nameservers // nil without one, as in a state file without the field
 	for x, t := range s.tasks.all() {
 		if len(t.nameservers) == 0 || !s.isLocal(t) {
@@ -154,7 +154,7 @@ func (s *state) nameservers(namespace func(task string) string) map[netip.Addr]d
 			all = map[netip.Addr]dns.Nameservers{}
 		}
 		for _, a := range t.attachments {
-			all[a.address] = dns.Nameservers{Addresses: t.nameservers, Namespace: namespace(x.String())}
+			all[a.address] = dns.Nameservers{Addresses: t.nameservers, Namespace: namespace(x)}
 		}
 	}
 	return all

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -24,11 +25,12 @@ func TestTheDNSServerHasNamesOnlyWhileTheRouterExists(t *testing.T) {
 	web := s.network("web", "10.0.1.0/24")
 	s.task(1, s.service("api", web, "10.0.1.2"), web, "10.0.1.11")
 	h.set(s, 1)
-	must(t, os.WriteFile(m.cfg.files(), nil, 0o600))
+	files := filepath.Join(h.runDir, "net")
+	must(t, os.WriteFile(files, nil, 0o600))
 	if err := m.reconcile(t.Context()); err == nil {
 		t.Fatal("the router was created although a file is in the way")
 	}
-	must(t, os.Remove(m.cfg.files()))
+	must(t, os.Remove(files))
 	h.applyHere()
 	m.SetState(nil, 2)
 	h.applyHere()

@@ -18,7 +18,7 @@ func TestOnlyLocalTasksHaveTheirOwnNameServers(t *testing.T) {
 	web, db := s.network("web", "10.0.1.0/24"), s.network("db", "10.0.2.0/24")
 	api := s.service("api", web, "")
 	s.task(1, api, web, "10.0.1.11")
-	path := func(task string) string { return "netns/" + task }
+	path := func(task id.ID) string { return "netns/" + task.String() }
 	if got := parse(t, s.stateOf(1)).nameservers(path); got != nil {
 		t.Errorf("without name servers: %v, want none", got)
 	}
@@ -84,7 +84,7 @@ func TestAChangeOfSomeServicesGivesTheSameNamesAsAllServices(t *testing.T) {
 	for i := range ids {
 		ids[i] = id.New()
 	}
-	path := func(task string) string { return "netns/" + task }
+	path := func(task id.ID) string { return "netns/" + task.String() }
 	updates := map[bool]int{}
 	rapid.Check(t, func(t *rapid.T) {
 		in, last := drawState(t, ids), nameList{}
@@ -111,7 +111,7 @@ func TestAChangeOfSomeServicesGivesTheSameNamesAsAllServices(t *testing.T) {
 					in.Tasks[i] = x
 				}
 			}
-			s, err := parseState(in)
+			s, err := parseNextState(in, nil, false)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -2,7 +2,6 @@ package network
 
 import (
 	"fmt"
-	"net"
 	"net/netip"
 )
 
@@ -41,11 +40,14 @@ func (n number) table() int { return 1000 + int(n) }
 // A hardwareAddr is a comparable [net.HardwareAddr].
 type hardwareAddr [6]byte
 
-func (a hardwareAddr) net() net.HardwareAddr { return a[:] }
+// bytes returns the address as a [net.HardwareAddr].
+func (a hardwareAddr) bytes() []byte { return a[:] }
 
 func (a hardwareAddr) isMulticast() bool { return a[0]&1 == 1 }
 
-func (a hardwareAddr) String() string { return a.net().String() }
+func (a hardwareAddr) String() string {
+	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", a[0], a[1], a[2], a[3], a[4], a[5])
+}
 
 // containerHardwareAddr returns the hardware address of the container with an IPv4 address.
 func containerHardwareAddr(a netip.Addr) hardwareAddr {
@@ -57,3 +59,16 @@ func containerHardwareAddr(a netip.Addr) hardwareAddr {
 
 // gatewayHardwareAddr is the hardware address of the router on the links to containers.
 var gatewayHardwareAddr = hardwareAddr{0xee, 0xee, 0xee, 0xee, 0xee, 0xee}
+
+const (
+	// vxlanLink is the router's link to the routers of the other nodes.
+	vxlanLink = "vx"
+	// vxlanID identifies the packets of this network among others on the same port. host.nft contains
+	// it, too.
+	vxlanID = 77
+	// defaultPort is the UDP port for packets between hosts that are not encrypted, if the managers
+	// name none.
+	defaultPort = 4789
+	// vxlanHeaders is the size of the headers that VXLAN adds to a packet.
+	vxlanHeaders = 50
+)

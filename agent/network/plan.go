@@ -15,9 +15,8 @@ import (
 const (
 	hostLink      = "skep0" // in the host's namespace
 	uplink        = "host"  // its other end, in the router
-	vxlanLink     = "vx"
-	containerLink = "eth0" // in the container's namespace
-	routerPrefix  = "v-"   // its other end, in the router
+	containerLink = "eth0"  // in the container's namespace
+	routerPrefix  = "v-"    // its other end, in the router
 )
 
 var (
@@ -38,8 +37,6 @@ const (
 	lastMetric = 9999
 	// markMask selects the part of a packet's mark that names a node.
 	markMask = 0xffff
-	// vxlanHeaders is the size of the headers that VXLAN adds to a packet.
-	vxlanHeaders = 50
 )
 
 // The priorities of routing rules. The kernel's own rules have priorities 0, 32766 and 32767.

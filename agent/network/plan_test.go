@@ -17,7 +17,7 @@ import (
 
 func parse(t testing.TB, in *dispatchv1.NetworkState) *state {
 	t.Helper()
-	s, err := parseState(in)
+	s, err := parseNextState(in, nil, false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,8 +178,7 @@ func TestOnlyBalancedConnectionsPassAStoppingTask(t *testing.T) {
 }
 
 func TestSamplePlanHasElementsInEverySet(t *testing.T) {
-	o := samplePlan()
-	for _, r := range []ruleset{o.router, o.host} {
+	for _, r := range sampleTables() {
 		for line := range strings.Lines(r.rules) {
 			f := strings.Fields(line)
 			if len(f) < 2 || f[0] != "set" && f[0] != "map" {
@@ -247,12 +246,12 @@ func TestAnySequenceOfChangesEndsInTheSameObjectsAsAFreshPlan(t *testing.T) {
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		var kernel, want objects
-		table := newRuleset(routerRules)
+		table := emptyLike(sampleTables()[0])
 		kernel = objects{
 			routes: map[routeKey]hop{}, rules: map[rule]none{}, neighbours: map[neighbour]hardwareAddr{}, tunnels: map[hardwareAddr]netip.Addr{},
 		}
 		for range rapid.IntRange(1, 6).Draw(t, "changes") {
-			s, err := parseState(drawState(t, ids))
+			s, err := parseNextState(drawState(t, ids), nil, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -260,7 +259,7 @@ func TestAnySequenceOfChangesEndsInTheSameObjectsAsAFreshPlan(t *testing.T) {
 			for x := range s.tasks.all() {
 				attached[x] = rapid.Bool().Draw(t, "attached")
 			}
-			want = plan(s, attached, testUnderlay)
+			want = (&applied{state: s, attached: attached, underlay: testUnderlay}).plan().ipv4
 			change(want.routes, kernel.routes)
 			change(want.rules, kernel.rules)
 			change(want.neighbours, kernel.neighbours)
@@ -321,4 +320,9 @@ func execute(t *rapid.T, r ruleset, commands string) ruleset {
 		}
 	}
 	return next
+}
+
+// emptyLike returns a table with the same rules, and without elements and balancers.
+func emptyLike(r ruleset) ruleset {
+	return ruleset{r.family, r.rules, map[string]none{}, map[element]string{}}
 }

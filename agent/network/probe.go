@@ -38,8 +38,9 @@ type probe struct {
 	fault fault
 }
 
-// ping adds the faults that only packets show. It omits what has a fault already.
-func (i *inspection) ping(namespace func(string) string) {
+// ping adds the faults that only packets show. It omits what has a fault already. namespace returns the path of a
+// task's network namespace.
+func (i *inspection) ping(namespace func(task id.ID) string) {
 	var probes []probe
 	if i.from == "" {
 		probes = nodeProbes(i.state, i.want, i.faults)
@@ -49,7 +50,7 @@ func (i *inspection) ping(namespace func(string) string) {
 	texts := make([]string, len(probes))
 	var running sync.WaitGroup
 	for n, p := range probes {
-		running.Go(func() { texts[n] = p.run(namespace(p.from.String())) })
+		running.Go(func() { texts[n] = p.run(namespace(p.from)) })
 	}
 	running.Wait()
 	for n, p := range probes {

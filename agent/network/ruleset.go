@@ -36,6 +36,9 @@ func newRuleset(rules string) ruleset {
 	return ruleset{"ip", rules, map[string]none{}, map[element]string{}}
 }
 
+// jump is the beginning of the value of an element that leads to a balancer. The name of the balancer follows.
+const jump = "jump "
+
 // The kinds of balancers. Each one is the first letter of the chain's name.
 const (
 	addressBalancer = "b" // for virtual addresses
@@ -182,4 +185,14 @@ func (r ruleset) editElements(b *strings.Builder, command string, all map[elemen
 		slices.Sort(bySet[set])
 		fmt.Fprintf(b, "%s element %s skep %s { %s }\n", command, r.family, set, strings.Join(bySet[set], ", "))
 	}
+}
+
+// counterNames returns the names of the counters of packets that the router's rules drop or refuse.
+func counterNames() (names []string) {
+	for line := range strings.Lines(routerRules) {
+		if f := strings.Fields(line); len(f) > 1 && f[0] == "counter" {
+			names = append(names, f[1])
+		}
+	}
+	return names
 }

@@ -50,6 +50,12 @@ func TestTheKeyOfASilentHostIsDeletedAndAdded(t *testing.T) {
 	if all := append(removed, c.Peers...); !differs || len(all) != 2 || all[0].PublicKey != silent || !all[0].Remove || all[1].PublicKey != silent || all[1].Remove {
 		t.Errorf("changes of the kernel: %+v; want that only the silent key is deleted and added", all)
 	}
+}
+
+func TestTheProcessDeletesAndAddsTheKeyOfASilentHost(t *testing.T) {
+	silent, other := publicKeyOf(2), publicKeyOf(3)
+	w := wireguard{node: 1, port: 51820, peers: map[wgtypes.Key]wireguardPeer{
+		silent: {2, netip.MustParseAddrPort("10.99.0.12:51820")}, other: {3, netip.MustParseAddrPort("10.99.0.13:51820")}}}
 	sections := tunnelSections(w.text(testKey(1)))
 	commands := silentChanges(sections, []wgtypes.Key{silent, publicKeyOf(9)})
 	first, second, _ := strings.Cut(commands, "remove=true\n")

@@ -18,10 +18,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// defaultPort is the UDP port for packets between hosts that are not encrypted, if the managers
-// name none.
-const defaultPort = 4789
-
 // A state is a NetworkState with parsed values. It never changes.
 type state struct {
 	self number
@@ -44,7 +40,7 @@ type state struct {
 	tasks    idMap[task]
 	services idMap[service]
 	groups   idMap[group] // by service
-	// publishes is true for a part of a state that has a published port, see only.
+	// publishes is true for a part of a state that has a published port, see [state.part].
 	publishes bool
 	// source is the message from which the state was made. It is nil if that has invalid objects.
 	source *dispatchv1.NetworkState
@@ -92,12 +88,9 @@ type attachment struct {
 // A membership is a service in one of its networks.
 type membership struct{ service, network id.ID }
 
-// parseState converts a NetworkState. It omits invalid objects and returns their errors. The
-// result is nil if the state has networks and no valid settings for them.
-func parseState(in *dispatchv1.NetworkState) (*state, error) { return parseNextState(in, nil, false) }
-
-// parseNextState does the same after an earlier state, or nil. It does not parse the messages of tasks
-// and services again that both have. preferIPv6 is as in Config.
+// parseNextState converts a NetworkState. It omits invalid objects and returns their errors. The result is nil if the
+// state has networks and no valid settings for them. earlier is the state before it, or nil: the messages of tasks and
+// services that both have are not parsed again. With preferIPv6, encrypted packets go to the IPv6 addresses of peers.
 func parseNextState(in *dispatchv1.NetworkState, earlier *state, preferIPv6 bool) (*state, error) {
 	if s := earlier.parseChanges(in); s != nil {
 		return s, nil

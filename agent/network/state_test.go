@@ -21,17 +21,9 @@ func TestTasksOfAHostThatShutsDownAreTheLastResort(t *testing.T) {
 	leaving.Stopping = true
 	expect := func(when string, want ...string) {
 		t.Helper()
-		state, err := parseState(s.stateOf(2))
-		if err != nil {
-			t.Fatal(err)
-		}
 		var got []string
-		for _, g := range state.groups.all() {
-			for _, addresses := range g.backends {
-				for _, a := range addresses {
-					got = append(got, a.String())
-				}
-			}
+		for _, a := range parse(t, s.stateOf(2)).backends(membership{id.ID(api.GetId()), id.ID(web.GetId())}) {
+			got = append(got, a.String())
 		}
 		if !slices.Equal(got, want) {
 			t.Errorf("%s: new connections go to %v, want %v", when, got, want)
@@ -52,7 +44,7 @@ func TestAStateParsedFromChangesEqualsOneParsedFromAllMessages(t *testing.T) {
 	fromChanges := 0
 	rapid.Check(t, func(t *rapid.T) {
 		in := drawState(t, ids)
-		last, err := parseState(in)
+		last, err := parseNextState(in, nil, false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,14 +62,14 @@ func TestAStateParsedFromChangesEqualsOneParsedFromAllMessages(t *testing.T) {
 			if n := len(in.GetTasks()); n > 0 && rapid.IntRange(0, 9).Draw(t, "id occurs twice") == 0 {
 				in.Tasks = append(in.Tasks, proto.CloneOf(in.GetTasks()[0]))
 			}
-			if last.parseChanges(in) != nil {
+			if parsesChanges(last, in) {
 				fromChanges++
 			}
 			next, err := parseNextState(in, last, false)
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := parseState(in)
+			want, err := parseNextState(in, nil, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -90,4 +82,9 @@ func TestAStateParsedFromChangesEqualsOneParsedFromAllMessages(t *testing.T) {
 	if fromChanges == 0 {
 		t.Error("no state was parsed from changes")
 	}
+}
+
+// parsesChanges reports whether only the changed messages of the next state need to be parsed.
+func parsesChanges(last *state, next *dispatchv1.NetworkState) bool {
+	return last.parseChanges(next) != nil
 }

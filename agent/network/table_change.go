@@ -15,11 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	jump = "jump "
-	// elementsPerMessage keeps a list of elements below 64 KiB, the longest attribute of netlink.
-	elementsPerMessage = 1000
-)
+// elementsPerMessage keeps a list of elements below 64 KiB, the longest attribute of netlink.
+const elementsPerMessage = 1000
 
 // jumpVerdict is NFT_JUMP, a negative number.
 var jumpVerdict = binary.BigEndian.AppendUint32(nil, 1<<32+unix.NFT_JUMP)

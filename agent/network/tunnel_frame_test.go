@@ -44,10 +44,10 @@ func TestOnlyFramesToNodesLeaveTheTunnelLink(t *testing.T) {
 		{"a container", containerHardwareAddr(netip.MustParseAddr("10.0.1.11")), self, ""},
 		{"from a container", to.hardwareAddr(), containerHardwareAddr(netip.MustParseAddr("10.0.1.11")), ""},
 	} {
-		packet := append(make([]byte, outerSize), append(append(tt.to.net(), tt.from.net()...), 8, 6)...)
+		packet := append(make([]byte, outerSize), append(append(tt.to.bytes(), tt.from.bytes()...), 8, 6)...)
 		got := ""
 		if encapsulate(packet) {
-			got = addrOf(packet[16:20]).String()
+			got = netip.AddrFrom4([4]byte(packet[16:20])).String()
 		}
 		if got != tt.want {
 			t.Errorf("%s: to %q; want %q", tt.name, got, tt.want)

@@ -22,7 +22,7 @@ type testSegment struct {
 // frame returns the packet with valid checksums.
 func (x testSegment) frame() []byte {
 	to, from := number(2).hardwareAddr(), number(1).hardwareAddr()
-	b := append(to.net(), from.net()...)
+	b := append(to.bytes(), from.bytes()...)
 	size := tcpSize + x.options + len(x.content)
 	if x.ipv6 {
 		b = binary.BigEndian.AppendUint16(b, unix.ETH_P_IPV6)

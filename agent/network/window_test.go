@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -34,7 +35,7 @@ func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 	must(t, h.manager.await(t.Context(), taskID(serverTask)))
 	for _, test := range []struct {
 		name    string
-		client  *kernel
+		client  *netNamespace
 		address string
 	}{
 		{"virtual address", client.kernel, "10.0.1.2:81"},
@@ -62,12 +63,12 @@ func makeFormer(t *testing.T, h *host) {
 	t.Helper()
 	must(t, within(h.manager.RouterNamespace(), func() error { return setSysctl("netfilter/nf_conntrack_tcp_be_liberal", "0") }))
 	must(t, h.kernel.run(func() error {
-		return runNft(t.Context(), "flush chain ip skep input; flush chain ip skep forward; flush chain ip6 skep input; flush chain ip6 skep forward")
+		return execNft(t.Context(), "flush chain ip skep input; flush chain ip skep forward; flush chain ip6 skep input; flush chain ip6 skep forward")
 	}))
 }
 
 // sendOutsideOfWindow sends a segment of a connection whose sequence number is 50 MB too high.
-func sendOutsideOfWindow(t *testing.T, from *kernel, c net.Conn) {
+func sendOutsideOfWindow(t *testing.T, from *netNamespace, c net.Conn) {
 	t.Helper()
 	source, destination := c.LocalAddr().(*net.TCPAddr), c.RemoteAddr().(*net.TCPAddr)
 	sent, received := sequenceNumbers(t, c.(*net.TCPConn))
@@ -81,8 +82,7 @@ func sendOutsideOfWindow(t *testing.T, from *kernel, c net.Conn) {
 	if a == nil {
 		network, a, b = "ip6:tcp", source.IP, destination.IP
 	}
-	header := sum(sum(0, a), b) + unix.IPPROTO_TCP + uint64(len(segment))
-	binary.BigEndian.PutUint16(segment[16:], ^fold(sum(header, segment)))
+	binary.BigEndian.PutUint16(segment[16:], checksum(slices.Concat(a, b, []byte{0, unix.IPPROTO_TCP, 0, byte(len(segment))}, segment)))
 	must(t, from.run(func() error {
 		raw, err := net.ListenPacket(network, "")
 		if err != nil {
@@ -91,6 +91,16 @@ func sendOutsideOfWindow(t *testing.T, from *kernel, c net.Conn) {
 		_, err = raw.WriteTo(segment, &net.IPAddr{IP: destination.IP})
 		return errors.Join(err, raw.Close())
 	}))
+}
+
+// checksum returns the checksum of IP for an even number of bytes.
+func checksum(b []byte) uint16 {
+	sum := uint32(0)
+	for word := range slices.Chunk(b, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+		sum = sum>>16 + sum&0xffff
+	}
+	return ^uint16(sum)
 }
 
 // sequenceNumbers returns the numbers of the next bytes that a connection sends and receives.

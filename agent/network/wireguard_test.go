@@ -20,8 +20,6 @@ import (
 
 const wireguardOn = modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD
 
-func publicKeyOf(node int) wgtypes.Key { return wgtypes.Key(PublicKey(testKey(node))) }
-
 func TestPlanSendsPacketsToOtherHostsOnlyThroughWireGuard(t *testing.T) {
 	s, api := example()
 	delete(s.keys, 3)
@@ -180,8 +178,9 @@ func TestANewPrivateKeyLeavesTheSocketOpen(t *testing.T) {
 
 func TestTextOfATunnelIsWireGuards(t *testing.T) {
 	w := wireguard{node: 1, port: 51820, peers: map[wgtypes.Key]wireguardPeer{publicKeyOf(2): {2, netip.MustParseAddrPort("10.99.0.12:51820")}}}
+	peer := publicKeyOf(2)
 	want := fmt.Sprintf("private_key=%x\nlisten_port=51820\npublic_key=%x\nendpoint=10.99.0.12:51820\npersistent_keepalive_interval=25\nreplace_allowed_ips=true\nallowed_ip=198.19.0.2/32\n",
-		testKey(1).Reveal(), PublicKey(testKey(2)))
+		testKey(1).Reveal(), peer[:])
 	if got := string(w.text(testKey(1)).Reveal()); got != want {
 		t.Errorf("text %q; want %q", got, want)
 	}
