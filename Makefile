@@ -187,18 +187,22 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
 RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus packaging
 
+# These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
+REUSED := agent/network/liveness agent/network/names agent/network/overlay agent/network/plan agent/network/state
+
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
 
 # test-packages tests PACKAGES, which are directories: those of a suite as the target of the suite does.
 below   = $(filter $(1:%=%/%) $(1),$(PACKAGES))
-CHANGED_UNITS = $(filter-out $(call below,integration $(RUN_EACH_TIME)),$(PACKAGES))
+CHANGED_EACH_TIME = $(filter-out $(REUSED),$(call below,$(RUN_EACH_TIME)))
+CHANGED_UNITS = $(filter-out $(call below,integration) $(CHANGED_EACH_TIME),$(PACKAGES))
 CHANGED_LABS  = $(filter-out %/quorum,$(call below,integration/lab integration/cmd integration/internal integration/security))
 test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/$(s)),$(s))) $(if $(filter %/quorum,$(PACKAGES)),quorum) $(if $(CHANGED_LABS),$(LAB_PROGRAMS)) \
-		$(if $(call below,$(RUN_EACH_TIME)),runtime)
+		$(if $(CHANGED_EACH_TIME),runtime)
 	$(if $(CHANGED_UNITS),$(call phase,unit,$(call gorace,unit) $(CHANGED_UNITS:%=./%)))
 	$(if $(filter manager/store,$(PACKAGES)),$(call phase,invariants,$(INVARIANTS)))
-	$(if $(call below,$(RUN_EACH_TIME)),$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) $(call gorace,unit-machine) -count=1 $(addprefix ./,$(call below,$(RUN_EACH_TIME)))))
+	$(if $(CHANGED_EACH_TIME),$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) $(call gorace,unit-machine) -count=1 $(CHANGED_EACH_TIME:%=./%)))
 	$(if $(CHANGED_LABS),$(call phase,lab,$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(CHANGED_LABS:%=./%)))
 
 # One linter runs on a machine at a time. Without the flag, a second one fails instead of waiting.
@@ -226,7 +230,7 @@ INVARIANTS = $(call gotest,unit-invariants) -vet=all -tags invariants ./manager/
 unit race: unit-code unit-machine ## unit tests under the race detector
 
 unit-code: $(GOTESTSUM)
-	$(call phase,unit,$(call gorace,unit) $$($(GO) list ./... | grep -vE '/skep/($(subst $(space),|,integration $(RUN_EACH_TIME)))(/|$$)') && \
+	$(call phase,unit,$(call gorace,unit) $$($(GO) list ./... | grep -vE '/skep/($(subst $(space),|,integration $(RUN_EACH_TIME)))(/|$$)') $(REUSED:%=./%) && \
 		$(INVARIANTS))
 
 # As root, the tests of the container runtime must not be skipped.
@@ -234,7 +238,7 @@ NEED_CONTAINERD = SKEP_NEED_CONTAINERD=$(if $(filter 0,$(shell id -u)),1)
 
 unit-machine: runtime $(GOTESTSUM)
 	$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) \
-		$(call gorace,unit-machine) -count=1 $(patsubst %,./%/...,$(RUN_EACH_TIME)))
+		$(call gorace,unit-machine) -count=1 $$($(GO) list $(RUN_EACH_TIME:%=./%/...) | grep -vE '/skep/($(subst $(space),|,$(REUSED)))$$'))
 
 # The simulator replaces Go's source of random numbers, which the frozen cryptographic module does not allow.
 sim: $(GOTESTSUM) ## the seeded simulator

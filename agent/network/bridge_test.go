@@ -5,6 +5,9 @@ import (
 	"testing"
 
 	"github.com/vishvananda/netlink"
+
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
 )
 
 // TestMachinesOnABridgeOfTheHostReachEachOther has a host whose firewall also sees the packets that its bridge passes from one
@@ -14,23 +17,23 @@ func TestMachinesOnABridgeOfTheHostReachEachOther(t *testing.T) {
 	p.only(t, p.t2)
 	k := p.h1.kernel
 	for _, name := range []string{"iptables", "ip6tables"} {
-		must(t, k.run(func() error { return setSysctl("bridge/bridge-nf-call-"+name, "1") }))
+		must(t, k.Do(func() error { return netns.SetSysctl("bridge/bridge-nf-call-"+name, "1") }))
 	}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = "br0"
 	must(t, k.LinkAdd(&netlink.Bridge{LinkAttrs: attrs}))
-	must(t, k.activate("br0", netip.MustParsePrefix("10.97.0.1/24")))
+	must(t, k.Activate("br0", netip.MustParsePrefix("10.97.0.1/24")))
 	bridge, err := k.LinkByName("br0")
 	must(t, err)
 	var machines []testContainer
 	for i, name := range []string{"vm1", "vm2"} {
-		vm := newNamespace(t)
+		vm := networktest.NewNamespace(t)
 		port := netlink.NewVeth(netlink.NewLinkAttrs())
-		port.Name, port.MasterIndex, port.PeerName, port.PeerNamespace = name, bridge.Attrs().Index, "eth0", vm.fd()
+		port.Name, port.MasterIndex, port.PeerName, port.PeerNamespace = name, bridge.Attrs().Index, "eth0", vm.FD()
 		must(t, k.LinkAdd(port))
-		must(t, k.activate(name, netip.Prefix{}))
-		must(t, vm.activate("eth0", netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(11 + i)}), 24)))
-		must(t, vm.activateIPv6("eth0", netip.PrefixFrom(netip.MustParseAddr([]string{"fd97::11", "fd97::12"}[i]), 64)))
+		must(t, k.Activate(name, netip.Prefix{}))
+		must(t, vm.Activate("eth0", netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 97, 0, byte(11 + i)}), 24)))
+		must(t, vm.ActivateIPv6("eth0", netip.PrefixFrom(netip.MustParseAddr([]string{"fd97::11", "fd97::12"}[i]), 64)))
 		serve(t, vm, name)
 		machines = append(machines, testContainer{kernel: vm, name: name})
 	}

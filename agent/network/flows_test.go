@@ -10,6 +10,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
 )
 
 // TestAClientThatUsesAPortAgainReachesATaskThatRuns: a router can miss the end of a connection, for example if its client has
@@ -19,23 +22,23 @@ func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
 	p.only(t, p.t2)
 	entries := map[string]int{"10.99.0.11:8080": 40001, "10.99.0.12:8080": 40002, "[fd99::12]:8080": 40003}
 	for address, port := range entries {
-		c, err := dialFrom(p.w.outside, port, address)
+		c, err := dialFrom(p.w.Outside, port, address)
 		must(t, err)
 		_, err = io.ReadAll(c)
 		must(t, err)
 		closeSilently(t, c)
 	}
-	p.tasks, p.portsOnly[2], p.t3.Ready = p.tasks[1:], true, true
+	p.Tasks, p.PortsOnly[2], p.t3.Ready = p.Tasks[1:], true, true
 	p.set()
-	must(t, p.h2.manager.Detach(t.Context(), taskID(p.t2)))
+	must(t, p.h2.manager.Detach(t.Context(), networktest.TaskID(p.t2)))
 	p.h1.applied()
 	p.h3.applied()
-	router, err := openNamespace(p.h2.manager.RouterNamespace())
+	router, err := netns.Open(p.h2.manager.RouterNamespace())
 	must(t, err)
-	defer router.close()
+	defer router.Close()
 	for address, port := range entries {
-		eventually(t, func() error { return forgotten(router, port) })
-		c, err := dialFrom(p.w.outside, port, address)
+		networktest.Eventually(t, func() error { return forgotten(router, port) })
+		c, err := dialFrom(p.w.Outside, port, address)
 		must(t, err)
 		answer, err := io.ReadAll(c)
 		if err = errors.Join(err, c.Close()); !strings.HasPrefix(string(answer), "c3") {
@@ -50,15 +53,15 @@ func TestTheLastContainerCanEndTogetherWithTheRouter(t *testing.T) {
 	p.h1.stop()
 	p.h1.applyHere()
 	m := p.h1.manager
-	must(t, deleteNamespace(m.router.taskNamespace(taskID(p.t1))))
+	must(t, netns.Delete(m.router.TaskNamespace(networktest.TaskID(p.t1))))
 	m.SetState(nil, 2)
 	must(t, m.reconcile(t.Context()))
 	must(t, p.h1.isUntouched())
 }
 
-func dialFrom(k *netNamespace, port int, address string) (c net.Conn, err error) {
-	err = k.run(func() error {
-		c, err = (&net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
+func dialFrom(k *netns.Namespace, port int, address string) (c net.Conn, err error) {
+	err = k.Do(func() error {
+		c, err = (&net.Dialer{Timeout: networktest.Timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
 		return err
 	})
 	return c, err
@@ -74,7 +77,7 @@ func closeSilently(t *testing.T, c net.Conn) {
 }
 
 // forgotten returns an error while the namespace tracks a connection from a client's port.
-func forgotten(k *netNamespace, port int) error {
+func forgotten(k *netns.Namespace, port int) error {
 	for _, family := range []netlink.InetFamily{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		flows, err := k.ConntrackTableList(netlink.ConntrackTable, family)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/agent/network/dns"
+	"github.com/skep-project/skep/agent/network/networktest"
 )
 
 // TestTheDNSServerHasNamesOnlyWhileTheRouterExists: a node has the network of a rejected task only for a moment, in which
@@ -16,14 +17,14 @@ import (
 func TestTheDNSServerHasNamesOnlyWhileTheRouterExists(t *testing.T) {
 	h := newWire(t).host(1)
 	h.stop() // the test calls reconcile itself
-	m, s := h.manager, newSwarm("10.99.0.11")
+	m, s := h.manager, networktest.NewSwarm("10.99.0.11")
 	var calls []string
 	m.cfg.OnNames = func(names dns.State) {
 		calls = append(calls, fmt.Sprintf("%d networks, router %v", len(names.Networks), m.HasRouter()))
 	}
 	m.cfg.AwaitNames = func(context.Context) { calls = append(calls, fmt.Sprintf("await, router %v", m.HasRouter())) }
-	web := s.network("web", "10.0.1.0/24")
-	s.task(1, s.service("api", web, "10.0.1.2"), web, "10.0.1.11")
+	web := s.Network("web", "10.0.1.0/24")
+	s.Task(1, s.Service("api", web, "10.0.1.2"), web, "10.0.1.11")
 	h.set(s, 1)
 	files := filepath.Join(h.runDir, "net")
 	must(t, os.WriteFile(files, nil, 0o600))

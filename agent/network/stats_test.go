@@ -13,7 +13,7 @@ import (
 
 func TestStatsCountThePacketsOfContainers(t *testing.T) {
 	w := newWire(t)
-	serve(t, w.outside, "outside")
+	serve(t, w.Outside, "outside")
 	p := newPair(t, w)
 	must(t, p.works())
 	s := p.h1.manager.Stats()

@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
 	"github.com/skep-project/skep/internal/containerip"
 )
 
@@ -18,30 +20,30 @@ import (
 // router is that of a former version.
 func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 	w := newWire(t)
-	h, s := w.host(1), newSwarm("10.99.0.11")
-	web := s.network("web", "10.0.1.0/24")
+	h, s := w.host(1), networktest.NewSwarm("10.99.0.11")
+	web := s.Network("web", "10.0.1.0/24")
 	web.Ipv6 = true
-	api := s.service("api", web, "10.0.1.2")
-	publish(api, tcp, 83, 83)
-	publish(api, tcp, 84, 84)
-	serverTask := s.task(1, api, web, "10.0.1.11")
-	clientTask := s.task(1, s.service("client", web, "10.0.1.3"), web, "10.0.1.13")
+	api := s.Service("api", web, "10.0.1.2")
+	networktest.Publish(api, networktest.TCP, 83, 83)
+	networktest.Publish(api, networktest.TCP, 84, 84)
+	serverTask := s.Task(1, api, web, "10.0.1.11")
+	clientTask := s.Task(1, s.Service("client", web, "10.0.1.3"), web, "10.0.1.13")
 	h.set(s, 1)
 	server, client := h.attach("server", serverTask), h.attach("client", clientTask)
 	h.stop()
 	makeFormer(t, h)
 	h.start()
 	h.set(s, 2)
-	must(t, h.manager.await(t.Context(), taskID(serverTask)))
+	must(t, h.manager.await(t.Context(), networktest.TaskID(serverTask)))
 	for _, test := range []struct {
 		name    string
-		client  *netNamespace
+		client  *netns.Namespace
 		address string
 	}{
 		{"virtual address", client.kernel, "10.0.1.2:81"},
 		{"virtual IPv6 address", client.kernel, net.JoinHostPort(containerip.ToIPv6(netip.MustParseAddr("10.0.1.2")).String(), "82")},
-		{"published port", w.outside, "10.99.0.11:83"},
-		{"published port over IPv6", w.outside, "[fd99::11]:84"},
+		{"published port", w.Outside, "10.99.0.11:83"},
+		{"published port over IPv6", w.Outside, "[fd99::11]:84"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := dial(t, testContainer{kernel: test.client}, test.address, server)
@@ -61,14 +63,14 @@ func TestConnectionsSurviveAPacketOutsideOfTheirWindow(t *testing.T) {
 // makeFormer gives a host the settings and rules of a version that did not expect such packets.
 func makeFormer(t *testing.T, h *host) {
 	t.Helper()
-	must(t, within(h.manager.RouterNamespace(), func() error { return setSysctl("netfilter/nf_conntrack_tcp_be_liberal", "0") }))
-	must(t, h.kernel.run(func() error {
-		return execNft(t.Context(), "flush chain ip skep input; flush chain ip skep forward; flush chain ip6 skep input; flush chain ip6 skep forward")
+	must(t, netns.Do(h.manager.RouterNamespace(), func() error { return netns.SetSysctl("netfilter/nf_conntrack_tcp_be_liberal", "0") }))
+	must(t, h.kernel.Do(func() error {
+		return networktest.Nft(t.Context(), "flush chain ip skep input; flush chain ip skep forward; flush chain ip6 skep input; flush chain ip6 skep forward")
 	}))
 }
 
 // sendOutsideOfWindow sends a segment of a connection whose sequence number is 50 MB too high.
-func sendOutsideOfWindow(t *testing.T, from *netNamespace, c net.Conn) {
+func sendOutsideOfWindow(t *testing.T, from *netns.Namespace, c net.Conn) {
 	t.Helper()
 	source, destination := c.LocalAddr().(*net.TCPAddr), c.RemoteAddr().(*net.TCPAddr)
 	sent, received := sequenceNumbers(t, c.(*net.TCPConn))
@@ -83,7 +85,7 @@ func sendOutsideOfWindow(t *testing.T, from *netNamespace, c net.Conn) {
 		network, a, b = "ip6:tcp", source.IP, destination.IP
 	}
 	binary.BigEndian.PutUint16(segment[16:], checksum(slices.Concat(a, b, []byte{0, unix.IPPROTO_TCP, 0, byte(len(segment))}, segment)))
-	must(t, from.run(func() error {
+	must(t, from.Do(func() error {
 		raw, err := net.ListenPacket(network, "")
 		if err != nil {
 			return err

@@ -23,18 +23,21 @@ func TestGoReusesNoResultOfTestsThatUseTheMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list := regexp.MustCompile(`(?m)^RUN_EACH_TIME := (.+)$`).FindSubmatch(makefile)
-	if list == nil {
-		t.Fatal("the Makefile has no list RUN_EACH_TIME")
+	list := func(name string) []string {
+		found := regexp.MustCompile(`(?m)^` + name + ` := (.+)$`).FindSubmatch(makefile)
+		if found == nil {
+			t.Fatalf("the Makefile has no list %s", name)
+		}
+		return strings.Fields(string(found[1]))
 	}
-	runEachTime := append(strings.Fields(string(list[1])), "integration") // its suites have their own targets
+	runEachTime, reused := append(list("RUN_EACH_TIME"), "integration"), list("REUSED") // the suites have their own targets
 	for _, s := range sources(t) {
-		if slices.ContainsFunc(runEachTime, func(dir string) bool { return within(s.dir, dir) }) {
+		if slices.ContainsFunc(runEachTime, func(dir string) bool { return within(s.dir, dir) }) && !slices.Contains(reused, s.dir) {
 			continue
 		}
 		for _, i := range s.imports() {
 			if slices.Contains(programImports, i) || s.test && slices.Contains(machineImports, i) {
-				t.Errorf("%s imports %s: add the package to RUN_EACH_TIME in the Makefile", s.path, i)
+				t.Errorf("%s imports %s: add the package to RUN_EACH_TIME in the Makefile, and not to REUSED", s.path, i)
 			}
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/agent/network/dns"
+	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
@@ -87,7 +88,7 @@ func (n *Node) hostRoutes() ([]string, error) {
 	if n.cfg.Environment != nil {
 		return nil, nil
 	}
-	return network.HostRoutes()
+	return router.HostRoutes()
 }
 
 // removeNetwork removes the router and the DNS server after the containers were removed.

@@ -25,7 +25,7 @@ const (
 	// maxVolumes is the number of pinned volumes that a node can have, see package agent/volume.
 	maxVolumes = 1000
 	maxBoot    = 64
-	// maxRoutes is the number of routes that a node reports, see agent/network.
+	// maxRoutes is the number of routes that a node reports, see agent/network/router.
 	maxRoutes = 64
 	// maxReports is more than an agent sends in one message.
 	maxReports = 5000

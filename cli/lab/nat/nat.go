@@ -2,7 +2,7 @@
 // to time, because links and firewalls change. Any process can call Remove.
 //
 // It owns one table of nftables, the forwarding of the machine's links, and the choice of name servers for the hosts.
-// Package agent/network changes the firewalls of other programs.
+// Package agent/network/nftables changes the firewalls of other programs.
 //
 // Invariants: a file records each change before it is made. The machine does not become a router between its other links, and
 // other machines open no connection to a host.
@@ -22,7 +22,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/network"
+	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/internal/durable"
 )
 
@@ -43,8 +43,8 @@ type record struct {
 	Links []string `json:"links"`
 }
 
-func (r record) exception() network.Exception {
-	return network.Exception{Link: r.Bridge, Comment: r.Name}
+func (r record) exception() nftables.Exception {
+	return nftables.Exception{Link: r.Bridge, Comment: r.Name}
 }
 
 // A NAT is the way from a bridge to the outside.

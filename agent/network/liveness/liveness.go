@@ -1,0 +1,67 @@
+// Package liveness finds out which other nodes have stopped answering. It asks their routers by ARP, over the link that carries
+// the packets of containers.
+//
+// Call [Contacts.Exchange], read the result with Silent, wait as long as Pause returns, and repeat.
+//
+// The caller chooses the nodes to ask. Package plan leaves the backends on silent nodes out.
+//
+// Invariants:
+//   - A node that has never answered is not silent.
+//   - A pause of this process or machine does not count as the silence of other nodes.
+package liveness
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/skep-project/skep/agent/network/overlay"
+)
+
+// Contacts are the other nodes that a node asks whether they answer. The zero value has none. The methods must not be called
+// concurrently.
+type Contacts struct {
+	socket *arpSocket  // nil: not open
+	router os.FileInfo // the namespace of socket
+	reachability
+}
+
+// Exchange reads the answers and sends the next requests to the relevant nodes. It forgets all others, and does not wait. path
+// is that of the router's namespace.
+func (c *Contacts) Exchange(now time.Time, path string, self overlay.Number, relevant map[overlay.Number]none) error {
+	router, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if c.socket == nil {
+		if c.socket, err = openARP(path, self); err != nil {
+			return err
+		}
+		c.router = router
+	}
+	if !os.SameFile(router, c.router) { // the socket would keep the links of the former router
+		return errors.New("the router is new")
+	}
+	answers, err := c.socket.answers()
+	if err != nil {
+		return fmt.Errorf("read from link %s: %w", overlay.VXLANLink, err)
+	}
+	for _, n := range c.update(now, relevant, answers) {
+		if err := c.socket.ask(n); err != nil {
+			return fmt.Errorf("send to link %s: %w", overlay.VXLANLink, err)
+		}
+	}
+	return nil
+}
+
+// Forget closes the socket and treats all nodes as if they answered.
+func (c *Contacts) Forget() {
+	c.socket.close()
+	*c = Contacts{}
+}
+
+// Has reports whether a node was relevant in the last exchange.
+func (c *Contacts) Has(n overlay.Number) bool { return c.nodes[n] != nil }
+
+type none = struct{}

@@ -1,0 +1,106 @@
+package nftables
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/plan"
+)
+
+func TestRunNftReportsATimeout(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "nft"), []byte("#!/bin/sh\nread forever </dev/zero\n"), 0o700); err != nil { //nolint:gosec // a program
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	err := runNftWithin(t.Context(), 10*time.Millisecond, "list ruleset")
+	if err == nil || !strings.Contains(err.Error(), "nft did not finish within 10ms") {
+		t.Errorf("%v, want a timeout", err)
+	}
+}
+
+func TestNftablesMustBe106OrLater(t *testing.T) {
+	for _, test := range []struct{ output, want string }{
+		{"nftables v1.0.6 (Lester Gooch #5)\n", ""},
+		{"nftables v1.1 (Name)\n", ""},
+		{"nftables v2.0.0\n", ""},
+		{"something else\n", ""},
+		{"nftables v0.9.8 (E.D.S.)\n", "nftables 0.9.8 is too old for container networks: install version 1.0.6 or later"},
+		{"nftables v1.0\n", "nftables 1.0 is too old for container networks: install version 1.0.6 or later"},
+	} {
+		got := ""
+		if err := checkVersion(test.output); err != nil {
+			got = err.Error()
+		}
+		if got != test.want {
+			t.Errorf("version %q: %q; want %q", test.output, got, test.want)
+		}
+	}
+}
+
+func TestFaultBlamesTheKernelOnlyForRulesThatItRefuses(t *testing.T) {
+	networktest.NeedKernel(t)
+	for limit, want := range map[time.Duration]string{
+		0:               "the host is too busy to load the firewall rules for containers, and tries again: nft did not finish within 0s",
+		firstNftTimeout: "the kernel does not accept the firewall rules for containers: nft: exit status 1",
+	} {
+		err := netns.DoNew(func() error { return checkRules(t.Context(), limit, "delete table ip missing") })
+		if err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("within %v: %v; want %q", limit, err, want)
+		}
+	}
+}
+
+func TestOrderOfElementsIsNoDifference(t *testing.T) {
+	t.Parallel()
+	const text = "table ip other {\n}\ntable ip skep {\n\tset a {\n\t\ttype ipv4_addr\n\t\telements = { %s }\n\t}\n\n\tchain b {\n\t\ticmp type { 1, 2 } accept\n\t}\n}\ntable ip z {\n\tchain b {\n\t}\n}\n"
+	first, second := parseTable(fmt.Sprintf(text, "10.0.0.1, 10.0.0.2,\n\t\t\t     10.0.0.3"), "ip"), parseTable(fmt.Sprintf(text, "10.0.0.3, 10.0.0.1,\n\t\t\t     10.0.0.2"), "ip")
+	if !maps.Equal(first, second) || len(first) != 2 || !strings.Contains(first["chain b"], "icmp") {
+		t.Errorf("parsed %q and %q", first, second)
+	}
+	if third := parseTable(fmt.Sprintf(text, "10.0.0.1, 10.0.0.2"), "ip"); maps.Equal(first, third) {
+		t.Error("a missing element is no difference")
+	}
+	if none, empty := parseTable("table ip other {\n}\n", "ip"), parseTable("table ip skep {\n}\n", "ip"); none != nil || empty == nil || len(empty) > 0 {
+		t.Errorf("no table %v, empty table %v", none, empty)
+	}
+}
+
+// TestChangeOfAPortIsOneSmallTransaction checks that no client finds the old backends over one family
+// and the new ones over the other, and that nft does not have to load the whole table.
+func TestChangeOfAPortIsOneSmallTransaction(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("network namespaces need root")
+	}
+	s := networktest.NewSwarm("10.99.0.11", "10.99.0.12")
+	web := s.Network("web", "10.0.1.0/24")
+	api := s.Service("api", web, "")
+	networktest.Publish(api, networktest.TCP, 8080, 80)
+	s.Task(2, api, web, "10.0.1.12")
+	last := s.Task(2, api, web, "10.0.1.13")
+	tables := func() []plan.Ruleset { return routerTables(networktest.Parse(t, s.StateOf(1)), nil) }
+	must(t, netns.DoNew(func() error {
+		f := Firewall{}
+		for _, ready := range []bool{true, false, true} {
+			last.Ready = ready
+			before, err := generation()
+			if err := errors.Join(err, f.Apply(t.Context(), tables()...)); err != nil {
+				return err
+			}
+			if after, err := generation(); after != before+1 || err != nil {
+				return fmt.Errorf("a change of a backend took %d transactions, %w; want 1", after-before, err)
+			}
+		}
+		last.Ready = false
+		next := tables()
+		return runNft(t.Context(), changeCommands(f.loaded[0], next[0])+changeCommands(f.loaded[1], next[1]))
+	}))
+}

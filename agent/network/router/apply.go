@@ -1,0 +1,288 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/network/check"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/agent/network/state"
+	"github.com/skep-project/skep/internal/id"
+)
+
+// routerSettings are the settings of the router's namespace. New links get the default ones.
+var routerSettings = [][2]string{
+	{"ipv4/ip_forward", "1"},
+	{"ipv4/conf/all/rp_filter", "0"},
+	{"ipv4/conf/default/rp_filter", "0"},
+	{"ipv4/conf/default/route_localnet", "1"}, // for the name server
+	{"ipv4/conf/all/send_redirects", "0"},
+	{"ipv4/conf/default/send_redirects", "0"},
+	{"ipv4/icmp_ratelimit", "0"},            // else the router refuses only the first connections at once
+	{"ipv6/conf/default/disable_ipv6", "1"}, // links with IPv6 addresses turn it on
+	{"ipv6/conf/all/forwarding", "1"},
+	{"ipv6/icmp/ratelimit", "0"},
+	// A client can open its next connection from the port of one that a container has reset. In this time, the
+	// kernel would send it to the same container, which may have ended.
+	{tcpTimeoutClose, "1"},
+	// Else the kernel does not translate the addresses of a packet outside of the TCP window, such as a late copy. Its
+	// receiver would not know the sender, and reset the connection.
+	{"netfilter/nf_conntrack_tcp_be_liberal", "1"},
+}
+
+// tcpTimeoutClose is how long the kernel remembers a TCP connection after its reset, in seconds.
+const tcpTimeoutClose = "netfilter/nf_conntrack_tcp_timeout_close"
+
+// apply compares all objects of the kernel with the plan for the state with the given index, and corrects
+// them. It returns the result for each connected task.
+func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attached map[id.ID]bool) (map[id.ID]error, error) {
+	r.ipv6Err = nil
+	if !s.NeedsRouter() {
+		return nil, r.Remove(ctx)
+	}
+	host, err := openKernel(r.cfg.HostNamespace)
+	if err != nil {
+		return nil, err
+	}
+	defer host.close()
+	router, err := r.create(host)
+	if err != nil {
+		return nil, err
+	}
+	defer router.close()
+	u, err := r.prepareHost(host, s)
+	if err != nil {
+		return nil, err
+	}
+	clients, err := r.findIPv6Clients(host)
+	if err != nil {
+		return nil, err
+	}
+	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, IPv6: clients}
+	compared := time.Now()
+	if err := enlargeHostLink(host, router, u.MTU); err != nil {
+		return nil, err
+	}
+	all := next.Plan()
+	want, ipv6 := all.IPv4, all.IPv6
+	have, err := r.prepareBackends(router, want, ipv6)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.filter(ctx, host, router, want, ipv6); err != nil {
+		return nil, err
+	}
+	results, err := r.connect(ctx, host, router, want, have)
+	if err != nil {
+		return results, err
+	}
+	r.ipv6Err = r.connectIPv6(host, router, want.Containers, ipv6)
+	r.hasIPv6 = len(r.firewall.Content()) > 1 && len(ipv6.Routes) > 0
+	if len(s.Peers) > 0 && !r.cannotEncrypt(s) && !u.Address.IsValid() {
+		return results, errors.New("the host has no route to the other nodes")
+	}
+	r.unrecorded = 0
+	if err := setIndex(router, index); err != nil {
+		return results, err
+	}
+	if errors.Join(slices.Collect(maps.Values(results))...) == nil {
+		r.last, r.compared = next, compared
+	}
+	return results, nil
+}
+
+// prepareHost finds out how packets leave the host, and lets it forward them.
+func (r *Router) prepareHost(host *kernel, s *state.State) (plan.Underlay, error) {
+	r.hostSettings = nil
+	u, err := host.findUnderlay(s, r.cfg.Address)
+	if err != nil {
+		return u, err
+	}
+	// Processes of the host reach published ports from loopback addresses.
+	const localnet = "ipv4/conf/" + plan.HostLink + "/route_localnet"
+	settings := map[string]string{localnet: "1"}
+	err = host.Do(func() error {
+		links := append(u.Links, plan.HostLink)
+		if err := forward(r.cfg.files(), links); err != nil {
+			return err
+		}
+		for _, name := range links {
+			settings[forwardingOf(name)] = "1"
+		}
+		if settings[forwardingOfAll], err = netns.Sysctl(forwardingOfAll); err != nil {
+			return err
+		}
+		if u.RouterOnly, err = routerOnly(r.cfg.files()); err != nil {
+			return err
+		}
+		return netns.SetSysctl(localnet, "1")
+	})
+	if err != nil {
+		return u, fmt.Errorf("forward packets of the host: %w", err)
+	}
+	r.hostSettings, u.Silent = settings, r.silent
+	return u, nil
+}
+
+// hostHasChanged reports whether another program has changed the host's rules or settings since they
+// were last correct. It costs one request to the kernel and a few reads.
+func (r *Router) hostHasChanged() bool {
+	if r.hostFirewall.Content() == nil || r.hostSettings == nil {
+		return false
+	}
+	changed := false
+	err := netns.Do(r.cfg.HostNamespace, func() error {
+		changed = !r.hostFirewall.IsCurrent() || nftables.LegacyTables() != r.legacyTables
+		for name, want := range r.hostSettings {
+			value, err := netns.Sysctl(name)
+			changed = changed || err != nil || value != want // the link can be gone
+		}
+		if _, forwards := r.hostSettings[forwardingIPv6]; forwards {
+			links, err := routerOnlyIPv6(r.cfg.files())
+			changed = changed || err != nil || !slices.Equal(links, r.routerOnlyIPv6) // there can be a new one
+		}
+		return nil
+	})
+	return changed || err != nil
+}
+
+// prepareBackends adds the routes that the new rules need at once, for both families. Without them, the
+// router would refuse connections until the other objects are correct, too. It returns the routes and what
+// belongs to them as they were.
+func (r *Router) prepareBackends(router *kernel, want, ipv6 plan.Objects) (have plan.Objects, err error) {
+	if have, err = router.readRoutes(); err != nil {
+		return have, err
+	}
+	// The link to the other nodes can be off. apply turns it on, adds what is missing, and reports errors.
+	_ = router.addBackends(want, have)
+	if len(ipv6.Routes) == 0 || len(r.firewall.Content()) < 2 {
+		return have, nil
+	}
+	if have, err := router.overIPv6().readRoutes(); err == nil {
+		_ = router.overIPv6().addBackends(ipv6, have)
+	}
+	return have, nil
+}
+
+// rulesHaveChanged reports whether another program has changed the rules of the router since they were
+// last correct, or deleted the router. It costs one request to the kernel.
+func (r *Router) rulesHaveChanged() bool {
+	if r.firewall.Content() == nil {
+		return false
+	}
+	current := false
+	err := netns.Do(r.Namespace(), func() error {
+		current = r.firewall.IsCurrent()
+		return nil
+	})
+	return err != nil || !current
+}
+
+// filter changes the rules of the router and the host. This comes before new links and most new routes,
+// so no packet uses them without the rules.
+func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 plan.Objects) error {
+	return errors.Join(
+		router.Do(func() error { return r.firewall.Apply(ctx, r.tables(ctx, want.Router, ipv6.Router)...) }),
+		host.Do(func() error {
+			checked := r.hostFirewall.Generation()
+			if !r.hostFirewall.IsCurrent() {
+				var err error
+				if checked, err = routerException.AcceptForwarded(ctx); err != nil && ctx.Err() == nil {
+					r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "another firewall of this host may drop the packets of containers", slog.Any("err", err))
+				}
+			}
+			r.acceptLegacy(ctx)
+			return r.hostFirewall.ApplyAfter(ctx, checked, r.tables(ctx, want.Host, ipv6.Host)...)
+		}),
+	)
+}
+
+// acceptLegacy makes legacy iptables accept packets of containers. It logs each failure once. The caller's
+// thread is in the host's namespace.
+func (r *Router) acceptLegacy(ctx context.Context) {
+	r.legacyTables = nftables.LegacyTables()
+	text := ""
+	if err := routerException.AcceptLegacy(ctx); err != nil {
+		text = err.Error()
+	}
+	if text != "" && text != r.legacyErr && ctx.Err() == nil {
+		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "legacy iptables may drop the packets of containers", slog.String("err", text))
+	}
+	r.legacyErr = text
+}
+
+// create creates the router's namespace and its link to the host if they are missing.
+func (r *Router) create(host *kernel) (*kernel, error) {
+	if err := os.MkdirAll(r.cfg.files(), 0o700); err != nil {
+		return nil, fmt.Errorf("create directory: %w", err)
+	}
+	if err := recordForwarding(r.cfg.files()); err != nil { // before the first change
+		return nil, err
+	}
+	path := r.Namespace()
+	if !netns.Exists(path) {
+		r.Close()
+		r.firewall, r.ipv6Links = nftables.Firewall{}, nil
+	}
+	if err := netns.Create(path); err != nil {
+		return nil, err
+	}
+	router, err := openKernel(path)
+	if err != nil {
+		return nil, err
+	}
+	err = router.Do(func() error {
+		for _, s := range routerSettings {
+			if err := netns.SetSysctl(s[0], s[1]); err != nil && !errors.Is(err, fs.ErrNotExist) { // IPv6 can be turned off, and the first rules load conntrack
+				return fmt.Errorf("settings of the router: %w", err)
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		err = connectHost(host, router, hostHardwareAddr(r.cfg.RunDir))
+	}
+	if err != nil {
+		router.close()
+		return nil, err
+	}
+	return router, nil
+}
+
+// connect changes the links and routes. Routes that are not needed any more are deleted first, so
+// that nothing uses a link when it is deleted.
+func (r *Router) connect(ctx context.Context, host, router *kernel, want, have plan.Objects) (map[id.ID]error, error) {
+	gone, err := router.removeRoutes(want, have)
+	if err != nil {
+		return nil, err
+	}
+	err = r.connectRouters(ctx, host, router, want)
+	if errors.Is(err, unix.EADDRINUSE) {
+		err = fmt.Errorf("%w: %s", err, check.PortHint)
+	}
+	if err != nil {
+		return nil, err
+	}
+	results, err := connectContainers(router, want.Containers, r.TaskNamespace)
+	if err != nil {
+		return results, err
+	}
+	if have, err = router.readRoutes(); err != nil { // the kernel deletes routes with their link
+		return results, err
+	}
+	return results, errors.Join(router.addRoutes(want, have), r.deleteRouterFlows(router, want.Ready, gone), router.deleteUnanswered(want.Silent), r.deleteHostFlows(host, want.UDPPorts))
+}
+
+// routerException lets the packets of containers pass.
+var routerException = nftables.Exception{Link: plan.HostLink, Comment: "skep"}

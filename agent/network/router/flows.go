@@ -1,0 +1,121 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/agent/network/diff"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/containerip"
+)
+
+// The kernel sends all packets of a flow the way of the first one. A UDP client that keeps its
+// port would never reach another container, so some flows must be deleted. The same applies to a TCP
+// connection whose end the kernel has missed: the client's next one from that port would follow it.
+
+// deleteRouterFlows deletes the UDP flows with the addresses of tasks that are gone, and those
+// that the load balancer has sent to a task that is not ready any more. Of TCP connections, it deletes the open ones
+// to tasks that are gone. The next packet of such a connection is answered with a reset.
+func (r *Router) deleteRouterFlows(router *kernel, ready, gone map[netip.Addr]none) error {
+	if _, less := diff.Maps(ready, r.ready); len(gone)+len(less) == 0 && r.ready != nil {
+		r.ready = ready
+		return nil
+	}
+	err := router.deleteOutdatedFlows(ready, gone)
+	if err == nil {
+		r.ready = ready
+	}
+	return err
+}
+
+// deleteOutdatedFlows deletes the flows of deleteRouterFlows.
+func (k *kernel) deleteOutdatedFlows(ready, gone map[netip.Addr]none) error {
+	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
+		client, server := containerip.ToIPv4(addrOf(f.Forward.SrcIP)), containerip.ToIPv4(addrOf(f.Reverse.SrcIP))
+		_, clientGone := gone[client]
+		_, serverGone := gone[server]
+		_, serverReady := ready[server]
+		balanced := server != containerip.ToIPv4(addrOf(f.Forward.DstIP))
+		return isUDP(f) && (clientGone || serverGone || balanced && !serverReady) || isOpenTCP(f) && serverGone
+	})
+}
+
+func isUDP(f *netlink.ConntrackFlow) bool { return f.Forward.Protocol == unix.IPPROTO_UDP }
+
+// isOpenTCP reports whether the kernel would take a new connection with the same ports for this one.
+func isOpenTCP(f *netlink.ConntrackFlow) bool {
+	tcp, is := f.ProtoInfo.(*netlink.ProtoInfoTCP)
+	return is && tcp.State != nl.TCP_CONNTRACK_TIME_WAIT && tcp.State != nl.TCP_CONNTRACK_CLOSE
+}
+
+// deleteHostFlows deletes the UDP flows to ports that were not published when they began.
+func (r *Router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
+	added, _ := diff.Maps(ports, r.udpPorts)
+	if len(added) == 0 {
+		r.udpPorts = ports
+		return nil
+	}
+	all, err := netns.List(func() ([]netlink.Addr, error) { return host.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("list the host's addresses: %w", err)
+	}
+	local := map[netip.Addr]none{}
+	for _, a := range all {
+		local[addrOf(a.IP)] = none{}
+	}
+	err = host.deleteFlows(func(f *netlink.ConntrackFlow) bool {
+		_, isLocal := local[addrOf(f.Forward.DstIP)]
+		_, isAdded := added[f.Forward.DstPort]
+		return isUDP(f) && isLocal && isAdded && containerip.ToIPv4(addrOf(f.Reverse.SrcIP)) != plan.RouterAddress.Addr()
+	})
+	if err == nil {
+		r.udpPorts = ports
+	}
+	return err
+}
+
+// A flowFilter selects flows.
+type flowFilter func(f *netlink.ConntrackFlow) bool
+
+// MatchConntrackFlow implements [netlink.CustomConntrackFilter].
+func (f flowFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool { return f(flow) }
+
+// deleteFlows asks for no flows if the namespace has none, because the kernel looks for them in a large table of all
+// namespaces.
+func (k *kernel) deleteFlows(filter flowFilter) error {
+	if !k.mayHaveFlows() {
+		return nil
+	}
+	for _, family := range []netlink.InetFamily{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		_, err := k.ConntrackDeleteFilters(netlink.ConntrackTable, family, filter)
+		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+			return fmt.Errorf("delete outdated flows: %w", err)
+		}
+	}
+	return nil
+}
+
+// mayHaveFlows returns false if the namespace tracks no connection.
+func (k *kernel) mayHaveFlows() bool {
+	if k.flowCount == nil {
+		err := k.Do(func() (err error) {
+			k.flowCount, err = os.Open("/proc/sys/net/netfilter/nf_conntrack_count")
+			return err
+		})
+		if err != nil {
+			return true
+		}
+	}
+	count := make([]byte, 16)
+	size, err := k.flowCount.ReadAt(count, 0)
+	return !errors.Is(err, io.EOF) || strings.TrimSpace(string(count[:size])) != "0"
+}

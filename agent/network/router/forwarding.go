@@ -1,0 +1,98 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/durable"
+)
+
+// forwardingFile lists the host's links on which this package has turned on IP forwarding, one
+// per line, and forwardingIPv6 if it has turned that on. The file exists while the host has links, rules or settings of this package.
+const forwardingFile = "forwarding"
+
+// forwardingOfAll is the setting that makes the host forward packets on all links, forwardingOf that
+// for packets from one link.
+const forwardingOfAll = "ipv4/ip_forward"
+
+func forwardingOf(link string) string { return "ipv4/conf/" + link + "/forwarding" }
+
+// recordForwarding adds links to the file in dir, and creates it if it is missing.
+func recordForwarding(dir string, links ...string) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return fmt.Errorf("open directory: %w", err)
+	}
+	defer root.Close() //nolint:errcheck // it is only a directory
+	recorded, err := durable.ReadFile(root, forwardingFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	all := strings.Fields(string(recorded))
+	for _, name := range links {
+		if !slices.Contains(all, name) {
+			all = append(all, name)
+		}
+	}
+	if text := strings.Join(all, "\n"); err != nil || text != string(recorded) {
+		return durable.WriteFile(root, forwardingFile, []byte(text))
+	}
+	return nil
+}
+
+// forward lets the host forward packets that arrive on the links. It records the change first, so
+// that the next process can undo it. The caller's thread is in the host's namespace.
+func forward(dir string, links []string) error {
+	for _, name := range links {
+		value, err := netns.Sysctl(forwardingOf(name))
+		if errors.Is(err, fs.ErrNotExist) { // the link is gone
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if value == "1" {
+			continue
+		}
+		if err := recordForwarding(dir, name); err != nil {
+			return err
+		}
+		if err := netns.SetSysctl(forwardingOf(name), "1"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// routerOnly returns the links that would forward no packets without this package. It returns none if
+// the host now forwards packets on all links. The caller's thread is in the host's namespace.
+func routerOnly(dir string) ([]string, error) {
+	if all, err := netns.Sysctl(forwardingOfAll); err != nil || all == "1" {
+		return nil, err
+	}
+	recorded, err := os.ReadFile(filepath.Join(dir, forwardingFile))
+	links := strings.Fields(string(recorded))
+	return slices.DeleteFunc(links, func(name string) bool { return name == plan.HostLink || name == forwardingIPv6 }), err
+}
+
+// stopForwarding undoes the changes of forward, unless the host now forwards packets on all
+// links. The caller's thread is in the host's namespace.
+func stopForwarding(dir string) error {
+	links, err := routerOnly(dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range links {
+		if err := netns.SetSysctl(forwardingOf(name), "0"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/vishvananda/netlink"
+	"golang.zx2c4.com/wireguard/wgctrl"
+	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"github.com/skep-project/skep/agent/network/check"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/overlay"
+	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/agent/network/state"
+	"github.com/skep-project/skep/agent/network/tunnel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+)
+
+// Observe returns the plan for a state, and what the kernel has of it. It changes nothing.
+func (r *Router) Observe(ctx context.Context, s *state.State, attached map[id.ID]bool) (want plan.Objects, have check.Observation, err error) {
+	if want, err = r.observeHost(ctx, s, attached, &have); err == nil {
+		err = observePlannedTables(ctx, &have, r.tables(ctx, want.Router, have.WantIPv6.Router), r.tables(ctx, want.Host, have.WantIPv6.Host))
+	}
+	if have.HasRouter = netns.Exists(r.Namespace()); err == nil && have.HasRouter {
+		err = r.observeRouter(ctx, &have)
+		have.Handshakes = latestHandshakes(s, have.Handshakes)
+	}
+	if err == nil {
+		err = netns.Do(r.cfg.HostNamespace, func() error { return observeSockets(&have, s.Port, want.Host) })
+	}
+	if err != nil {
+		return want, have, rpc.Errorf(errdefs.ErrUnavailable, "read the container network: %v", err)
+	}
+	return want, have, nil
+}
+
+// observeHost adds the host's objects to have, and returns the plan, which depends on them.
+func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[id.ID]bool, have *check.Observation) (want plan.Objects, err error) {
+	host, err := openKernel(r.cfg.HostNamespace)
+	if err != nil {
+		return want, err
+	}
+	defer host.close()
+	u, err := host.findUnderlay(s, r.cfg.Address)
+	if err != nil {
+		return want, err
+	}
+	link, err := host.FindLink(plan.HostLink)
+	if err != nil {
+		return want, err
+	}
+	have.Links, u.Silent = map[string]int{}, r.silent
+	observeLink(have, link)
+	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u, r.cfg.files()) }); err != nil {
+		return want, err
+	}
+	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u}
+	if !r.supportsIPv6(ctx) {
+		return basis.Plan().IPv4, host.Do(func() error { return observeHostTables(ctx, have, "ip") })
+	}
+	if basis.IPv6, err = r.findIPv6Clients(host); err != nil {
+		return want, err
+	}
+	all := basis.Plan()
+	want, have.WantIPv6 = all.IPv4, all.IPv6
+	return want, host.Do(func() error {
+		if have.WantIPv6.Host.Rules != "" {
+			if err := observeSettings(have, "host", [][2]string{{forwardingIPv6, "1"}}); err != nil {
+				return err
+			}
+		}
+		return observeHostTables(ctx, have, "ip", "ip6")
+	})
+}
+
+// observeHostTables reads the host's tables. The caller's thread is in the host's namespace.
+func observeHostTables(ctx context.Context, o *check.Observation, families ...string) (err error) {
+	o.HostTables, err = nftables.ReadTables(ctx, families...)
+	return err
+}
+
+// observeHostSettings reads the settings of the host and the rules of other programs. It completes u. The caller's thread is in the
+// host's namespace.
+func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Underlay, files string) (err error) {
+	if u.RouterOnly, err = routerOnly(files); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	settings := [][2]string{{"ipv4/conf/" + plan.HostLink + "/route_localnet", "1"}}
+	for _, name := range append(slices.Clone(u.Links), plan.HostLink) {
+		settings = append(settings, [2]string{"ipv4/conf/" + name + "/forwarding", "1"})
+	}
+	if err := observeSettings(o, "host", settings); err != nil {
+		return err
+	}
+	o.Legacy = routerException.LegacyRefusals(ctx)
+	o.Refusing, err = routerException.RefusingChains(ctx)
+	return err
+}
+
+// observeRouter adds the objects of the router to have.
+func (r *Router) observeRouter(ctx context.Context, have *check.Observation) error {
+	router, err := openKernel(r.Namespace())
+	if err != nil {
+		return err
+	}
+	defer router.close()
+	if have.Objects, err = router.readRoutes(); err != nil {
+		return err
+	}
+	families := []string{"ip"}
+	if r.supportsIPv6(ctx) {
+		families = append(families, "ip6")
+		if have.IPv6, err = router.overIPv6().readRoutes(); err != nil {
+			return err
+		}
+	}
+	links, err := netns.List(router.LinkList)
+	if err != nil {
+		return fmt.Errorf("list links: %w", err)
+	}
+	return router.Do(func() (err error) {
+		for _, link := range links {
+			if observeLink(have, link); link.Attrs().Name != overlay.WireGuardLink {
+				continue
+			}
+			if err := observeHandshakes(have, link, r.TunnelFile()); err != nil {
+				return err
+			}
+		}
+		if err := observeSettings(have, "router", routerSettings); err != nil {
+			return err
+		}
+		have.RouterTables, err = nftables.ReadTables(ctx, families...)
+		return err
+	})
+}
+
+// observeHandshakes adds the last handshakes and the traffic of the link that encrypts. file is that
+// of the tunnel process. The caller's thread is in the router.
+func observeHandshakes(o *check.Observation, link netlink.Link, file string) (err error) {
+	if link.Type() == "wireguard" {
+		o.Encryption = localv1.LinkEncryption_LINK_ENCRYPTION_KERNEL
+		o.Handshakes, o.Traffic, err = kernelHandshakes()
+		return err
+	}
+	o.Encryption = localv1.LinkEncryption_LINK_ENCRYPTION_PROCESS
+	o.Handshakes, o.Traffic, _ = tunnel.ReadStatus(file) // a process that does not answer does not work
+	return nil
+}
+
+// observeLink adds a link if it is on. link may be nil.
+func observeLink(o *check.Observation, link netlink.Link) {
+	if link != nil && link.Attrs().Flags&net.FlagUp != 0 {
+		o.Links[link.Attrs().Name] = link.Attrs().MTU
+	}
+}
+
+// observeSettings reads settings of the thread's namespace. A missing one belongs to a missing link, or
+// to a protocol that is off.
+func observeSettings(o *check.Observation, where string, want [][2]string) error {
+	for _, s := range want {
+		value, err := netns.Sysctl(s[0])
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		o.Settings = append(o.Settings, check.Setting{Where: where, Name: s[0], Want: s[1], Have: value})
+	}
+	return nil
+}
+
+// kernelHandshakes returns the last handshakes and the traffic of the kernel's WireGuard link in the
+// thread's namespace.
+func kernelHandshakes() (map[wgtypes.Key]time.Time, map[wgtypes.Key]overlay.Traffic, error) {
+	c, err := wgctrl.New()
+	if err != nil {
+		return nil, nil, fmt.Errorf("link %s: %w", overlay.WireGuardLink, err)
+	}
+	defer c.Close() //nolint:errcheck // it is only a socket
+	device, err := c.Device(overlay.WireGuardLink)
+	if err != nil {
+		return nil, nil, fmt.Errorf("link %s: %w", overlay.WireGuardLink, err)
+	}
+	traffic := map[wgtypes.Key]overlay.Traffic{}
+	for _, p := range device.Peers {
+		traffic[p.PublicKey] = overlay.Traffic{Received: uint64(p.ReceiveBytes), Sent: uint64(p.TransmitBytes)}
+	}
+	return handshakesOf(device), traffic, nil
+}
+
+func handshakesOf(device *wgtypes.Device) map[wgtypes.Key]time.Time {
+	handshakes := map[wgtypes.Key]time.Time{}
+	for _, p := range device.Peers {
+		handshakes[p.PublicKey] = p.LastHandshakeTime
+	}
+	return handshakes
+}
+
+// observePlannedTables loads the planned rules into a namespace of their own and lists them, because nft
+// prints rules in another form than it reads them.
+func observePlannedTables(ctx context.Context, o *check.Observation, router, host []plan.Ruleset) error {
+	return netns.DoNew(func() (err error) {
+		for to, rules := range map[*nftables.Tables][]plan.Ruleset{&o.WantRouterTables: router, &o.WantHostTables: host} {
+			if err := nftables.TryTables(ctx, rules...); err != nil {
+				return err
+			}
+			var families []string
+			for _, r := range rules {
+				families = append(families, r.Family)
+			}
+			if *to, err = nftables.ReadTables(ctx, families...); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
