@@ -10,113 +10,134 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// movingMessage is the message of an update that moves tasks.
-const movingMessage = "moving tasks to other nodes"
-
-// MoveTasks starts an update of s, which the caller must own, that moves tasks to other nodes and
-// replaces no others. No update may be in progress or paused.
+// MoveTasks makes s, which the caller must own, move tasks to other nodes. Users see that as an update, so no
+// update may be in progress or paused.
 func MoveTasks(s *modelv1.Service, moves []*modelv1.TaskMove, now int64) {
 	s.Moves = moves
 	s.Update = &modelv1.UpdateStatus{
-		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: movingMessage}
+		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: "moving tasks to other nodes"}
 }
 
-// NextNodes returns, for each task that the update of s moves, its next node.
-func NextNodes(s *modelv1.Service) map[id.ID]id.ID {
-	if len(s.GetMoves()) == 0 {
-		return nil
+// A move replaces the task moved of a slot by one on the node to.
+type move struct {
+	*slot
+	to id.ID
+	// successor is a live task of the slot that is newer than the moved one, or nil.
+	successor *Task
+}
+
+// advanceMoves takes the place of advanceUpdate while the service has moves. It never pauses or rolls back.
+func (p *planner) advanceMoves() {
+	moves, failed := p.findMoves(), p.tooManyFailures()
+	if p.config().GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
+		failed = nil
 	}
-	next := make(map[id.ID]id.ID, len(s.GetMoves()))
-	for _, m := range s.GetMoves() {
+	halted := failed != nil || p.paused() // leaders of feature level 2 pause after a failure
+	moved, ended, last := 0, true, int64(0)
+	p.result.Nodes = make(map[uint64]id.ID, len(moves))
+	for _, m := range moves {
+		if p.stays(m, halted) {
+			m.moved, m.triedAt = nil, 0
+			continue
+		}
+		if m.current == m.moved && m.successor != nil { // start-first
+			m.current, m.outgoing = m.successor, m.moved
+		}
+		if m.failed == nil {
+			moved++
+		}
+		m.mayUpdate, p.result.Nodes[m.number] = p.returns(m.slot), p.nextNode(m)
+		ended, last = ended && p.moveProgress(m.slot) == done, max(last, m.triedAt)
+	}
+	if ended && !p.monitors(last) {
+		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, failed))
+		return
+	}
+	p.selectUpdates(p.moveProgress)
+}
+
+// findMoves returns the moves in the wanted slots. Only the successors of moved tasks count as attempts.
+func (p *planner) findMoves() (moves []move) {
+	next := make(map[id.ID]id.ID, len(p.svc.GetMoves()))
+	for _, m := range p.svc.GetMoves() {
 		task, _ := id.FromBytes(m.GetTask()) // a zero id matches no task
 		next[task], _ = id.FromBytes(m.GetNode())
 	}
-	return next
-}
-
-// movesTasks reports whether the current update moves tasks instead of replacing a revision.
-func (p *planner) movesTasks() bool { return len(p.svc.GetMoves()) > 0 }
-
-// movedTasks returns the tasks that the update moves. It leaves out a task that still runs if its next node
-// does not accept it any more: the restart would have no effect.
-func (p *planner) movedTasks() map[id.ID]bool {
-	next := NextNodes(p.svc)
-	if next == nil {
-		return nil
-	}
-	moved := make(map[id.ID]bool, len(next))
 	for i := range p.slots {
-		tasks := p.slots[i].tasks
-		for j := range tasks {
-			t := &tasks[j]
-			node, moves := next[t.ID]
-			begun := j < len(tasks)-1 || t.Desired > taskstate.Running || taskstate.Terminal(t.Observed)
-			if moves && (begun || p.Accepts == nil || p.Accepts(t.Revision, node)) {
-				moved[t.ID] = true
+		v := &p.slots[i]
+		v.tried, v.triedAt, v.failed = nil, 0, nil
+		at := slices.IndexFunc(v.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove })
+		if at < 0 || !v.wanted {
+			continue
+		}
+		v.moved = &v.tasks[at]
+		m := move{slot: v, to: next[v.moved.ID]}
+		for j := at + 1; j < len(v.tasks); j++ {
+			p.recordAttempt(v, &v.tasks[j])
+			if class, _ := p.classifyTask(&v.tasks[j]); class == live {
+				m.successor = &v.tasks[j]
 			}
 		}
+		p.keep(v.moved, v.tried, v.failed)
+		moves = append(moves, m)
 	}
-	return moved
+	return moves
 }
 
-// keepOthers leaves only those tasks in p.moved that the update has stopped. The others stay, because a task failed on its
-// next node.
-func (p *planner) keepOthers() {
-	for i := range p.slots {
-		for _, t := range p.slots[i].tasks {
-			if t.Desired <= taskstate.Running {
-				delete(p.moved, t.ID)
-			}
-		}
+// stays reports whether the planner gives up a move. It gives up none whose task it has stopped.
+func (p *planner) stays(m move, halted bool) bool {
+	if m.current != m.moved || m.successor != nil {
+		return halted && m.moved.Desired <= taskstate.Running
 	}
+	return halted || m.wasTried() || p.Accepts != nil && !p.Accepts(m.moved.Revision, m.to)
 }
 
-// returns reports whether the first new task of a moved one has failed. The next one starts at once and whatever the restart
-// policy says, because the service had a working task before the move.
+// returns reports whether the moved task of the slot, or its first successor, has just failed. The next task starts at once
+// and whatever the restart policy says, because the service had a working task before the move.
 func (p *planner) returns(v *slot) bool {
-	return v.moved && v.current == nil && !v.stopping && v.newest != nil && v.newest == v.tried && p.failedItself(v.newest)
+	return v.moved != nil && v.current == nil && p.failedItself(v.newest) && (v.failed == nil || v.failed == v.newest)
 }
 
-// endPausedMoves ends the moves of an update that is paused. Managers of feature level 2 pause it after a failure. Moves whose
-// tasks have stopped continue, because their slots can be without a task.
-func (p *planner) endPausedMoves() {
-	p.edit(func(s *modelv1.Service) {
-		s.Moves = slices.DeleteFunc(slices.Clone(s.GetMoves()), func(m *modelv1.TaskMove) bool { return !p.stopped(m) })
-		if len(s.Moves) > 0 {
-			s.Update = p.status(modelv1.UpdateState_UPDATE_STATE_UPDATING, movingMessage)
-			return
-		}
-		u := p.status(modelv1.UpdateState_UPDATE_STATE_COMPLETED, strings.Replace(s.GetUpdate().GetMessage(), "update paused", "tasks not moved", 1))
-		u.CompletedAt = p.now
-		s.Update = u
-	})
+// nextNode returns the node for a new task in the slot of m: the old one after a successor has failed. That can have been
+// before a pause.
+func (p *planner) nextNode(m move) id.ID {
+	if m.failed != nil || m.newest != m.moved && p.returns(m.slot) {
+		return m.moved.Node
+	}
+	return m.to
 }
 
-// stopped reports whether the update has stopped the task of a move.
-func (p *planner) stopped(m *modelv1.TaskMove) bool {
-	task, _ := id.FromBytes(m.GetTask()) // a zero id matches no task
-	for i := range p.slots {
-		for _, t := range p.slots[i].tasks {
-			if t.ID == task {
-				return t.Desired > taskstate.Running
-			}
+// moveProgress returns the progress of the move in a slot. A slot without a move is in progress while it waits for a
+// running task, so that it delays the moves.
+func (p *planner) moveProgress(v *slot) progress {
+	switch {
+	case v.current != nil && v.current == v.moved:
+		return notStarted
+	case v.current != nil:
+		return p.successorProgress(v)
+	case v.newest != nil && !v.stopping && endedByItself(v.newest) && !p.returns(v):
+		if _, again := p.restartTime(v, v.newest); !again || v.failed != nil {
+			return done // the restart policy decides now
 		}
 	}
-	return false
+	return inProgress
 }
 
-// movesMessage returns the result of the moves.
-func (p *planner) movesMessage(moved int) string {
+// movesMessage returns the result of the moves. failed is the task that has halted them, or nil.
+func (p *planner) movesMessage(moved int, failed *Task) string {
 	text := fmt.Sprintf("%d of %d tasks moved", moved, len(p.svc.GetMoves()))
-	if t := p.failedMove; t != nil {
-		text += fmt.Sprintf(": task %s %s", t.ID, failureText(t.Observed))
+	switch {
+	case failed != nil:
+		return fmt.Sprintf("%s: task %s %s", text, failed.ID, failureText(failed.Observed))
+	case p.paused():
+		return strings.Replace(p.svc.GetUpdate().GetMessage(), "update paused", "tasks not moved", 1)
 	}
 	return text
 }
 
-// moveReason explains to users why the update stops t. It is empty for a task of an earlier revision.
-func (p *planner) moveReason(t *Task) string {
-	if p.moved[t.ID] {
+// moveReason explains to users why the planner stops t. It is empty unless t moves.
+func (v *slot) moveReason(t *Task) string {
+	if t == v.moved {
 		return "moved to balance the nodes"
 	}
 	return ""

@@ -1,7 +1,13 @@
 package orchestrate
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
+	"time"
+
+	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -45,9 +51,8 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		svc   *modelv1.Service
 		tasks []Task
 		want  string
-		// state is the update state if the plan changes it, and moves is then the number of moves left.
+		// state is the update state if the plan changes it. Then no move is left.
 		state modelv1.UpdateState
-		moves int
 		// message, if set, is that of the update.
 		message string
 		// refused is true if the next node accepts no task.
@@ -76,11 +81,12 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 			tasks: []Task{newTask(1, 1), newTask(2, 2)},
 			state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
 		{name: "a move that an earlier version has paused returns its task", svc: neverRestarting(pausedMove("update paused: task x failed")),
-			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed))}, want: "1: make r1, stop 3",
-			state: modelv1.UpdateState_UPDATE_STATE_UPDATING, moves: 1},
+			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed))}, want: "1: make r1, stop 3"},
 		{name: "a move that an earlier version has paused ends after its task has returned", svc: pausedMove("update paused: task x failed"),
 			message: "0 of 1 tasks moved: task " + taskN(3).String() + " failed", state: modelv1.UpdateState_UPDATE_STATE_COMPLETED,
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)}},
+		{name: "a task of an earlier revision in another slot stays, and delays nothing", svc: moving(startFirst), want: "1: make r1",
+			tasks: []Task{newTask(1, 1), newTask(2, 2, revision(7))}},
 		{name: "another failed task delays the move", svc: moving(), want: "2: make r1, stop 4",
 			tasks: []Task{newTask(1, 1), newTask(4, 2, createdDuringUpdate, observed(taskstate.Failed))}},
 		{name: "the moved task has failed before its turn", svc: moving(), want: "1: make r1, stop 1",
@@ -100,8 +106,8 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 			tt.tasks[i].CreatedIndex = uint64(i) // the oldest task comes first
 		}
 		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Accepts: func(_ uint64, node id.ID) bool { return !tt.refused && node == nodeN(3) }})
-		if s := show(got); sorted(s) != sorted(tt.want) || got.Service.GetUpdate().GetState() != tt.state || len(got.Service.GetMoves()) != tt.moves {
-			t.Errorf("%s: plan %q, update %v with %d moves; want %q, %v with %d", tt.name, s, got.Service.GetUpdate(), len(got.Service.GetMoves()), tt.want, tt.state, tt.moves)
+		if s := show(got); sorted(s) != sorted(tt.want) || got.Service.GetUpdate().GetState() != tt.state || len(got.Service.GetMoves()) > 0 {
+			t.Errorf("%s: plan %q, update %v with %d moves; want %q, %v", tt.name, s, got.Service.GetUpdate(), len(got.Service.GetMoves()), tt.want, tt.state)
 		}
 		if m := got.Service.GetUpdate().GetMessage(); tt.message != "" && m != tt.message {
 			t.Errorf("%s: message %q, want %q", tt.name, m, tt.message)
@@ -119,4 +125,133 @@ func TestAnotherUpdateEndsTheMoves(t *testing.T) {
 	if len(updated.GetMoves())+len(rolledBack.GetMoves()) > 0 {
 		t.Errorf("moves %v after an update and %v after a rollback, want none", updated.GetMoves(), rolledBack.GetMoves())
 	}
+}
+
+func TestThePlanNamesTheNodeOfASuccessor(t *testing.T) {
+	t.Parallel()
+	ended := func(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
+	for _, tt := range []struct {
+		name  string
+		svc   *modelv1.Service
+		tasks []Task
+		want  int
+	}{
+		{"the next node", moving(), []Task{newTask(1, 1, ended)}, 3},
+		{"the next node for a successor that waits", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, createdDuringUpdate, nowhere)}, 3},
+		{"the next node after an earlier move has failed", moving(startFirst), []Task{newTask(1, 1), newTask(3, 1, on(2), observed(taskstate.Failed), replaced)}, 3},
+		{"the old node after a failure", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, on(3), createdDuringUpdate, observed(taskstate.Failed))}, 1},
+		{"the old node after a failure before a pause", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, on(3), observed(taskstate.Failed))}, 1},
+	} {
+		got := Plan(Situation{Service: tt.svc, Tasks: append(tt.tasks, newTask(2, 2)), Nodes: nodes(), Now: epoch})
+		if len(got.Nodes) != 1 || got.Nodes[1] != nodeN(tt.want) {
+			t.Errorf("%s: nodes %v, want node %d for slot 1", tt.name, got.Nodes, tt.want)
+		}
+	}
+}
+
+// drawMoves draws a service with random policies whose tasks run on node 1. Some of them move to node 3.
+func drawMoves(t *rapid.T) Situation {
+	spec := drawSituation(t).Service.GetSpec()
+	replicas := rapid.IntRange(1, 5).Draw(t, "running")
+	s := Situation{Nodes: nodes(), Now: epoch, Service: svc(uint64(replicas), func(s *modelv1.Service) {
+		s.Previous, s.Spec.Update, s.Spec.Restart, s.Spec.Exclusive = 7, spec.GetUpdate(), spec.GetRestart(), spec.GetExclusive()
+	})}
+	var moves []*modelv1.TaskMove
+	for n := 1; n <= replicas; n++ {
+		s.Tasks = append(s.Tasks, newTask(n, uint64(n), func(t *Task) { t.MayRun = spec.GetExclusive() }))
+		if n == 1 || rapid.Bool().Draw(t, "moves") {
+			moves = append(moves, &modelv1.TaskMove{Task: taskN(n).Bytes(), Node: nodeN(3).Bytes()})
+		}
+	}
+	MoveTasks(s.Service, moves, epoch.UnixNano())
+	return s
+}
+
+// stepMoves applies one plan, and deletes the replaced tasks that it does not need. Then a second passes, in which some
+// tasks change their state. Those on node 3 can fail when they start.
+func stepMoves(t *rapid.T, s *Situation, made *int) {
+	plan := Plan(*s)
+	s.Tasks = slices.DeleteFunc(slices.Clone(s.Tasks), func(task Task) bool {
+		superseded := slices.ContainsFunc(s.Tasks, func(o Task) bool { return o.Slot == task.Slot && o.CreatedIndex > task.CreatedIndex })
+		return superseded && task.Desired > taskstate.Running && taskstate.Terminal(task.Observed) && !slices.Contains(plan.Needed, task.ID)
+	})
+	for i, m := range plan.Slots {
+		plan.Slots[i].Node = plan.Nodes[m.Slot]
+	}
+	applyPlan(s, plan, made)
+	s.Now = s.Now.Add(time.Second)
+	for i := range s.Tasks {
+		task := &s.Tasks[i]
+		switch {
+		case taskstate.Terminal(task.Observed), task.Observed == task.Desired:
+			continue
+		case s.Now.Unix()%3 != 0 && rapid.Bool().Draw(t, "slow"):
+			continue
+		case task.Desired == taskstate.Running && task.Node == nodeN(3) && rapid.Bool().Draw(t, "fails"):
+			task.Observed = taskstate.Failed
+		default:
+			task.Observed = task.Desired
+		}
+		task.ObservedAt, task.MayRun = s.Now.UnixNano(), task.MayRun && task.Observed == taskstate.Running
+	}
+}
+
+// checkCapacity checks that the slots have as many tasks as the order and the parallelism of s allow.
+func checkCapacity(t *rapid.T, s Situation) {
+	p := planner{Situation: s, svc: s.Service}
+	runs, tasks, failed := make(map[uint64]bool), make(map[uint64]int), false
+	for _, task := range s.Tasks {
+		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
+		failed = failed || task.Observed == taskstate.Failed
+		if !taskstate.Terminal(task.Observed) {
+			tasks[task.Slot]++
+		}
+	}
+	var down uint64
+	for slot := range s.Service.GetSpec().GetReplicated().GetReplicas() {
+		if !runs[slot+1] {
+			down++
+		}
+		if tasks[slot+1] > 1 && !p.startFirst() {
+			t.Fatalf("slot %d has two tasks under stop-first", slot+1)
+		}
+	}
+	if most := p.config().GetParallelism(); down > 0 && p.startFirst() || most > 0 && down > most && !failed {
+		t.Fatalf("%d slots have no running task, with %v", down, p.config())
+	}
+}
+
+// TestMovesEndAndLeaveTheServiceAsItWas also holds if tasks fail on their next node, whatever the policies of the service are.
+func TestMovesEndAndLeaveTheServiceAsItWas(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		s, made := drawMoves(t), 0
+		moves := len(s.Service.GetMoves())
+		for steps := 0; len(s.Service.GetMoves()) > 0; steps++ {
+			if steps == 200 || s.Service.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING {
+				t.Fatalf("after %d steps: %v, want that the moves end without a pause", steps, s.Service)
+			}
+			stepMoves(t, &s, &made)
+			checkCapacity(t, s)
+		}
+		for range 4 {
+			stepMoves(t, &s, &made)
+		}
+		on := make(map[id.ID]int)
+		for _, task := range s.Tasks {
+			if task.Observed == taskstate.Running {
+				on[task.Node]++
+			}
+		}
+		v := s.Service
+		if v.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || v.GetTarget() != 1 || v.GetPrevious() != 7 {
+			t.Errorf("service %v, want that it has its revisions and no update", v)
+		}
+		if want := fmt.Sprintf("%d of %d tasks moved", on[nodeN(3)], moves); !strings.HasPrefix(v.GetUpdate().GetMessage(), want) {
+			t.Errorf("message %q, want %q", v.GetUpdate().GetMessage(), want)
+		}
+		if want := v.GetSpec().GetReplicated().GetReplicas(); uint64(on[nodeN(1)]+on[nodeN(3)]) != want {
+			t.Errorf("running tasks by node: %v, want %d on the old and the next node", on, want)
+		}
+	})
 }

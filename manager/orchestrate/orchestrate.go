@@ -28,9 +28,8 @@
 //     state REMOVE.
 //   - The tasks of an exclusive service get a successor only after they have ended, or the leases of their lost
 //     node have (see package exclusive).
-//   - MoveTasks starts an update that replaces only certain tasks. For the planner, these are
-//     like tasks of an earlier revision. Package reconcile places their successors. A task stays
-//     if its next node does not accept it any more. If a successor fails, the old node gets the next
+//   - MoveTasks lists tasks that get a successor on another node, with the pace and order of an update. A task
+//     stays if its next node does not accept it any more. If a successor fails, the old node gets the next
 //     one at once, and the other tasks stay.
 //
 // Invariants:
@@ -108,7 +107,7 @@ type Situation struct {
 	// Nil refuses nothing.
 	Refused func(revision uint64, node id.ID, first bool) bool
 	// Accepts reports whether the node accepts a new task of the revision now. Plan calls it only for the
-	// next node of a task that the update moves. It must be a pure function. Nil accepts every task.
+	// next node of a task that moves. It must be a pure function. Nil accepts every task.
 	Accepts func(revision uint64, node id.ID) bool
 	// KeptRuns is the cluster setting for the number of ended runs of a job that are kept.
 	// Zero means the default; a negative value keeps as many as possible.
@@ -148,9 +147,11 @@ type Result struct {
 	// Service is the new record of the service; nil leaves it unchanged. Only Current,
 	// Previous, Target, Update, Moves and Job can differ from the input.
 	Service *modelv1.Service
-	// FirstAttempts has, for each slot, the first task of the update in progress that ran or ended by itself.
-	// The planner counts the time of an update in a slot from there, so these tasks must not be deleted.
-	FirstAttempts []id.ID
+	// Nodes has, by slot, the node for a task that has none yet. In other slots, or if that node refuses the task,
+	// package schedule chooses.
+	Nodes map[uint64]id.ID
+	// Needed has the tasks from which the planner derives the progress of an update or a move. They must not be deleted.
+	Needed []id.ID
 	// Wake is the next time at which the plan can change without an event; zero means
 	// never.
 	Wake time.Time
@@ -171,28 +172,33 @@ func Plan(s Situation) Result {
 	}
 	p.selectSlots()
 	p.classify()
-	p.advanceUpdate()
-	p.selectUpdates()
+	if len(s.Service.GetMoves()) > 0 {
+		p.advanceMoves()
+	} else {
+		p.advanceUpdate()
+		p.selectUpdates(p.progress)
+	}
 	for i := range p.slots {
 		if v := &p.slots[i]; v.wanted {
 			p.planSlot(v)
 		} else {
 			p.remove(v)
 		}
+		if p.updating() {
+			p.keep(p.slots[i].tried) // the time of the update in the slot counts from there
+		}
 	}
 	if p.svc != s.Service {
 		p.result.Service = p.svc
 	}
-	if p.updating() {
-		p.keepFirstAttempts()
-	}
 	return p.result
 }
 
-func (p *planner) keepFirstAttempts() {
-	for i := range p.slots {
-		if t := p.slots[i].tried; t != nil {
-			p.result.FirstAttempts = append(p.result.FirstAttempts, t.ID)
+// keep adds tasks to the needed ones. It skips nil.
+func (p *planner) keep(tasks ...*Task) {
+	for _, t := range tasks {
+		if t != nil {
+			p.result.Needed = append(p.result.Needed, t.ID)
 		}
 	}
 }
@@ -202,13 +208,9 @@ type planner struct {
 	Situation
 	now int64
 	// svc is the service record including the changes of this plan.
-	svc *modelv1.Service
-	// moved contains the tasks that the update of svc moves to other nodes. failedMove is a task that failed
-	// on its next node and so ends the moves, or nil.
-	moved      map[id.ID]bool
-	failedMove *Task
-	slots      []slot
-	result     Result
+	svc    *modelv1.Service
+	slots  []slot
+	result Result
 }
 
 // wakeAt sets the wake time of the answer if nanos is earlier.

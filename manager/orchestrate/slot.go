@@ -35,8 +35,8 @@ type slot struct {
 	triedAt int64
 	// failed is a task of the current update that failed.
 	failed *Task
-	// moved is true if the update moves a task of the slot to another node.
-	moved bool
+	// moved is the task that moves to another node, or nil.
+	moved *Task
 	// onFaultyNode is true if a task that has not ended is on a node with a condition.
 	onFaultyNode bool
 	// mayUpdate is true if the update may change this slot now.

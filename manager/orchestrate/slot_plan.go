@@ -21,7 +21,7 @@ func (p *planner) planSlot(v *slot) {
 	case v.mayUpdate && p.startFirst() && !v.current.Node.IsZero():
 		m.Create = p.svc.GetTarget()
 	case v.mayUpdate:
-		m.Updates = append(m.Updates, p.shutdown(v.current, p.moveReason(v.current)))
+		m.Updates = append(m.Updates, p.shutdown(v.current, v.moveReason(v.current)))
 		if v.current.Node.IsZero() && !v.stopping { // nothing to wait for
 			m.Create = p.svc.GetTarget()
 		}
@@ -64,7 +64,7 @@ func (p *planner) shutdownUnneeded(v *slot, t *Task) (TaskUpdate, bool) {
 		if t == v.outgoing && p.hasTargetRevision(v.current) && v.current.Observed != taskstate.Running {
 			return TaskUpdate{}, false // start-first: the old task stays until the new one runs
 		}
-		return p.shutdown(t, p.moveReason(t)), true
+		return p.shutdown(t, v.moveReason(t)), true
 	}
 	return TaskUpdate{}, false
 }
@@ -125,9 +125,8 @@ func RestartTime(s *modelv1.Service, slotTasks []Task) (at time.Time, again bool
 	if len(slotTasks) == 0 {
 		return time.Time{}, false
 	}
-	p := &planner{Situation: Situation{Service: s}, svc: s, slots: []slot{{tasks: slotTasks}}}
-	p.moved = p.movedTasks()
-	nanos, again := p.restartTime(&p.slots[0], &slotTasks[len(slotTasks)-1])
+	p := &planner{Situation: Situation{Service: s}, svc: s}
+	nanos, again := p.restartTime(&slot{tasks: slotTasks}, &slotTasks[len(slotTasks)-1])
 	return time.Unix(0, nanos), again
 }
 
@@ -150,7 +149,7 @@ func (p *planner) restartTime(v *slot, t *Task) (at int64, again bool) {
 }
 
 // countEnds counts the tasks in the slot that ended by themselves, including t. It starts
-// after the last task of another revision, or one that the update has moved. If window is not 0,
+// after the last task of another revision. If window is not 0,
 // it counts only ends within window before the end of t. The number of restarts is one less.
 func (p *planner) countEnds(v *slot, t *Task, window int64) int {
 	n := 0
@@ -159,7 +158,7 @@ func (p *planner) countEnds(v *slot, t *Task, window int64) int {
 		if o.Desired == taskstate.Remove {
 			continue
 		}
-		if o.Revision != t.Revision || p.moved[o.ID] {
+		if o.Revision != t.Revision {
 			break
 		}
 		if endedByItself(o) && (window <= 0 || o.ObservedAt > t.ObservedAt-window) {

@@ -17,17 +17,6 @@ const (
 
 // classify derives the state of every wanted slot from its tasks.
 func (p *planner) classify() {
-	p.moved, p.failedMove = p.movedTasks(), nil
-	p.classifySlots()
-	if p.movesTasks() && p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
-		if p.failedMove = p.tooManyFailures(); p.failedMove != nil {
-			p.keepOthers()
-			p.classifySlots()
-		}
-	}
-}
-
-func (p *planner) classifySlots() {
 	for i := range p.slots {
 		if v := &p.slots[i]; v.wanted {
 			p.classifySlot(v)
@@ -37,10 +26,9 @@ func (p *planner) classifySlots() {
 
 func (p *planner) classifySlot(v *slot) {
 	v.newest, v.current, v.outgoing, v.tried, v.failed = nil, nil, nil, nil, nil
-	v.running, v.stopping, v.moved, v.onFaultyNode, v.triedAt = false, false, false, false, 0
+	v.running, v.stopping, v.onFaultyNode, v.triedAt = false, false, false, 0
 	for i := range v.tasks {
 		t := &v.tasks[i]
-		v.moved = v.moved || p.moved[t.ID]
 		s, _ := p.classifyTask(t)
 		v.onFaultyNode = v.onFaultyNode || s >= stopping && p.Nodes[t.Node].Condition != ""
 		switch s {
@@ -74,16 +62,12 @@ func (p *planner) preferred(a, b *Task) bool {
 	return a.Observed > b.Observed
 }
 
-// hasTargetRevision reports whether t belongs to the target revision. A task that moves to another
-// node counts as one of an earlier revision.
-func (p *planner) hasTargetRevision(t *Task) bool {
-	return t.Revision == p.svc.GetTarget() && !p.moved[t.ID]
-}
+// hasTargetRevision reports whether t belongs to the target revision.
+func (p *planner) hasTargetRevision(t *Task) bool { return t.Revision == p.svc.GetTarget() }
 
-// recordAttempt records t as an attempt of the current update. An update that moves tasks ignores the
-// slots where it moves none.
+// recordAttempt records t as an attempt of the current update.
 func (p *planner) recordAttempt(v *slot, t *Task) {
-	if !p.hasTargetRevision(t) || t.CreatedAt < p.svc.GetUpdate().GetStartedAt() || p.movesTasks() && !v.moved {
+	if !p.hasTargetRevision(t) || t.CreatedAt < p.svc.GetUpdate().GetStartedAt() {
 		return
 	}
 	if v.tried == nil && (t.Observed == taskstate.Running || endedByItself(t)) {
@@ -171,36 +155,30 @@ const (
 func (p *planner) progress(v *slot) progress {
 	switch {
 	case v.current != nil && p.hasTargetRevision(v.current):
-		if !v.wasTried() && v.current.Observed != taskstate.Running {
-			return inProgress
-		}
-		if p.startFirst() && v.outgoing != nil && v.current.Observed == taskstate.Running {
-			return inProgress
-		}
-		return done
-	case p.returns(v):
-		return notStarted
-	case v.wasTried() && (v.current == nil && !p.movesTasks() || p.startFirst()):
+		return p.successorProgress(v)
+	case v.wasTried() && (v.current == nil || p.startFirst()):
 		return done // the new task failed; the restart policy decides now
 	case v.current != nil:
 		return notStarted
 	case v.newest != nil && !v.stopping && endedByItself(v.newest):
-		switch _, again := p.restartTime(v, v.newest); {
-		case !p.hasTargetRevision(v.newest), !v.wasTried() && p.continued(v) && p.failedItself(v.newest):
+		// The revision of an update is new, so its tasks that are older than its present state were made before a pause.
+		// The tasks of a rollback can be from before its start.
+		continued := p.svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING
+		if !p.hasTargetRevision(v.newest) || continued && p.failedItself(v.newest) {
 			return notStarted
-		case p.movesTasks() && again && p.failedMove == nil:
-			return inProgress // move no other task until the slot runs again
 		}
 		return done // ended before the update began
 	}
 	return inProgress
 }
 
-// continued reports whether a task of the target revision that is older than the update in its present state was made
-// before a pause. An update has a new revision, and a move has new tasks only in the slots of the moved ones. The tasks of
-// a rollback can be from before its start.
-func (p *planner) continued(v *slot) bool {
-	return p.svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && (v.moved || !p.movesTasks())
+// successorProgress returns the progress in a slot whose current task is the new one.
+func (p *planner) successorProgress(v *slot) progress {
+	runs := v.current.Observed == taskstate.Running
+	if !runs && !v.wasTried() || runs && p.startFirst() && v.outgoing != nil && v.outgoing != v.current {
+		return inProgress
+	}
+	return done
 }
 
 // wasTried reports whether a task of this update has run or ended in the slot.
@@ -214,10 +192,7 @@ func (p *planner) skipped(v *slot) bool {
 
 // selectUpdates marks the slots that the update may change now, limited by its parallelism.
 // Slots that a node with a condition delays do not count for slots on other nodes.
-func (p *planner) selectUpdates() {
-	for i := range p.slots {
-		p.slots[i].mayUpdate = false
-	}
+func (p *planner) selectUpdates(progressOf func(*slot) progress) {
 	if !p.replacesOldTasks() {
 		return
 	}
@@ -229,7 +204,7 @@ func (p *planner) selectUpdates() {
 		if !v.wanted || p.skipped(v) {
 			continue
 		}
-		switch p.progress(v) {
+		switch progressOf(v) {
 		case notStarted:
 			candidates = append(candidates, v)
 		case inProgress:

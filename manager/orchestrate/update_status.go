@@ -22,13 +22,10 @@ func (p *planner) advanceUpdate() {
 				State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: p.now, Message: "update in progress"}
 		})
 	}
-	if p.movesTasks() && p.paused() {
-		p.endPausedMoves()
-	}
 	if !p.updating() {
 		return
 	}
-	if task := p.tooManyFailures(); task != nil && !p.movesTasks() {
+	if task := p.tooManyFailures(); task != nil {
 		p.fail(task)
 		return
 	}
@@ -111,41 +108,44 @@ func (p *planner) status(state modelv1.UpdateState, message string) *modelv1.Upd
 }
 
 // complete ends the update if it has handled every slot and the monitoring period of the
-// last new task is over. An update that moves tasks handles only their slots.
+// last new task is over.
 func (p *planner) complete() {
 	var last int64
-	moved := 0
 	for i := range p.slots {
 		v := &p.slots[i]
-		if v.wanted && p.skipped(v) || p.movesTasks() && !v.moved {
+		if v.wanted && p.skipped(v) {
 			continue
-		}
-		if v.failed == nil {
-			moved++
 		}
 		if v.wanted && p.progress(v) != done || p.retries(v) || p.stopsOldTask(v) {
 			return
 		}
 		last = max(last, v.triedAt)
 	}
-	if last > 0 {
-		if at := last + p.config().GetMonitor(); at > p.now {
-			p.wakeAt(at)
-			return
-		}
+	switch {
+	case p.monitors(last):
+	case rollingBack(p.svc):
+		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed")
+	default:
+		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed")
 	}
-	p.edit(func(s *modelv1.Service) {
-		state, message := modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed"
-		switch {
-		case rollingBack(s):
-			state, message = modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed"
-		case len(s.GetMoves()) > 0:
-			message = p.movesMessage(moved)
-		}
-		u := p.status(state, message)
-		u.CompletedAt = p.now
-		s.Update, s.Current, s.Moves = u, s.GetTarget(), nil
-	})
+}
+
+// monitors reports whether the monitoring period of a task that first ran at triedAt lasts, and sets the wake time. 0
+// stands for no task.
+func (p *planner) monitors(triedAt int64) bool {
+	at := triedAt + p.config().GetMonitor()
+	if triedAt == 0 || at <= p.now {
+		return false
+	}
+	p.wakeAt(at)
+	return true
+}
+
+// end ends the update, the rollback or the moves.
+func (p *planner) end(state modelv1.UpdateState, message string) {
+	u := p.status(state, message)
+	u.CompletedAt = p.now
+	p.edit(func(s *modelv1.Service) { s.Update, s.Current, s.Moves = u, s.GetTarget(), nil })
 }
 
 // stopsOldTask reports whether the slot has a task of another revision that should run until this

@@ -48,12 +48,8 @@ type Task struct {
 	// HasAddress is true if the task has an address in a network. No other task can have it until the record of
 	// the task is deleted.
 	HasAddress bool
-	// Moves is true while an update moves the task to another node. Package orchestrate finds the new task
-	// by the old one.
-	Moves bool
-	// FirstAttempt is true for the first attempt of the update in progress in its slot. Package orchestrate
-	// counts the time of the update from there. The history contains the task in addition to the others.
-	FirstAttempt bool
+	// Needed is true if package orchestrate still reads the task. The history contains it in addition to the others.
+	Needed bool
 	// MayRun is true if the task belongs to an exclusive service and its container may still run. No other task
 	// can have its slot until then, so its record stays.
 	MayRun bool
@@ -147,7 +143,7 @@ func (s *Input) compareSlots(x, y *Task) int {
 func (s *Input) planSlot(tasks []Task, a *Result) {
 	surplus := -s.history()
 	for i := range tasks {
-		if tasks[i].Desired != taskstate.Remove && !tasks[i].FirstAttempt {
+		if tasks[i].Desired != taskstate.Remove && !tasks[i].Needed {
 			surplus++
 		}
 	}
@@ -167,7 +163,7 @@ func (s *Input) planSlot(tasks []Task, a *Result) {
 				continue
 			}
 			a.Delete = append(a.Delete, t.ID)
-		case ended && t.Desired != taskstate.Remove && t.Desired > taskstate.Running && surplus > 0 && !t.Moves && !t.FirstAttempt:
+		case ended && t.Desired != taskstate.Remove && t.Desired > taskstate.Running && surplus > 0 && !t.Needed:
 			if due := time.Unix(0, t.CountsUntil); due.After(s.Now) && surplus+s.history() <= DefaultHistory {
 				a.wakeAt(due)
 				continue

@@ -119,11 +119,12 @@ func (r *round) service(service id.ID) outcome {
 	}
 	// The virtual addresses come first: without them, clients do not reach the tasks.
 	changed := d.recordRefusal(d.planVirtualAddresses(cmp.Or(plan.Service, svc), &o), o.refusals)
+	d.named = plan.Nodes
 	d.planTasks(plan.Slots, &o)
 	if changed = d.recordMissingVolume(changed); changed != svc {
 		d.updateService(changed)
 	}
-	d.reap(&o, plan.FirstAttempts)
+	d.reap(&o, plan.Needed)
 	for _, m := range d.pages.pages {
 		r.plans.addPlanned(service, store.PlannedUnit{Moves: m})
 	}
@@ -141,10 +142,7 @@ func (d *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		ViolatedConstraint: func(number uint64, node id.ID) string { return d.evictingConstraint(revision{d.id, number}, node) },
 		ExcludesAnew:       d.excludesAnew,
 		Refused:            func(number uint64, node id.ID, first bool) bool { return d.refused(number, node, first, o) },
-		Accepts: func(number uint64, node id.ID) bool {
-			reason, _ := d.scheduler().Refusal(d.group(revision{d.id, number}), node)
-			return reason == ""
-		},
+		Accepts:            d.accepts,
 	}
 }
 

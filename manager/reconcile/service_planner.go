@@ -29,6 +29,8 @@ type servicePlanner struct {
 	// changed contains the tasks that a slot plan of this round changes.
 	changed map[id.ID]bool
 	pages   planPages
+	// named has the nodes that the plan names, by slot.
+	named map[uint64]id.ID
 	// running contains the tasks that should run, by slot. inSlot creates it on first
 	// use.
 	running map[slotKey][]*store.Task
@@ -182,13 +184,28 @@ func (d *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []place
 	return places
 }
 
-// placeRevision places tasks of one revision.
+// placeRevision places tasks of one revision: first those whose named node accepts them, then the others.
 func (d *servicePlanner) placeRevision(number uint64, seekers []placementRequest, o *outcome) []placement {
-	g := d.group(revision{d.id, number})
-	if len(d.service.GetMoves()) > 0 {
-		return d.placeMoved(g, number, seekers, o)
+	g, places := d.group(revision{d.id, number}), make([]placement, len(seekers))
+	var rest []placementRequest
+	var at []int // index in seekers for each of rest
+	for i, s := range seekers {
+		if node, named := d.named[s.slot]; named && d.accepts(number, node) {
+			places[i] = d.placeOn(orchestrate.SlotPlan{Create: number, Node: node}, o)
+		} else {
+			rest, at = append(rest, s), append(at, i)
+		}
 	}
-	return d.placeGroup(g, number, seekers, o)
+	for i, p := range d.placeGroup(g, number, rest, o) {
+		places[at[i]] = p
+	}
+	return places
+}
+
+// accepts reports whether a node accepts a new task of a revision now.
+func (d *servicePlanner) accepts(number uint64, node id.ID) bool {
+	reason, _ := d.scheduler().Refusal(d.group(revision{d.id, number}), node)
+	return reason == ""
 }
 
 // placeGroup places tasks of one revision with the requirements of g. It places only as many as can
@@ -350,9 +367,9 @@ func (d *servicePlanner) updateService(svc *modelv1.Service) {
 
 // reap adds the deletion of old tasks, of unused revisions and of a removed service, and
 // marks tasks of lost nodes as Orphaned.
-// firstAttempts are those of the plan.
-func (d *servicePlanner) reap(o *outcome, firstAttempts []id.ID) {
-	plan := reap.Plan(d.reapInput(o.global, firstAttempts))
+// needed are the tasks that the plan needs.
+func (d *servicePlanner) reap(o *outcome, needed []id.ID) {
+	plan := reap.Plan(d.reapInput(o.global, needed))
 	var located map[id.ID]bool
 	if len(plan.Delete) > 0 && !o.global {
 		located = d.dataLocators()
@@ -387,7 +404,7 @@ func (d *servicePlanner) reap(o *outcome, firstAttempts []id.ID) {
 }
 
 // reapInput returns the input for reap.Plan.
-func (d *servicePlanner) reapInput(global bool, firstAttempts []id.ID) reap.Input {
+func (d *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 	s := reap.Input{
 		Nodes: d.reapNodes, Global: global, Removing: d.service.GetRemoving(),
 		Kept:        []uint64{d.service.GetCurrent(), d.service.GetPrevious(), d.service.GetTarget()},
@@ -405,15 +422,14 @@ func (d *servicePlanner) reapInput(global bool, firstAttempts []id.ID) reap.Inpu
 		s.Revisions = append(s.Revisions, r.GetNumber())
 	}
 	s.Tasks = make([]reap.Task, 0, len(d.tasks))
-	next, first := orchestrate.NextNodes(d.service), make(map[id.ID]bool, len(firstAttempts))
-	for _, x := range firstAttempts {
-		first[x] = true
+	keep := make(map[id.ID]bool, len(needed))
+	for _, x := range needed {
+		keep[x] = true
 	}
 	for _, t := range d.tasks {
-		_, moves := next[t.ID]
 		s.Tasks = append(s.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
-			Desired: t.Desired, Observed: t.Observed, KeepsData: d.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Moves: moves, FirstAttempt: first[t.ID],
+			Desired: t.Desired, Observed: t.Observed, KeepsData: d.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
 			MayRun: d.snap.MayRun(t), CountsUntil: countsUntil(t),
 		})
 	}
