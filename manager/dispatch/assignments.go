@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -209,7 +210,7 @@ func authFor(svc *modelv1.Service, rev *modelv1.Revision, t *store.Task) *modelv
 type sessionWriter struct {
 	session        *session
 	work           *assignedWork
-	networks       *sentNetworks
+	networks       *netstate.Session
 	parameters     func() *dispatchv1.SessionParameters // without the heartbeat period
 	slowHeartbeats func() bool                          // the same as sessions.slowHeartbeats
 
@@ -256,7 +257,7 @@ func (v *sessionWriter) nextAssignments(snap *store.Snapshot, changes []store.Ch
 	} else {
 		a = v.work.diff(snap, changes)
 	}
-	state, drop := v.networks.next(snap, whole)
+	state, drop := v.networks.Next(snap, whole)
 	if state == nil && len(drop) == 0 {
 		return a
 	}

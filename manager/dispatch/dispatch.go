@@ -7,9 +7,7 @@
 // those of the other managers. Package schedule places the tasks, and package store
 // stores them.
 //
-// Nodes with tasks in networks also receive the other tasks, services and nodes of these
-// networks. Every node receives the services that publish ports, with their tasks. The type
-// networks prepares this state once for all sessions.
+// The assignments include the state of container networks, which package netstate prepares once for all sessions.
 //
 // Invariants: all assignments in a message come from one snapshot, and their index never
 // falls during a session. The networks of a task come no later than the task. A heartbeat
@@ -29,6 +27,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -80,7 +79,7 @@ type Server struct {
 	sessions  *sessions
 	managers  *managerList
 	templates templates
-	networks  *networks
+	networks  *netstate.Networks
 
 	mu                sync.Mutex  // guards the fields below
 	aggregator        *aggregator // not nil while this manager leads
@@ -93,7 +92,7 @@ func New(cfg Config) *Server {
 		cfg:               cfg,
 		sessions:          newSessions(),
 		managers:          &managerList{changed: make(chan struct{})},
-		networks:          &networks{store: cfg.Store, stay: stayTime},
+		networks:          netstate.New(cfg.Store),
 		aggregatorChanged: make(chan struct{}),
 	}
 }
@@ -105,7 +104,7 @@ func (s *Server) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.updateManagerList(ctx) })
 	g.Go(func() error { return s.runUplink(ctx) })
-	g.Go(func() error { return s.networks.run(ctx) })
+	g.Go(func() error { return s.networks.Run(ctx) })
 	<-ctx.Done()
 	s.sessions.close("this manager stops")
 	if err := g.Wait(); err != nil && !errors.Is(err, context.Canceled) {

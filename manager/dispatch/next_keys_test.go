@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -31,7 +32,7 @@ type keyHost struct {
 
 // A keyCluster has a leader with the real state and decisions, and models of the nodes.
 type keyCluster struct {
-	*networkCluster
+	*clustertest.Cluster
 	leases *leases
 	keys   nextKeys
 	hosts  []*keyHost
@@ -39,8 +40,8 @@ type keyCluster struct {
 }
 
 func newKeyCluster(fail func(string, ...any), nodes int) *keyCluster {
-	c := &keyCluster{networkCluster: newNetworkCluster(fail, nodes, 0, 0)}
-	c.must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
+	c := &keyCluster{Cluster: clustertest.New(fail, nodes, 0, 0)}
+	c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	c.elect()
 	for n := range nodes {
 		key := c.newKey()
@@ -71,7 +72,7 @@ func (c *keyCluster) report(n int) {
 	if next == h.used {
 		next = h.next
 	}
-	c.must(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: numberedID(n + 1).Bytes(),
+	c.Must(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: clustertest.ID(n + 1).Bytes(),
 		Description: &modelv1.NodeDescription{Address: fmt.Sprint("10.9.0.", n+1), WireguardKey: []byte(h.used), WireguardNextKey: []byte(next)}}}})
 }
 
@@ -81,14 +82,14 @@ func (c *keyCluster) deliver(n int) {
 	h := c.hosts[n]
 	h.peers, h.applied = map[int][]string{}, snap.Index()
 	for other := range c.hosts {
-		if p, _ := contentOf(snap, peerKey(uint32(other+1))).(*dispatchv1.NetworkPeer); other != n {
+		if p := snap.Node(clustertest.ID(other + 1)).GetDescription(); other != n {
 			h.peers[other] = []string{string(p.GetWireguardKey()), string(p.GetWireguardNextKey())}
 		}
 	}
 }
 
 func (c *keyCluster) heartbeat(n int) {
-	c.leases.handle(livenessReport{node: numberedID(n + 1), boot: []byte("boot"), session: 1, applied: c.hosts[n].applied}, time.Unix(1, 0))
+	c.leases.handle(livenessReport{node: clustertest.ID(n + 1), boot: []byte("boot"), session: 1, applied: c.hosts[n].applied}, time.Unix(1, 0))
 }
 
 // share lets the leader decide, and commits its decisions.
@@ -99,17 +100,17 @@ func (c *keyCluster) share(now time.Time) {
 		if !bytes.Equal(s.status.GetWireguardSharedKey(), c.Snapshot().Node(s.node).GetStatus().GetWireguardSharedKey()) {
 			shared++
 		}
-		c.must(nodeObservationOp(s.node, s.status, nil))
+		c.Must(nodeObservationOp(s.node, s.status, nil))
 	}
 	if shared > 1 {
-		c.fail("%d nodes change their keys at the same moment, want one", shared)
+		c.Fail("%d nodes change their keys at the same moment, want one", shared)
 	}
 }
 
 // permit tells a node which of its keys all nodes have, as of a snapshot that can be old.
 func (c *keyCluster) permit(n int, snap *store.Snapshot) {
 	h := c.hosts[n]
-	if shared := string(desiredState(snap, numberedID(n+1), 0).GetWireguardSharedKey()); shared != "" && shared == h.next {
+	if shared := string(desiredState(snap, clustertest.ID(n+1), 0).GetWireguardSharedKey()); shared != "" && shared == h.next {
 		h.key, h.next = h.next, ""
 	}
 }
@@ -119,7 +120,7 @@ func (c *keyCluster) check() {
 	for n, h := range c.hosts {
 		for other, o := range c.hosts {
 			if other != n && o.peers != nil && !slices.Contains(o.peers[n], h.used) {
-				c.fail("node %d uses %s, but node %d accepts only %v from it", n+1, h.used, other+1, o.peers[n])
+				c.Fail("node %d uses %s, but node %d accepts only %v from it", n+1, h.used, other+1, o.peers[n])
 			}
 		}
 	}
@@ -186,7 +187,7 @@ func (c *keyCluster) finish() {
 	for n, h := range c.hosts {
 		for other, o := range c.hosts {
 			if other != n && (h.next != "" || !slices.Equal(o.peers[n], []string{h.used, ""})) {
-				c.fail("node %d has the next key %q, and node %d accepts %v; want only %s", n+1, h.next, other+1, o.peers[n], h.used)
+				c.Fail("node %d has the next key %q, and node %d accepts %v; want only %s", n+1, h.next, other+1, o.peers[n], h.used)
 			}
 		}
 	}
@@ -211,7 +212,7 @@ func TestALostNodeDelaysNewKeys(t *testing.T) {
 			t.Parallel()
 			c := newKeyCluster(t.Fatalf, 2)
 			test.status.LostSince = lost.UnixNano()
-			c.must(nodeObservationOp(numberedID(2), test.status, nil))
+			c.Must(nodeObservationOp(clustertest.ID(2), test.status, nil))
 			c.elect()
 			c.hosts[0].next = "next"
 			c.report(0)
@@ -222,7 +223,7 @@ func TestALostNodeDelaysNewKeys(t *testing.T) {
 			if got := c.hosts[0].key == "next"; got != test.want {
 				t.Errorf("the other node has its next key: %v; want %v", got, test.want)
 			}
-			c.must(deleteObject(store.KindNode, 2))
+			c.Must(clustertest.Delete(store.KindNode, 2))
 			c.elect()
 			c.deliver(0)
 			c.heartbeat(0)

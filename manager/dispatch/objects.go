@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/dispatch/encoded"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -132,7 +133,7 @@ func (c *templates) get(k objectKey, svc *modelv1.Service, rev *modelv1.Revision
 	if e, ok := c.encoded[key]; ok && e.template == rev.GetTemplate() && e.name == name && maps.Equal(e.labels, labels) && proto.Equal(e.auth, auth) {
 		return e.message
 	}
-	message := encode(&dispatchv1.Template{
+	message := encoded.Message(&dispatchv1.Template{
 		Service: k.id.Bytes(), Revision: k.number, Template: rev.GetTemplate(),
 		ServiceName: name, ServiceLabels: labels, RegistryAuth: auth, Exclusive: svc.GetSpec().GetExclusive(),
 	})
@@ -151,20 +152,4 @@ func (c *templates) clear() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.encoded, c.bytes = nil, 0
-}
-
-// encode returns a message of the same type that contains m as unknown fields, so that each
-// session only copies the encoding. It returns m if m cannot be encoded: then the stream fails
-// with the same error.
-func encode[M proto.Message](m M) M {
-	encoding, err := proto.Marshal(m)
-	if err != nil {
-		return m
-	}
-	out := m.ProtoReflect().New()
-	out.SetUnknown(encoding)
-	if encoded, ok := out.Interface().(M); ok {
-		return encoded
-	}
-	return m
 }

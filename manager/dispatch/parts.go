@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/parts"
+	"github.com/skep-project/skep/manager/dispatch/netstate"
 	"github.com/skep-project/skep/manager/featurelevel"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
@@ -91,23 +92,7 @@ func addAssignmentItem(a *dispatchv1.Assignments, m proto.Message) {
 		if a.Networks == nil {
 			a.Networks = &dispatchv1.NetworkState{}
 		}
-		addNetworkObject(a.Networks, m)
-	}
-}
-
-// addNetworkObject adds an object to the state.
-func addNetworkObject(n *dispatchv1.NetworkState, m proto.Message) {
-	switch m := m.(type) {
-	case *dispatchv1.DataPath:
-		n.DataPath = m
-	case *dispatchv1.Network:
-		n.Networks = append(n.Networks, m)
-	case *dispatchv1.NetworkPeer:
-		n.Peers = append(n.Peers, m)
-	case *dispatchv1.NetworkService:
-		n.Services = append(n.Services, m)
-	case *dispatchv1.NetworkTask:
-		n.Tasks = append(n.Tasks, m)
+		netstate.Add(a.Networks, m)
 	}
 }
 

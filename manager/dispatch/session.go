@@ -286,15 +286,15 @@ func (s *Server) receiveRequests(ctx context.Context, stream dispatchv1.Dispatch
 func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, x *session, open *dispatchv1.Open, reader <-chan error) error {
 	w := s.watchNode(x.node, x.node)
 	defer func() { w.Close() }()
-	n := s.networks.open(x, open.GetHello().GetFeatureLevel())
-	defer n.close()
+	n := s.networks.Open(x.node, open.GetHello().GetFeatureLevel(), x.wake)
+	defer n.Close()
 	v := &sessionWriter{
 		session: x, networks: n, work: newAssignedWork(x.node, &s.templates, open.GetHello().GetFeatureLevel()), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
 		heldHistory: open.GetHistory(),
 	}
 	list, listed := s.managers.get()
 	complete, allNodes := s.cfg.Store.WatchedIndex(), false
-	resp := v.compose(n.refresh(nil, true), list, nil, true)
+	resp := v.compose(n.Refresh(nil, true), list, nil, true)
 	for {
 		if resp != nil {
 			ended, counted := resp.GetEnd() != nil || resp.GetFarewellCommitted(), resp.GetHeartbeat() != 0
@@ -324,12 +324,12 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 		list, listed = s.managers.get()
 		complete = s.cfg.Store.WatchedIndex() // before the changes are read
 		changes, reset := w.Take()
-		snap := n.refresh(changes, reset)
+		snap := n.Refresh(changes, reset)
 		if !allNodes && isWitness(snap, x.node) { // it needs the certificates of all members
 			w.Close()
 			w, allNodes = s.watchNode(x.node, id.ID{}), true
 			complete, changes, reset = s.cfg.Store.WatchedIndex(), nil, true
-			snap = n.refresh(nil, true)
+			snap = n.Refresh(nil, true)
 		}
 		if reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == logv1.Kind_KIND_NODE }) {
 			s.sessions.recorded(x, snap)

@@ -1,10 +1,11 @@
-package dispatch
+package netstate
 
 import (
 	"testing"
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -14,20 +15,20 @@ import (
 // A stayingCluster has three nodes with a session each, and a task of one service on the first two: 101 and 102. Only the
 // first one has left the network, or the published ports if the service has any.
 type stayingCluster struct {
-	*networkCluster
+	*clustertest.Cluster
 	t        *testing.T
-	networks *networks
+	networks *Networks
 	sessions []testSession
 }
 
 func newStayingCluster(t *testing.T, isolated bool, ports ...uint32) *stayingCluster {
 	t.Helper()
-	c := &stayingCluster{networkCluster: newNetworkCluster(t.Fatalf, 3, 0, 0), t: t}
-	c.must(putNetwork(70, isolated), withPorts(putService(50, "api", 1), ports...), createTask(101, 50, 1, 70), createTask(102, 50, 2, 70))
-	c.networks = &networks{store: c.Store, stay: stayTime}
+	c := &stayingCluster{Cluster: clustertest.New(t.Fatalf, 3, 0, 0), t: t}
+	c.Must(clustertest.PutNetwork(70, isolated), clustertest.WithPorts(clustertest.PutService(50, "api", 1), ports...), clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 50, 2, 70))
+	c.networks = &Networks{store: c.Store, stay: stayTime}
 	for n := range 3 {
-		v := testSession{sentNetworks: c.networks.open(&session{node: numberedID(n + 1), wake: make(chan struct{}, 1)}, 2), agent: receivedNetworks{}}
-		v.agent.receive(t.Fatalf, v.sentNetworks, true)
+		v := testSession{Session: c.networks.Open(clustertest.ID(n+1), 2, make(chan struct{}, 1)), agent: receivedNetworks{}}
+		v.agent.receive(t.Fatalf, v.Session, true)
 		c.sessions = append(c.sessions, v)
 	}
 	c.after(0, report(101, 1, taskstate.Failed))
@@ -38,7 +39,7 @@ func newStayingCluster(t *testing.T, isolated bool, ports ...uint32) *stayingClu
 func (c *stayingCluster) after(d time.Duration, ops ...*logv1.Operation) {
 	c.t.Helper()
 	for _, op := range ops {
-		c.must(op)
+		c.Must(op)
 	}
 	c.networks.mu.Lock()
 	c.networks.update()
@@ -46,7 +47,7 @@ func (c *stayingCluster) after(d time.Duration, ops ...*logv1.Operation) {
 	c.networks.wakeSessions()
 	c.networks.mu.Unlock()
 	for _, v := range c.sessions {
-		v.agent.receive(c.t.Fatalf, v.sentNetworks, false)
+		v.agent.receive(c.t.Fatalf, v.Session, false)
 	}
 }
 
@@ -68,7 +69,7 @@ func (c *stayingCluster) expect(when string, want map[[2]uint32]bool) {
 func (c *stayingCluster) needsNothingElse(when string) {
 	c.t.Helper()
 	for n, v := range c.sessions {
-		if diff := v.agent.differences(neededNetworks(c.Snapshot(), numberedID(n+1))); len(diff) > 0 {
+		if diff := v.agent.differences(neededNetworks(c.Snapshot(), clustertest.ID(n+1))); len(diff) > 0 {
 			c.t.Errorf("%s: node %d: %q", when, n+1, diff)
 		}
 	}
@@ -80,7 +81,7 @@ func TestANodeStaysInANetworkForAMinute(t *testing.T) {
 	c := newStayingCluster(t, false)
 	both := map[[2]uint32]bool{{1, 2}: true, {2, 1}: true}
 	c.expect("after the end of its task", both)
-	if c.sessions[0].agent[keyOfMessage(&dispatchv1.Network{Id: numberedID(70).Bytes()})] == nil {
+	if c.sessions[0].agent[keyOfMessage(&dispatchv1.Network{Id: clustertest.ID(70).Bytes()})] == nil {
 		t.Errorf("after the end of its task the node has %v, want the network, too", c.sessions[0].agent)
 	}
 	c.after(stayTime - time.Second)
@@ -96,7 +97,7 @@ func TestANodeStaysInANetworkForAMinute(t *testing.T) {
 func TestANodeWithAnotherTaskStaysLonger(t *testing.T) {
 	t.Parallel()
 	c := newStayingCluster(t, false)
-	c.after(0, createTask(103, 50, 1, 70))
+	c.after(0, clustertest.CreateTask(103, 50, 1, 70))
 	c.after(stayTime)
 	c.needsNothingElse("with another task")
 	c.expect("with another task", map[[2]uint32]bool{{1, 2}: true, {2, 1}: true})
@@ -120,9 +121,9 @@ func TestANodePassesOnConnectionsToPortsForAMinute(t *testing.T) {
 func TestALostNodeDoesNotStay(t *testing.T) {
 	t.Parallel()
 	for name, ops := range map[string][]*logv1.Operation{
-		"removed": {deleteObject(store.KindTask, 101), deleteObject(store.KindNode, 1)},
+		"removed": {clustertest.Delete(store.KindTask, 101), clustertest.Delete(store.KindNode, 1)},
 		"revoked": {{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
-			Node: numberedID(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, ObservedAddress: "10.9.0.1:3456"}}}}},
+			Node: clustertest.ID(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, ObservedAddress: "10.9.0.1:3456"}}}}},
 	} {
 		c := newStayingCluster(t, false)
 		c.after(0, ops...)
@@ -150,6 +151,6 @@ func TestANodeThatStaysAloneGetsAllForItsNextTask(t *testing.T) {
 	if len(c.sessions[0].agent) != 0 {
 		t.Errorf("the node that stays alone has %v, want nothing", c.sessions[0].agent)
 	}
-	c.after(0, createTask(103, 50, 1, 70))
+	c.after(0, clustertest.CreateTask(103, 50, 1, 70))
 	c.needsNothingElse("after the next task")
 }

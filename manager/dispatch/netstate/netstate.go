@@ -1,4 +1,13 @@
-package dispatch
+// Package netstate prepares the state of container networks that a manager sends to its nodes.
+//
+// The manager runs one Networks, and opens a Session for each session of an agent. For each message it calls Refresh and
+// then Next, which returns what has changed for that node. Package dispatch sends the messages.
+//
+// A node with a task in a network receives the other tasks, services and nodes of this network. Every node receives the
+// services that publish ports, with their tasks.
+//
+// Invariant: the networks that Refresh reads are not older than the tasks of the node in the snapshot that it returns.
+package netstate
 
 import (
 	"cmp"
@@ -24,14 +33,13 @@ const (
 	kindService = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_SERVICE
 )
 
-// networks has the objects that nodes need, in one set for each scope. It reads a record of the
+// Networks has the objects that nodes need, in one set for each scope. It reads a record of the
 // store once after each change, and all sessions of the manager share the result: a session
-// compares the sets of its node with those that it has sent. The zero value with a store is ready
-// to use.
+// compares the sets of its node with those that it has sent.
 //
 // Invariant: the set of a scope has an object exactly while a task, service or node needs it there,
 // and all sets have the same version of an object. A node that has left a network stays for a time.
-type networks struct {
+type Networks struct {
 	store *store.Store
 	stay  time.Duration // see stayTime
 
@@ -41,13 +49,16 @@ type networks struct {
 	sets     map[networkScope]*networkSet
 	objects  map[objectKey]*usedObject
 	nodes    map[id.ID]networkNode // with a number
-	sessions map[*sentNetworks]struct{}
+	sessions map[*Session]struct{}
 	changed  bool // a set has changed since the sessions were woken
 	// changedAt is the time of the newest change in Unix nanoseconds: the log time of the snapshot, or when a node
 	// was removed after its stay.
 	changedAt  int64
 	departures []departure // in the order of their time
 }
+
+// New returns the networks of the state in s.
+func New(s *store.Store) *Networks { return &Networks{store: s, stay: stayTime} }
 
 // A networkNode has the parts of a node's record on which the objects of its tasks depend. It is zero for
 // a node without a number.
@@ -88,8 +99,8 @@ func (u *usedObject) use(s networkScope) int {
 	return slices.IndexFunc(u.uses, func(v networkUse) bool { return v.scope == s })
 }
 
-// run wakes the sessions after each change of their networks, until ctx ends.
-func (n *networks) run(ctx context.Context) error {
+// Run wakes the sessions after each change of their networks, until ctx ends.
+func (n *Networks) Run(ctx context.Context) error {
 	for {
 		n.mu.Lock()
 		n.update()
@@ -112,7 +123,7 @@ func (n *networks) run(ctx context.Context) error {
 
 // update reads all changed records and returns the snapshot that it has read. The caller holds
 // n.mu, as for the methods below.
-func (n *networks) update() *store.Snapshot {
+func (n *Networks) update() *store.Snapshot {
 	first := n.watch == nil
 	if first {
 		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode},
@@ -133,7 +144,7 @@ func (n *networks) update() *store.Snapshot {
 }
 
 // readChanged reads a changed record. The objects of tasks also depend on their nodes and services.
-func (n *networks) readChanged(snap *store.Snapshot, c store.Change) {
+func (n *Networks) readChanged(snap *store.Snapshot, c store.Change) {
 	// A snapshot can be ahead of the watch. Then tasks may have been read with this version of
 	// the record, or with one that this method never sees.
 	seen := c.Index <= n.index
@@ -157,7 +168,7 @@ func (n *networks) readChanged(snap *store.Snapshot, c store.Change) {
 }
 
 // readAll reads everything again, because changes were lost.
-func (n *networks) readAll(snap *store.Snapshot) {
+func (n *Networks) readAll(snap *store.Snapshot) {
 	for k := range n.objects {
 		n.read(snap, k)
 	}
@@ -176,7 +187,7 @@ func (n *networks) readAll(snap *store.Snapshot) {
 }
 
 // readNode reads a node and reports whether the objects of its tasks can have changed with it.
-func (n *networks) readNode(snap *store.Snapshot, node id.ID) bool {
+func (n *Networks) readNode(snap *store.Snapshot, node id.ID) bool {
 	was, now := n.nodes[node], networkNodeOf(snap.Node(node))
 	n.read(snap, peerKey(now.number))
 	if !canPassOn(snap.Node(node)) {
@@ -201,7 +212,7 @@ func (n *networks) readNode(snap *store.Snapshot, node id.ID) bool {
 	return true
 }
 
-func (n *networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) {
+func (n *Networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) {
 	for t := range tasks {
 		if len(t.Attachments) > 0 {
 			n.read(snap, taskKey(t.ID))
@@ -211,7 +222,7 @@ func (n *networks) readTasks(snap *store.Snapshot, tasks iter.Seq[*store.Task]) 
 
 // read reads the record of an object. If its content has changed, it replaces the object in all
 // sets, and counts it as a user of the objects that it needs now.
-func (n *networks) read(snap *store.Snapshot, k objectKey) {
+func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	u, content := n.objects[k], contentOf(snap, k)
 	if proto.Equal(content, u.content()) {
 		return
@@ -236,7 +247,7 @@ func (n *networks) read(snap *store.Snapshot, k objectKey) {
 }
 
 // useAll adds by to the users of an object and of those to which it refers, in each of the scopes.
-func (n *networks) useAll(snap *store.Snapshot, k objectKey, content proto.Message, scopes []networkScope, by int) {
+func (n *Networks) useAll(snap *store.Snapshot, k objectKey, content proto.Message, scopes []networkScope, by int) {
 	for _, s := range scopes {
 		n.use(snap, s, k, by)
 		t, ok := content.(*dispatchv1.NetworkTask)
@@ -253,7 +264,7 @@ func (n *networks) useAll(snap *store.Snapshot, k objectKey, content proto.Messa
 }
 
 // use adds by to the users of an object in a scope.
-func (n *networks) use(snap *store.Snapshot, s networkScope, k objectKey, by int) {
+func (n *Networks) use(snap *store.Snapshot, s networkScope, k objectKey, by int) {
 	u := n.objects[k]
 	unknown := u == nil
 	if unknown {
@@ -275,7 +286,7 @@ func (n *networks) use(snap *store.Snapshot, s networkScope, k objectKey, by int
 }
 
 // release removes an object from the set of the use with the number i.
-func (n *networks) release(k objectKey, u *usedObject, i int) {
+func (n *Networks) release(k objectKey, u *usedObject, i int) {
 	s := u.uses[i].scope
 	u.uses = slices.Delete(u.uses, i, i+1)
 	n.set(s, k, nil)
@@ -285,7 +296,7 @@ func (n *networks) release(k objectKey, u *usedObject, i int) {
 }
 
 // set replaces an object in the set of a scope. Nil removes it.
-func (n *networks) set(s networkScope, k objectKey, o *networkObject) {
+func (n *Networks) set(s networkScope, k objectKey, o *networkObject) {
 	was := n.sets[s]
 	now := was.with(k, o)
 	if now == was {
@@ -298,7 +309,7 @@ func (n *networks) set(s networkScope, k objectKey, o *networkObject) {
 }
 
 // wakeSessions wakes the sessions whose sets have changed since they read them.
-func (n *networks) wakeSessions() {
+func (n *Networks) wakeSessions() {
 	if !n.changed {
 		return
 	}
@@ -306,13 +317,16 @@ func (n *networks) wakeSessions() {
 	for v := range n.sessions {
 		if slices.ContainsFunc(v.current, func(x nodeNetwork) bool { return n.sets[x.scope] != x.set }) {
 			v.changedAt = cmp.Or(v.changedAt, n.changedAt)
-			notify(v.wake)
+			select {
+			case v.wake <- struct{}{}:
+			default: // already woken
+			}
 		}
 	}
 }
 
 // ofNode returns the sets that a node needs.
-func (n *networks) ofNode(number uint32) nodeNetworks {
+func (n *Networks) ofNode(number uint32) nodeNetworks {
 	if number == 0 {
 		return nil
 	}

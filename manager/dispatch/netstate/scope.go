@@ -1,4 +1,4 @@
-package dispatch
+package netstate
 
 import (
 	"google.golang.org/protobuf/proto"

@@ -1,9 +1,10 @@
-package dispatch
+package netstate
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -11,16 +12,16 @@ import (
 
 // hostnameCluster returns a cluster with a starting task that has a host name, and a function that returns the name that
 // another node has received.
-func hostnameCluster(t *testing.T, hostname string) (c *networkCluster, received func() string) {
+func hostnameCluster(t *testing.T, hostname string) (c *clustertest.Cluster, received func() string) {
 	t.Helper()
-	c = newNetworkCluster(t.Fatalf, 2, 2, 1)
+	c = clustertest.New(t.Fatalf, 2, 2, 1)
 	revision := putAliases(50, 1)
 	revision.GetPutRevision().Template.Container = &modelv1.ContainerSpec{Hostname: hostname}
-	c.must(revision, describeHost("dev01"), createTask(101, 50, 1, 70), createTask(102, 51, 2, 70))
-	v, agent := (&networks{store: c.Store}).open(&session{node: numberedID(2), wake: make(chan struct{}, 1)}, 2), receivedNetworks{}
+	c.Must(revision, describeHost("dev01"), clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 51, 2, 70))
+	v, agent := (&Networks{store: c.Store}).Open(clustertest.ID(2), 2, make(chan struct{}, 1)), receivedNetworks{}
 	return c, func() string {
 		agent.receive(t.Fatalf, v, false)
-		task, ok := agent[keyOfMessage(&dispatchv1.NetworkTask{Task: numberedID(101).Bytes()})].(*dispatchv1.NetworkTask)
+		task, ok := agent[keyOfMessage(&dispatchv1.NetworkTask{Task: clustertest.ID(101).Bytes()})].(*dispatchv1.NetworkTask)
 		if !ok {
 			t.Fatalf("host name %q: the other node does not have the task", hostname)
 		}
@@ -29,7 +30,7 @@ func hostnameCluster(t *testing.T, hostname string) (c *networkCluster, received
 }
 
 func describeHost(hostname string) *logv1.Operation {
-	op := seeNode(1, "", "10.9.0.1:3456")
+	op := clustertest.SeeNode(1, "", "10.9.0.1:3456")
 	d := op.GetNodeSeen().GetDescription()
 	d.Hostname, d.Os, d.Architecture = hostname, "linux", "riscv64"
 	return op
@@ -43,7 +44,7 @@ func TestNodesReceiveTheHostNamesOfTasks(t *testing.T) {
 		"node{{.Task.Slot}}":                   "node101",
 		"{{.Service.Name}}-{{.Node.Hostname}}": "service0-dev01",
 		"{{.Node.Platform.Architecture}}":      "riscv64",
-		"{{.Task.ID}}":                         numberedID(101).String(),
+		"{{.Task.ID}}":                         clustertest.ID(101).String(),
 		"{{.Service.Labels.missing}}":          "",
 		`a{{"\xff"}}`:                          "",
 		`{{"."}}`:                              "",
@@ -66,10 +67,10 @@ func TestAHostNameFollowsItsPlaceholders(t *testing.T) {
 		}
 	}
 	check("without the label", "")
-	op := putService(50, "service0", 1)
+	op := clustertest.PutService(50, "service0", 1)
 	op.GetPutService().Spec.Labels = map[string]string{"zone": "east"}
-	c.must(op)
+	c.Must(op)
 	check("with the label", "east-dev01")
-	c.must(describeHost("dev02"))
+	c.Must(describeHost("dev02"))
 	check("the node has another name", "east-dev02")
 }

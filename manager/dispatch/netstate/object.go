@@ -1,4 +1,4 @@
-package dispatch
+package netstate
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/dispatch/encoded"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -78,7 +79,7 @@ func (o *networkObject) message(node nodeNetworks) proto.Message {
 	if o.encoded == nil {
 		o.encoded = make(map[string]proto.Message, 1)
 	}
-	m := encode(content)
+	m := encoded.Message(content)
 	o.encoded[string(has)] = m
 	return m
 }
@@ -96,6 +97,17 @@ func (o *networkObject) restrict(node nodeNetworks) proto.Message {
 		m.Memberships = slices.DeleteFunc(m.Memberships, func(n *modelv1.NetworkMembership) bool { return !node.has(n.GetNetwork(), o.key) })
 	}
 	return m
+}
+
+// An objectKey identifies an object of a NetworkState, as dispatchv1.ObjectRef does.
+type objectKey struct {
+	kind   dispatchv1.ObjectKind
+	id     id.ID
+	number uint64
+}
+
+func (k objectKey) ref() *dispatchv1.ObjectRef {
+	return &dispatchv1.ObjectRef{Kind: k.kind, Id: k.id.Bytes(), Number: k.number}
 }
 
 func taskKey(x id.ID) objectKey       { return objectKey{kind: kindTask, id: x} }

@@ -1,4 +1,4 @@
-package dispatch
+package netstate
 
 import (
 	"slices"
@@ -30,7 +30,7 @@ func canPassOn(n *modelv1.Node) bool {
 // stays reports whether a node that has no task in a scope any more stays there, and remembers when it left. There must
 // be other tasks to which it can pass connections on. The containers of an isolated network only get them through
 // published ports.
-func (n *networks) stays(snap *store.Snapshot, k objectKey, u *networkUse) bool {
+func (n *Networks) stays(snap *store.Snapshot, k objectKey, u *networkUse) bool {
 	s := u.scope
 	if n.stay == 0 || k.kind != kindPeer || s.kind != inNetwork && s.kind != published || !n.sets[s].hasTasks() ||
 		!canPassOn(snap.NodeByNumber(uint32(k.number))) { //nolint:gosec // the number of a node
@@ -43,7 +43,7 @@ func (n *networks) stays(snap *store.Snapshot, k objectKey, u *networkUse) bool 
 
 // endStays removes the nodes whose time is over. It returns the time until it has to be called again, 0 if no node
 // stays.
-func (n *networks) endStays(now time.Time) time.Duration {
+func (n *Networks) endStays(now time.Time) time.Duration {
 	for len(n.departures) > 0 {
 		d := n.departures[0]
 		if left := d.at.Add(n.stay).Sub(now); left > 0 {
@@ -64,7 +64,7 @@ func (n *networks) endStays(now time.Time) time.Duration {
 }
 
 // endStay removes a node at once from everything in which it only stays.
-func (n *networks) endStay(node objectKey) {
+func (n *Networks) endStay(node objectKey) {
 	u := n.objects[node]
 	if u == nil {
 		return

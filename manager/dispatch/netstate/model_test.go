@@ -1,131 +1,33 @@
-package dispatch
+package netstate
 
 import (
 	"fmt"
 	"net"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/dispatch/clustertest"
 	"github.com/skep-project/skep/manager/store"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// networkCluster is a store with networks. Its nodes are numberedID(1) and so on, its services
-// numberedID(50), and its networks numberedID(70).
-type networkCluster struct {
-	*store.Store
-	fail func(format string, args ...any)
-	// published is called when a snapshot is public but no watch has its changes. May be nil.
-	published func()
-}
-
-func (c *networkCluster) Published(_, _ *store.Snapshot, _ []store.Change) {
-	if c.published != nil {
-		c.published()
-	}
-}
-
-func (c *networkCluster) Restored(*store.Snapshot) {}
-
-func newNetworkCluster(fail func(string, ...any), nodes, services, nets int) *networkCluster {
-	c := &networkCluster{Store: store.New(), fail: fail}
-	c.Observe(c)
-	c.must(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: numberedID(900).Bytes(), History: numberedID(901).Bytes(), Spec: &modelv1.ClusterSpec{}}}})
-	for n := range nodes {
-		c.must(putNode(n+1), seeNode(n+1, "", fmt.Sprintf("10.9.0.%d:3456", n+1)), &logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{
-			Node: numberedID(n + 1).Bytes(), Number: uint32(n + 1)}}})
-	}
-	for n := range nets {
-		c.must(putNetwork(70+n, false))
-	}
-	for n := range services {
-		c.must(putService(50+n, fmt.Sprint("service", n), 1))
-	}
-	return c
-}
-
-// apply applies operations and reports whether the store has accepted them.
-func (c *networkCluster) apply(ops ...*logv1.Operation) bool {
-	return c.ApplyProto(c.Snapshot().Index()+1, 1, []*logv1.Transaction{{Units: []*logv1.Unit{{Operations: ops}}}})[0] == nil
-}
-
-func (c *networkCluster) must(ops ...*logv1.Operation) {
-	if !c.apply(ops...) {
-		c.fail("the store refuses %v", ops)
-	}
-}
-
-// putNetwork returns an operation that creates a network, or changes its subnets. Those with odd numbers have IPv6.
-func putNetwork(network int, isolated bool) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{
-		Id: numberedID(network).Bytes(), Spec: &modelv1.NetworkSpec{Name: fmt.Sprint("net", network-70), Isolated: isolated, Ipv6: network%2 == 1}, Subnets: []string{fmt.Sprintf("10.%d.0.0/16", network-69)}}}}
-}
-
-func putNode(node int) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: numberedID(node).Bytes(), Spec: &modelv1.NodeSpec{}}}}
-}
-
-// seeNode returns an operation that changes the addresses and the WireGuard key of a node.
-func seeNode(node int, described, observed string) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
-		Node: numberedID(node).Bytes(), Description: &modelv1.NodeDescription{Address: described, WireguardKey: []byte("key of " + described)}, Status: &modelv1.NodeStatus{ObservedAddress: observed}}}}
-}
-
-func putService(service int, name string, target uint64, addresses ...*modelv1.Attachment) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{
-		Id: numberedID(service).Bytes(), Spec: &modelv1.ServiceSpec{Name: name}, Current: 1, Target: target, VirtualAddresses: addresses}}}
-}
-
-// withPorts adds ports to a putService operation.
-func withPorts(op *logv1.Operation, ports ...uint32) *logv1.Operation {
-	op.GetPutService().Spec.Ports = publishedPorts(ports...)
-	return op
-}
-
-func publishedPorts(ports ...uint32) (out []*modelv1.PublishedPort) {
-	for _, p := range ports {
-		out = append(out, &modelv1.PublishedPort{Published: p, Target: 80})
-	}
-	return out
-}
-
 func putAliases(service int, revision uint64, memberships ...*modelv1.NetworkMembership) *logv1.Operation {
 	return &logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{
-		Service: numberedID(service).Bytes(), Number: revision, Template: &modelv1.TaskTemplate{Networks: memberships}}}}
-}
-
-// attachment returns the address of the host with the given number in a network.
-func attachment(network, host int) *modelv1.Attachment {
-	return &modelv1.Attachment{Network: numberedID(network).Bytes(), Address: []byte{10, byte(network - 69), byte(host >> 8), byte(host)}}
-}
-
-// createTask returns an operation that creates a task with an address in each of the networks.
-func createTask(task, service, node int, nets ...int) *logv1.Operation {
-	t := &modelv1.Task{
-		Id: numberedID(task).Bytes(), Service: numberedID(service).Bytes(), Node: numberedID(node).Bytes(), Slot: uint64(task), Revision: 1,
-		Desired: taskstate.Running,
-	}
-	for _, n := range nets {
-		t.Attachments = append(t.Attachments, attachment(n, task))
-	}
-	return &logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: t}}
+		Service: clustertest.ID(service).Bytes(), Number: revision, Template: &modelv1.TaskTemplate{Networks: memberships}}}}
 }
 
 func report(task, node int, state modelv1.TaskState) *logv1.Operation {
 	return &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
-		Task: numberedID(task).Bytes(), Node: numberedID(node).Bytes(), Status: &modelv1.TaskStatus{State: state}}}}
+		Task: clustertest.ID(task).Bytes(), Node: clustertest.ID(node).Bytes(), Status: &modelv1.TaskStatus{State: state}}}}
 }
 
 func stopTask(task int) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: numberedID(task).Bytes(), Desired: taskstate.Shutdown}}}
-}
-
-func deleteObject(kind logv1.Kind, n int) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: kind, Key: numberedID(n).Bytes()}}}
+	return &logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: clustertest.ID(task).Bytes(), Desired: taskstate.Shutdown}}}
 }
 
 // receivedNetworks is the network state that an agent has merged from a session's messages, by
@@ -133,9 +35,9 @@ func deleteObject(kind logv1.Kind, n int) *logv1.Operation {
 type receivedNetworks map[string]proto.Message
 
 // receive merges the next message of a session and returns the number of objects in it.
-func (r receivedNetworks) receive(fail func(string, ...any), v *sentNetworks, whole bool) int {
-	snap := v.refresh(nil, whole)
-	state, drop := v.next(snap, whole)
+func (r receivedNetworks) receive(fail func(string, ...any), v *Session, whole bool) int {
+	snap := v.Refresh(nil, whole)
+	state, drop := v.Next(snap, whole)
 	if whole {
 		clear(r)
 	}
@@ -144,7 +46,10 @@ func (r receivedNetworks) receive(fail func(string, ...any), v *sentNetworks, wh
 	if err != nil || proto.Unmarshal(text, decoded) != nil {
 		fail("a state cannot be encoded: %v", err)
 	}
-	items := assignmentItems(&dispatchv1.Assignments{Networks: decoded})
+	items := slices.Concat(messages(decoded.GetNetworks()), messages(decoded.GetPeers()), messages(decoded.GetServices()), messages(decoded.GetTasks()))
+	if path := decoded.GetDataPath(); path != nil {
+		items = append(items, path)
+	}
 	for _, m := range items {
 		if proto.Equal(r[keyOfMessage(m)], m) {
 			fail("an object is sent again without a change: %v", m)
@@ -162,6 +67,13 @@ func (r receivedNetworks) receive(fail func(string, ...any), v *sentNetworks, wh
 		clear(r)
 	}
 	return len(items) + len(drop)
+}
+
+func messages[M proto.Message](all []M) (out []proto.Message) {
+	for _, m := range all {
+		out = append(out, m)
+	}
+	return out
 }
 
 func keyOfMessage(m proto.Message) string {
@@ -298,7 +210,7 @@ func drawChange(draw func(what string, from, to int) int, nodes, services, nets 
 		if second := 70 + draw("second network", 0, nets-1); second != network {
 			in = append(in, second)
 		}
-		op := createTask(task, service, node, in...)
+		op := clustertest.CreateTask(task, service, node, in...)
 		op.GetCreateTask().Revision = uint64(draw("revision", 3, 4)) // 1 and 2 can be missing
 		return op
 	case 3, 4:
@@ -308,33 +220,33 @@ func drawChange(draw func(what string, from, to int) int, nodes, services, nets 
 	case 6:
 		return stopTask(task)
 	case 7:
-		return deleteObject(store.KindTask, task)
+		return clustertest.Delete(store.KindTask, task)
 	case 8:
-		op := seeNode(node, address(), address()+":3456")
+		op := clustertest.SeeNode(node, address(), address()+":3456")
 		op.GetNodeSeen().Status.Farewell = []modelv1.Farewell{0, 0, modelv1.Farewell_FAREWELL_HOST_DOWN}[draw("farewell", 0, 2)]
 		return op
 	case 9: // the last node has no number at first
-		return &logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: numberedID(node).Bytes(), Number: uint32(node)}}}
+		return &logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: clustertest.ID(node).Bytes(), Number: uint32(node)}}}
 	case 10, 11:
-		op := putService(service, fmt.Sprint("name", draw("name", 0, 2)), uint64(draw("target", 1, 2)), attachment(network, 200+service))
+		op := clustertest.PutService(service, fmt.Sprint("name", draw("name", 0, 2)), uint64(draw("target", 1, 2)), clustertest.Attachment(network, 200+service))
 		op.GetPutService().Removing = draw("removing", 0, 4) == 0
-		return withPorts(op, []uint32{8080, 8081}[:draw("ports", 0, 2)]...)
+		return clustertest.WithPorts(op, []uint32{8080, 8081}[:draw("ports", 0, 2)]...)
 	case 12:
 		return putAliases(service, uint64(draw("revision", 1, 2)), &modelv1.NetworkMembership{
-			Network: numberedID(network).Bytes(), Aliases: []string{fmt.Sprint("alias", draw("alias", 0, 2))}})
+			Network: clustertest.ID(network).Bytes(), Aliases: []string{fmt.Sprint("alias", draw("alias", 0, 2))}})
 	case 13:
-		return deleteObject(store.KindNode, node)
+		return clustertest.Delete(store.KindNode, node)
 	case 14:
-		return putNode(node)
+		return clustertest.PutNode(node)
 	case 15:
-		return deleteObject(store.KindService, service)
+		return clustertest.Delete(store.KindService, service)
 	case 16:
-		op := putNetwork(network, network == 70+nets-1)
+		op := clustertest.PutNetwork(network, network == 70+nets-1)
 		op.GetPutNetwork().Subnets = append(op.GetPutNetwork().Subnets, fmt.Sprintf("10.%d.0.0/16", network))
 		return op
 	}
 	return &logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: numberedID(900).Bytes(), History: numberedID(901).Bytes(),
+		Id: clustertest.ID(900).Bytes(), History: clustertest.ID(901).Bytes(),
 		Spec: &modelv1.ClusterSpec{Networks: &modelv1.NetworkSettings{
 			DataPathPort: uint32(draw("port", 0, 2)), DataPathMtu: uint32(draw("MTU", 0, 1)), Encryption: modelv1.DataPathEncryption(draw("encryption", 0, 2))}}}}}
 }

@@ -1,4 +1,4 @@
-package dispatch
+package netstate
 
 import (
 	"cmp"
@@ -50,14 +50,14 @@ func (n nodeNetworks) find(k objectKey) *networkObject {
 	return nil
 }
 
-// sentNetworks has the network state that one session has sent.
-type sentNetworks struct {
-	networks *networks
+// A Session has the network state that one session has sent.
+type Session struct {
+	networks *Networks
 	node     id.ID
-	accepted bool          // by the agent
-	wake     chan struct{} // of the session
+	accepted bool            // by the agent
+	wake     chan<- struct{} // of the session
 
-	// current has the sets that refresh has read. Only the session's goroutine writes it,
+	// current has the sets that Refresh has read. Only the session's goroutine writes it,
 	// and it holds networks.mu to do so.
 	current nodeNetworks
 	number  uint32 // of the node; a removed node keeps its last one
@@ -69,29 +69,31 @@ type sentNetworks struct {
 	unsentAt int64 // the same for the first change after sent
 }
 
-// open returns the state of a new session. The caller must close it.
-func (n *networks) open(x *session, agentLevel uint32) *sentNetworks {
-	v := &sentNetworks{networks: n, node: x.node, accepted: agentLevel >= featurelevel.Second, wake: x.wake}
+// Open returns the state of a new session of a node, whose agent has a feature level. Networks sends to wake, without
+// waiting, when the session has changes. The caller must close the result.
+func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Session {
+	s := &Session{networks: n, node: node, accepted: agentLevel >= featurelevel.Second, wake: wake}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.sessions == nil {
-		n.sessions = make(map[*sentNetworks]struct{})
+		n.sessions = make(map[*Session]struct{})
 	}
-	n.sessions[v] = struct{}{}
-	return v
+	n.sessions[s] = struct{}{}
+	return s
 }
 
-func (v *sentNetworks) close() {
-	v.networks.mu.Lock()
-	defer v.networks.mu.Unlock()
-	delete(v.networks.sessions, v)
+// Close ends the session.
+func (s *Session) Close() {
+	s.networks.mu.Lock()
+	defer s.networks.mu.Unlock()
+	delete(s.networks.sessions, s)
 }
 
-// refresh reads the node's networks and returns the snapshot from which it has read them. changes
+// Refresh reads the node's networks and returns the snapshot from which it has read them. changes
 // are those that the session has taken from its watch. With whole, the session sends all tasks.
-func (v *sentNetworks) refresh(changes []store.Change, whole bool) *store.Snapshot {
-	n := v.networks
-	if !v.accepted {
+func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
+	n := s.networks
+	if !s.accepted {
 		return n.store.Snapshot()
 	}
 	n.mu.Lock()
@@ -100,7 +102,7 @@ func (v *sentNetworks) refresh(changes []store.Change, whole bool) *store.Snapsh
 	// A snapshot can be ahead of the watches for a moment. The tasks of the next message must
 	// not be ahead of their networks.
 	if whole {
-		for t := range snap.TasksByNode(v.node) {
+		for t := range snap.TasksByNode(s.node) {
 			n.read(snap, taskKey(t.ID))
 		}
 	}
@@ -109,36 +111,36 @@ func (v *sentNetworks) refresh(changes []store.Change, whole bool) *store.Snapsh
 			n.read(snap, taskKey(c.ID()))
 		}
 	}
-	number := snap.Node(v.node).GetNumber()
+	number := snap.Node(s.node).GetNumber()
 	current := n.ofNode(number)
-	if v.changedAt == 0 && !slices.Equal(v.current, current) { // this session reads the change first
-		v.changedAt = n.changedAt
+	if s.changedAt == 0 && !slices.Equal(s.current, current) { // this session reads the change first
+		s.changedAt = n.changedAt
 	}
-	v.unsentAt, v.changedAt = cmp.Or(v.unsentAt, v.changedAt), 0
-	v.current, v.number = current, cmp.Or(number, v.number)
+	s.unsentAt, s.changedAt = cmp.Or(s.unsentAt, s.changedAt), 0
+	s.current, s.number = current, cmp.Or(number, s.number)
 	n.wakeSessions()
 	return snap
 }
 
-// next returns the changes of the networks that refresh has read since the last call, or with
+// Next returns the changes of the networks that Refresh has read since the last call, or with
 // whole their complete state. state is nil if it would be empty.
-func (v *sentNetworks) next(snap *store.Snapshot, whole bool) (state *dispatchv1.NetworkState, drop []*dispatchv1.ObjectRef) {
-	changedAt := v.unsentAt
-	v.unsentAt = 0
+func (s *Session) Next(snap *store.Snapshot, whole bool) (state *dispatchv1.NetworkState, drop []*dispatchv1.ObjectRef) {
+	changedAt := s.unsentAt
+	s.unsentAt = 0
 	if whole { // the agent may have most of it already
-		v.sent, v.dataPath, changedAt = nil, nil, 0
+		s.sent, s.dataPath, changedAt = nil, nil, 0
 	}
-	put, drop := compareNetworks(v.sent, v.current, peerKey(v.number))
-	v.sent = v.current
-	if path := v.currentDataPath(snap); !proto.Equal(path, v.dataPath) {
-		if v.dataPath = path; path != nil {
+	put, drop := compareNetworks(s.sent, s.current, peerKey(s.number))
+	s.sent = s.current
+	if path := s.currentDataPath(snap); !proto.Equal(path, s.dataPath) {
+		if s.dataPath = path; path != nil {
 			put = append(put, path)
 		}
 	}
 	if len(put) > 0 {
 		state = &dispatchv1.NetworkState{ChangedAt: changedAt}
 		for _, m := range put {
-			addNetworkObject(state, m)
+			Add(state, m)
 		}
 	}
 	return state, drop
@@ -146,13 +148,13 @@ func (v *sentNetworks) next(snap *store.Snapshot, whole bool) (state *dispatchv1
 
 // currentDataPath returns the settings for the packets of the node, or nil if it needs no objects. The agent drops them
 // with its last object, and never has the node itself as a peer.
-func (v *sentNetworks) currentDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
-	if !slices.ContainsFunc(v.current, func(x nodeNetwork) bool { return x.set.hasOther(peerKey(v.number)) }) {
+func (s *Session) currentDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
+	if !slices.ContainsFunc(s.current, func(x nodeNetwork) bool { return x.set.hasOther(peerKey(s.number)) }) {
 		return nil
 	}
 	settings := snap.Cluster().GetSpec().GetNetworks()
 	encryption := cmp.Or(settings.GetEncryption(), modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD)
-	return &dispatchv1.DataPath{Number: v.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu()}
+	return &dispatchv1.DataPath{Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu()}
 }
 
 // compareNetworks returns what a node needs if its sets change from was to is: the new and
@@ -192,4 +194,20 @@ func compareNetworks(was, is nodeNetworks, own objectKey) (put []proto.Message, 
 		}
 	}
 	return put, drop
+}
+
+// Add appends an object to a state, or sets its data path.
+func Add(n *dispatchv1.NetworkState, m proto.Message) {
+	switch m := m.(type) {
+	case *dispatchv1.DataPath:
+		n.DataPath = m
+	case *dispatchv1.Network:
+		n.Networks = append(n.Networks, m)
+	case *dispatchv1.NetworkPeer:
+		n.Peers = append(n.Peers, m)
+	case *dispatchv1.NetworkService:
+		n.Services = append(n.Services, m)
+	case *dispatchv1.NetworkTask:
+		n.Tasks = append(n.Tasks, m)
+	}
 }
