@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -231,7 +230,7 @@ func (x *serviceHistory) service(name string) *controlv1.ServiceView {
 	x.c.t.Helper()
 	ctx, stop := x.c.within(10 * time.Second)
 	defer stop()
-	resp, err := x.ms[0].control().GetService(rpc.Stale(ctx), &controlv1.GetServiceRequest{Ref: name})
+	resp, err := x.ms[0].control().GetService(ctx, &controlv1.GetServiceRequest{Ref: name})
 	if err != nil {
 		x.c.t.Fatal(err)
 	}
@@ -242,7 +241,7 @@ func (x *serviceHistory) rotation(secret string) *modelv1.FileRotation {
 	x.c.t.Helper()
 	ctx, stop := x.c.within(10 * time.Second)
 	defer stop()
-	resp, err := x.ms[0].control().GetSecret(rpc.Stale(ctx), &controlv1.GetSecretRequest{Ref: secret})
+	resp, err := x.ms[0].control().GetSecret(ctx, &controlv1.GetSecretRequest{Ref: secret})
 	if err != nil {
 		x.c.t.Fatal(err)
 	}
