@@ -69,7 +69,7 @@ func formatRecords(t *testing.T, lines [][]byte) string {
 
 // readAuditMessages returns all messages of one call of ReadAudit.
 func (w *world) readAuditMessages(q *controlv1.ReadAuditRequest) (out []*controlv1.ReadAuditResponse, err error) {
-	a := &auditStream{ctx: w.ctx(), got: make(chan *controlv1.ReadAuditResponse, 1000)}
+	a := &auditStream{ctx: w.Ctx(), got: make(chan *controlv1.ReadAuditResponse, 1000)}
 	err = w.ReadAudit(q, a)
 	close(a.got)
 	for m := range a.got {
@@ -95,8 +95,8 @@ func (w *world) readAuditRecords(q *controlv1.ReadAuditRequest) string {
 func newAuditWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 2)
-	w.cfg.DB.Attribute(auditor.InitiatorOf)
-	w.create(web())
+	w.DB.Attribute(auditor.InitiatorOf)
+	w.Create(web())
 	as := func(user, method string) context.Context {
 		return rpc.WithCaller(w.Context(), rpc.Caller{Kind: rpc.User, User: user, UserIdentity: ca.UserIdentity{User: num(99)}, Method: "/skep.control.v1.Control/" + method})
 	}
@@ -117,7 +117,7 @@ func (w *world) recordAuditEvents(v ...*logv1.AuditEvent) {
 	if err != nil {
 		w.Fatal(err)
 	}
-	if _, err := w.log.Propose(w.Context(), b); err != nil {
+	if _, err := w.Raft.Propose(w.Context(), b); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -192,7 +192,7 @@ func TestReadAuditSplitsALongTrail(t *testing.T) {
 func TestReadAuditFollowsNewRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newAuditWorld(t)
-		ctx, stop := context.WithCancel(w.ctx())
+		ctx, stop := context.WithCancel(w.Ctx())
 		a := &auditStream{ctx: ctx, got: make(chan *controlv1.ReadAuditResponse)}
 		done := make(chan error, 1)
 		go func() {
@@ -201,7 +201,7 @@ func TestReadAuditFollowsNewRecords(t *testing.T) {
 		if m := <-a.got; len(m.GetLines()) != 1 || m.GetAt() != 5 {
 			t.Errorf("first message: got %s at %d, want one record at 5", formatRecords(t, m.GetLines()), m.GetAt())
 		}
-		w.create(web()) // without a caller's request, so without a record
+		w.Create(web()) // without a caller's request, so without a record
 		for i := range 3 {
 			w.recordAuditEvents(&logv1.AuditEvent{Deed: &logv1.Initiator{Who: "anyone", Did: fmt.Sprint("X", i)}, Code: "no", Count: 1})
 			if m := <-a.got; formatRecords(t, m.GetLines()) != fmt.Sprintf("anyone X%d refused", i) {
@@ -209,13 +209,13 @@ func TestReadAuditFollowsNewRecords(t *testing.T) {
 			}
 		}
 		noQuorum := rpc.RefuseNoLeader(nil, 2, 1)
-		w.contactErr.Store(&noQuorum)
+		w.Group.ContactErr.Store(&noQuorum)
 		if err := <-done; !errdefs.IsUnavailable(err) {
 			t.Errorf("without contact to the quorum: got error %v, want Unavailable", err)
 		}
 		stop()
-		w.contactErr.Store(nil)
-		a.ctx = w.ctx()
+		w.Group.ContactErr.Store(nil)
+		a.ctx = w.Ctx()
 		go func() {
 			done <- w.ReadAudit(&controlv1.ReadAuditRequest{Follow: true, After: 9, Until: time.Now().Add(5 * time.Second).UnixNano()}, a)
 		}()
@@ -244,7 +244,7 @@ func (w *world) realRoot() []byte {
 	}
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.History, c.Root = num(201).Bytes(), &modelv1.RootCA{Certificates: [][]byte{der}, Key: pkcs8}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	return der
 }
 
@@ -252,9 +252,9 @@ func TestAnExportVerifies(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	der := w.realRoot()
-	w.cfg.DB.Attribute(auditor.InitiatorOf)
+	w.DB.Attribute(auditor.InitiatorOf)
 	for range 300 {
-		w.create(&controlv1.CreateServiceRequest{RequestId: newRequestID(), Spec: &modelv1.ServiceSpec{}, Template: web().GetTemplate()})
+		w.Create(&controlv1.CreateServiceRequest{RequestId: newRequestID(), Spec: &modelv1.ServiceSpec{}, Template: web().GetTemplate()})
 	}
 	all, err := w.readAuditMessages(&controlv1.ReadAuditRequest{Export: true})
 	if err != nil {
@@ -284,17 +284,17 @@ func TestAnExportVerifies(t *testing.T) {
 func TestAuditRecordsContainNoSecrets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.cfg.DB.Attribute(auditor.InitiatorOf)
+	w.DB.Attribute(auditor.InitiatorOf)
 	v := web()
 	v.Template.Container.Env = []string{"PASSWORD=hunter2"}
 	v.RegistryAuth = &modelv1.RegistryAuth{Registry: "docker.io", Username: "robot", Password: []byte("hunter2")}
-	w.create(v)
+	w.Create(v)
 	secret := []byte("hunter2 is 16 by")
 	hash := sha256.Sum256(secret)
-	if _, err := w.CreateToken(w.ctx(), &controlv1.CreateTokenRequest{RequestId: newRequestID(), SecretHash: hash[:], Role: worker}); err != nil {
+	if _, err := w.CreateToken(w.Ctx(), &controlv1.CreateTokenRequest{RequestId: newRequestID(), SecretHash: hash[:], Role: worker}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.RotateJoinToken(w.ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker}); err != nil {
+	if _, err := w.RotateJoinToken(w.Ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker}); err != nil {
 		t.Fatal(err)
 	}
 	c := w.snapshot().Cluster()

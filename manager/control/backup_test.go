@@ -16,7 +16,7 @@ import (
 
 func (w *world) scheduleBackups(every time.Duration, recipients ...string) error {
 	spec := &modelv1.ClusterSpec{Backup: &modelv1.BackupSchedule{Every: int64(every), Recipients: recipients}}
-	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
+	_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
 	return err
 }
 
@@ -29,12 +29,12 @@ func TestAScheduleForBackupsIsCheckedBeforeItIsStored(t *testing.T) {
 		}
 		return nil
 	}
-	w.raiseToLevelTwo()
-	w.wantRefusal(w.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "feature level 3", "--feature-level")
+	w.RaiseToLevelTwo()
+	w.WantRefusal(w.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "feature level 3", "--feature-level")
 	w.raiseTo(3)
-	w.wantRefusal(w.scheduleBackups(time.Minute, "age1good"), errdefs.IsInvalidArgument, "backup interval 1m0s", "")
-	w.wantRefusal(w.scheduleBackups(time.Hour), errdefs.IsInvalidArgument, "at least one key", "")
-	w.wantRefusal(w.scheduleBackups(time.Hour, "age1bad"), errdefs.IsInvalidArgument, "malformed", "")
+	w.WantRefusal(w.scheduleBackups(time.Minute, "age1good"), errdefs.IsInvalidArgument, "backup interval 1m0s", "")
+	w.WantRefusal(w.scheduleBackups(time.Hour), errdefs.IsInvalidArgument, "at least one key", "")
+	w.WantRefusal(w.scheduleBackups(time.Hour, "age1bad"), errdefs.IsInvalidArgument, "malformed", "")
 	for _, private := range []string{"AGE-SECRET-KEY-1PLANTED", "age1good\n# AGE-SECRET-KEY-1PLANTED"} {
 		if err := w.scheduleBackups(time.Hour, private); err == nil || strings.Contains(err.Error(), "PLANTED") {
 			t.Errorf("a private key as recipient: %v, want an error without the key", err)
@@ -45,7 +45,7 @@ func TestAScheduleForBackupsIsCheckedBeforeItIsStored(t *testing.T) {
 	}
 	fips := newWorldWith(t, 1, true)
 	fips.raiseTo(3)
-	fips.wantRefusal(fips.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "FIPS 140-3", "--passphrase-file")
+	fips.WantRefusal(fips.scheduleBackups(time.Hour, "age1good"), errdefs.IsFailedPrecondition, "FIPS 140-3", "--passphrase-file")
 }
 
 func TestOnlyAChangedScheduleMakesABackupDue(t *testing.T) {
@@ -57,7 +57,7 @@ func TestOnlyAChangedScheduleMakesABackupDue(t *testing.T) {
 	}
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.Backups = &modelv1.BackupStatus{ScheduledAt: 1, SavedAt: 2, SavedBy: "dev01", Failures: 3, FailedAt: 4, Failure: "full"}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: proto.CloneOf(c)}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: proto.CloneOf(c)}})
 	if err := w.scheduleBackups(time.Hour, "age1a"); err != nil || !proto.Equal(w.snapshot().Cluster().GetBackups(), c.GetBackups()) {
 		t.Errorf("the same schedule: %v, %v; want the status unchanged", err, w.snapshot().Cluster().GetBackups())
 	}

@@ -20,15 +20,15 @@ func (w *world) setAutoBalance(on bool) error {
 	w.Helper()
 	spec := proto.CloneOf(w.snapshot().Cluster().GetSpec())
 	spec.AutoBalance = on
-	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
+	_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
 	return err
 }
 
 func TestAutomaticBalanceNeedsItsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.wantRefusal(w.setAutoBalance(true), errdefs.IsFailedPrecondition, "feature level 2", rpc.FeatureLevelHint)
-	w.raiseToLevelTwo()
+	w.WantRefusal(w.setAutoBalance(true), errdefs.IsFailedPrecondition, "feature level 2", rpc.FeatureLevelHint)
+	w.RaiseToLevelTwo()
 	if err := w.setAutoBalance(true); err != nil {
 		t.Error(err)
 	}
@@ -39,20 +39,20 @@ func runBalancer(t *testing.T, on bool, f func(*testing.T, *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		w.raiseToLevelTwo()
+		w.RaiseToLevelTwo()
 		for n := range byte(3) {
-			w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
-		w.threeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.GetReplicated().Replicas = 6 })
-		w.settle(nil)
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.GetReplicated().Replicas = 6 })
+		w.Settle(nil)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
 		if err := w.setAutoBalance(on); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- KeepBalanced(ctx, w.cfg.DB, slog.New(slog.DiscardHandler)) }()
+		go func() { done <- KeepBalanced(ctx, w.DB, slog.New(slog.DiscardHandler)) }()
 		f(t, w)
 		stop()
 		if err := <-done; err != nil {
@@ -64,8 +64,8 @@ func runBalancer(t *testing.T, on bool, f func(*testing.T, *world)) {
 func (w *world) wantMoves(when string, want int) {
 	w.Helper()
 	synctest.Wait()
-	if got := len(w.view("web").GetService().GetMoves()); got != want {
-		possible, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
+	if got := len(w.View("web").GetService().GetMoves()); got != want {
+		possible, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 		w.Errorf("%s: %d moves, want %d; possible: %v, %v", when, got, want, possible, err)
 	}
 }
@@ -76,13 +76,13 @@ func TestANodeWhereAMovedTaskFailedGetsNoOtherForAnHour(t *testing.T) {
 	runBalancer(t, true, func(t *testing.T, w *world) {
 		time.Sleep(16 * time.Minute)
 		w.wantMoves("in a calm swarm", 1)
-		w.run(time.Minute, func(t *store.Task) string {
+		w.RunFor(time.Minute, func(t *store.Task) string {
 			if t.Node == num(3) {
 				return "task: non-zero exit (1)"
 			}
 			return ""
 		})
-		if u := w.view("web").GetService().GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED {
+		if u := w.View("web").GetService().GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED {
 			t.Errorf("update %v, want that the move has ended", u)
 		}
 		time.Sleep(50 * time.Minute)
@@ -105,14 +105,14 @@ func TestTheLeaderBalancesACalmSwarm(t *testing.T) {
 		{name: "off by default", after: time.Hour},
 		{name: "tasks that have just started stay", on: true, after: 9 * time.Minute},
 		{name: "one task moves", on: true, after: 16 * time.Minute, moves: 1},
-		{name: "a lost node delays the moves", on: true, after: 16 * time.Minute, change: func(w *world) { w.markDown(1, w.snapshot().Now().UnixNano()) }},
+		{name: "a lost node delays the moves", on: true, after: 16 * time.Minute, change: func(w *world) { w.MarkDown(1, w.snapshot().Now().UnixNano()) }},
 		{name: "a node gets no task in the first minutes after it has connected", on: true, after: 12 * time.Minute, change: func(w *world) {
-			w.observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN})
+			w.Observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN})
 			time.Sleep(time.Minute)
-			w.observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+			w.Observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}},
 		{name: "an update delays the moves", on: true, after: 16 * time.Minute, change: func(w *world) {
-			if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+			if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
 				w.Fatal(err)
 			}
 		}},

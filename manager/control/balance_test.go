@@ -17,10 +17,10 @@ import (
 func (w *world) createUneven(req *controlv1.CreateServiceRequest) {
 	w.Helper()
 	req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 3}}
-	service := w.create(req)
-	w.task(21, service, 1, 1, taskstate.Running)
-	w.task(22, service, 2, 1, taskstate.Running)
-	w.task(23, service, 3, 2, taskstate.Running)
+	service := w.Create(req)
+	w.Task(21, service, 1, 1, taskstate.Running)
+	w.Task(22, service, 2, 1, taskstate.Running)
+	w.Task(23, service, 3, 2, taskstate.Running)
 }
 
 // unevenWorld returns a swarm with such a service web.
@@ -34,16 +34,16 @@ func unevenWorld(t *testing.T) *world {
 func TestBalanceServicesStartsTheMovesThatADryRunShows(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	_, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "balancing services needs feature level 2", rpc.FeatureLevelHint)
-	w.raiseToLevelTwo()
+	_, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "balancing services needs feature level 2", rpc.FeatureLevelHint)
+	w.RaiseToLevelTwo()
 
 	before := w.snapshot().Index()
-	shown, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
+	shown, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &controlv1.TaskMoveView{Service: w.view("web").GetService().GetId(), ServiceName: "web", Task: num(22).Bytes(), Slot: 2,
+	want := &controlv1.TaskMoveView{Service: w.View("web").GetService().GetId(), ServiceName: "web", Task: num(22).Bytes(), Slot: 2,
 		From: num(1).Bytes(), FromName: "dev01", FromTasks: 2, To: num(3).Bytes(), ToName: "dev03"}
 	if len(shown.GetMoves()) != 1 || !proto.Equal(shown.GetMoves()[0], want) || shown.GetTasks() != 3 || w.snapshot().Index() != before {
 		t.Errorf("dry run shows %v and wrote %d entries, want the move %v and no entry", shown, w.snapshot().Index()-before, want)
@@ -51,20 +51,20 @@ func TestBalanceServicesStartsTheMovesThatADryRunShows(t *testing.T) {
 
 	req := &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"web", "web"}}
 	for _, attempt := range []string{"first", "repeated"} {
-		started, err := w.BalanceServices(w.ctx(), req)
+		started, err := w.BalanceServices(w.Ctx(), req)
 		if err != nil || len(started.GetMoves()) != 1 || !proto.Equal(started.GetMoves()[0], want) {
 			t.Fatalf("%s request: %v, %v; want the same move", attempt, started, err)
 		}
-		v := w.view("web").GetService()
+		v := w.View("web").GetService()
 		if v.GetMeta().GetVersion() != started.GetVersion() || v.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING || len(v.GetMoves()) != 1 {
 			t.Errorf("%s request: service %v, want version %d with one move", attempt, v, started.GetVersion())
 		}
 	}
-	again, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
+	again, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
 	if err != nil || len(again.GetMoves()) > 0 || len(again.GetSkipped()) != 1 || again.GetSkipped()[0].GetReason() != "it is being updated" {
 		t.Errorf("request during the moves: %v, %v; want that the service is skipped", again, err)
 	}
-	if _, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"db"}}); !errdefs.IsNotFound(err) {
+	if _, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"db"}}); !errdefs.IsNotFound(err) {
 		t.Errorf("unknown service: %v, want NotFound", err)
 	}
 }
@@ -76,12 +76,12 @@ func TestBalanceServicesShowsHowServicesReplaceTheirTasks(t *testing.T) {
 		req := web()
 		req.Spec.Update = &modelv1.UpdateConfig{Parallelism: parallelism, Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
 		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 4}}
-		service := w.create(req)
+		service := w.Create(req)
 		for n := range byte(4) {
-			w.task(21+n, service, uint64(n)+1, 1, taskstate.Running)
+			w.Task(21+n, service, uint64(n)+1, 1, taskstate.Running)
 		}
-		w.raiseToLevelTwo()
-		shown, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
+		w.RaiseToLevelTwo()
+		shown, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 		if err != nil || len(shown.GetMoves()) != 2 {
 			t.Fatalf("dry run: %v, %v; want two moves", shown, err)
 		}
@@ -95,16 +95,16 @@ func TestBalanceServicesShowsHowServicesReplaceTheirTasks(t *testing.T) {
 func TestExclusiveServicesMoveOnlyIfTheyAreNamed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for n := range byte(3) {
-		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}) // with feature level 2
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}) // with feature level 2
 	}
 	w.createUneven(database())
-	resp, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
+	resp, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 	if err != nil || len(resp.GetMoves()) > 0 || len(resp.GetSkipped()) != 1 || resp.GetSkipped()[0].GetReason() != "it is exclusive, and moves only if you name it" {
 		t.Errorf("all services: %v, %v; want no move, and the reason", resp, err)
 	}
-	resp, err = w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"db"}})
+	resp, err = w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"db"}})
 	if err != nil || len(resp.GetMoves()) != 1 || len(resp.GetSkipped()) > 0 {
 		t.Errorf("the named service: %v, %v; want one move", resp, err)
 	}
@@ -113,13 +113,13 @@ func TestExclusiveServicesMoveOnlyIfTheyAreNamed(t *testing.T) {
 func TestBalanceServicesStartsAtMostTheGivenNumberOfMoves(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	w.raiseToLevelTwo()
-	service := idOf(w.view("web").GetService().GetId())
+	w.RaiseToLevelTwo()
+	service := idOf(w.View("web").GetService().GetId())
 	for x := range byte(3) {
-		w.task(31+x, service, uint64(4+x), 1, taskstate.Running)
+		w.Task(31+x, service, uint64(4+x), 1, taskstate.Running)
 	}
-	resp, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), MaxMoves: 1})
-	if err != nil || len(resp.GetMoves()) != 1 || resp.GetRemaining() != 2 || len(w.view("web").GetService().GetMoves()) != 1 {
+	resp, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), MaxMoves: 1})
+	if err != nil || len(resp.GetMoves()) != 1 || resp.GetRemaining() != 2 || len(w.View("web").GetService().GetMoves()) != 1 {
 		t.Errorf("%v, %v; want one move, and 2 that remain", resp, err)
 	}
 }
@@ -127,16 +127,16 @@ func TestBalanceServicesStartsAtMostTheGivenNumberOfMoves(t *testing.T) {
 func TestBalanceServicesReportsTheMovesThatDoNotFit(t *testing.T) {
 	t.Parallel()
 	w := unevenWorld(t)
-	w.raiseToLevelTwo()
-	service := w.view("web").GetService().GetId()
+	w.RaiseToLevelTwo()
+	service := w.View("web").GetService().GetId()
 	resp := &controlv1.BalanceServicesResponse{}
 	for range maxServiceMoves + 7 {
 		resp.Moves = append(resp.Moves, &controlv1.TaskMoveView{Service: service, Task: num(22).Bytes(), To: num(3).Bytes()})
 	}
-	if _, err := w.cfg.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return startMoves(tx, resp) }); err != nil {
+	if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return startMoves(tx, resp) }); err != nil {
 		t.Fatal(err)
 	}
-	if started := len(w.view("web").GetService().GetMoves()); started != maxServiceMoves || len(resp.GetMoves()) != started || resp.GetRemaining() != 7 {
+	if started := len(w.View("web").GetService().GetMoves()); started != maxServiceMoves || len(resp.GetMoves()) != started || resp.GetRemaining() != 7 {
 		t.Errorf("%d moves started, %d in the response, %d remain; want %d, %d and 7", started, len(resp.GetMoves()), resp.GetRemaining(), maxServiceMoves, maxServiceMoves)
 	}
 }

@@ -14,11 +14,11 @@ import (
 // wantLogTimeAhead checks the answers for "ctl info" and "ctl explain".
 func (w *world) wantLogTimeAhead(want time.Duration) {
 	w.Helper()
-	c, err := w.GetCluster(w.ctx(), &controlv1.GetClusterRequest{})
+	c, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
 	if got := time.Duration(c.GetLogTimeAhead()); err != nil || got != want {
 		w.Errorf("GetCluster: log time is %v ahead, error %v; want %v", got, err, want)
 	}
-	e, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "self"})
+	e, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "self"})
 	if got := time.Duration(e.GetLogTimeAhead()); err != nil || got != want {
 		w.Errorf("Explain: log time is %v ahead, error %v; want %v", got, err, want)
 	}
@@ -30,17 +30,17 @@ func TestAnswersShowThatLogTimeIsAheadAndKeepTheAgeOfTasks(t *testing.T) {
 		first := newWorld(t, 1).snapshot().Cluster().GetMeta().GetCreatedAt()
 		time.Sleep(time.Until(time.Unix(0, first))) // the log of each world begins at this time
 		w := newWorld(t, 1)
-		w.oneWeb(nil)
-		w.settle(func(*store.Task) *modelv1.TaskStatus {
+		w.OneWeb(nil)
+		w.Settle(func(*store.Task) *modelv1.TaskStatus {
 			return &modelv1.TaskStatus{State: taskstate.Running, AgentAt: time.Now().UnixNano()}
 		})
-		w.pass(time.Minute)
+		w.Pass(time.Minute)
 		w.wantLogTimeAhead(0)
 
-		w.log.Advance(24 * time.Hour)
-		w.node(2, worker) // an entry with the wrong time
+		w.Raft.Advance(24 * time.Hour)
+		w.Node(2, worker) // an entry with the wrong time
 		w.wantLogTimeAhead(24 * time.Hour)
-		resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{})
+		resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
 		if err != nil || len(resp.GetTasks()) != 1 {
 			t.Fatalf("tasks: %v, error %v; want one", resp, err)
 		}

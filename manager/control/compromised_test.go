@@ -16,56 +16,52 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func (w *world) reportCompromised(ref string, remove bool) (*controlv1.CondemnNodeResponse, error) {
-	return w.CondemnNode(w.ctx(), &controlv1.CondemnNodeRequest{RequestId: newRequestID(), Ref: ref, Remove: remove})
-}
-
 func TestACompromisedManagerIsDemotedAndJoinTokensAreDisabled(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	secret, err := w.CreateToken(w.ctx(), tokenRequest(9))
+	secret, err := w.CreateToken(w.Ctx(), tokenRequest(9))
 	if err != nil {
 		t.Fatal(err)
 	}
 	req := &controlv1.CondemnNodeRequest{RequestId: newRequestID(), Ref: "dev02"}
-	first, err := w.CondemnNode(w.ctx(), req)
+	first, err := w.CondemnNode(w.Ctx(), req)
 	if err != nil || first.GetJoined() || len(first.GetWarnings()) != 1 || !strings.Contains(first.GetWarnings()[0], "two managers") {
 		t.Fatalf("first request: got %v, error %v; want a warning about two managers", first, err)
 	}
-	if again, err := w.CondemnNode(w.ctx(), req); err != nil || again.GetJoined() {
+	if again, err := w.CondemnNode(w.Ctx(), req); err != nil || again.GetJoined() {
 		t.Errorf("retry: got %v, error %v; want the first answer", again, err)
 	}
 	if got := w.snapshot().Node(num(2)).GetSpec().GetRole(); got != worker {
 		t.Errorf("desired role of dev02 = %v, want worker", got)
 	}
-	if other, err := w.reportCompromised("dev02", false); err != nil || !other.GetJoined() {
+	if other, err := w.ReportCompromised("dev02", false); err != nil || !other.GetJoined() {
 		t.Errorf("second request: got %v, error %v; want joined", other, err)
 	}
 	for name, call := range map[string]func() error{
 		"get": func() error {
-			_, err := w.GetJoinToken(w.ctx(), &controlv1.GetJoinTokenRequest{Role: worker})
+			_, err := w.GetJoinToken(w.Ctx(), &controlv1.GetJoinTokenRequest{Role: worker})
 			return err
 		},
 		"rotate": func() error {
-			_, err := w.RotateJoinToken(w.ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker})
+			_, err := w.RotateJoinToken(w.Ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker})
 			return err
 		},
-		"create": func() error { _, err := w.CreateToken(w.ctx(), tokenRequest(8)); return err },
+		"create": func() error { _, err := w.CreateToken(w.Ctx(), tokenRequest(8)); return err },
 	} {
 		if err := call(); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "manager dev02 may be compromised") {
 			t.Errorf("%s a token: got error %v, want FailedPrecondition with the name of the manager", name, err)
 		}
 	}
 	// A change of the settings must not create a token.
-	if _, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{TaskHistory: 9}}); err != nil || len(w.snapshot().Cluster().GetWorkerToken()) > 0 {
+	if _, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{TaskHistory: 9}}); err != nil || len(w.snapshot().Cluster().GetWorkerToken()) > 0 {
 		t.Errorf("a change of the settings created a join token, or failed with %v", err)
 	}
-	_, err = w.UpdateNode(w.ctx(), &controlv1.UpdateNodeRequest{RequestId: newRequestID(), Ref: "dev02", Role: manager.Enum()})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 may be compromised", "ctl swarm ca")
-	_, err = w.AbortRootRotation(w.ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "the rotation of the root CA cannot be aborted: manager dev02 may be compromised", "ctl swarm ca --rotate")
+	_, err = w.UpdateNode(w.Ctx(), &controlv1.UpdateNodeRequest{RequestId: newRequestID(), Ref: "dev02", Role: manager.Enum()})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 may be compromised", "ctl swarm ca")
+	_, err = w.AbortRootRotation(w.Ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the rotation of the root CA cannot be aborted: manager dev02 may be compromised", "ctl swarm ca --rotate")
 	x := idOf(secret.GetToken().GetId())
-	if _, err := w.cfg.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return RevokeToken(tx, x, "because") }); err != nil {
+	if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error { return RevokeToken(tx, x, "because") }); err != nil {
 		t.Fatal(err)
 	}
 	if k := w.snapshot().Token(x); k.GetEndReason() != "because" || k.GetEnd() != modelv1.TokenEnd_TOKEN_END_REVOKED {
@@ -76,31 +72,31 @@ func TestACompromisedManagerIsDemotedAndJoinTokensAreDisabled(t *testing.T) {
 func TestWarningsAndErrorsForCompromisedNodes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.node(4, worker)
-	if r, err := w.reportCompromised("dev04", true); err != nil || len(r.GetWarnings()) != 1 || !strings.Contains(r.GetWarnings()[0], "only if it was a manager before") {
+	w.Node(4, worker)
+	if r, err := w.ReportCompromised("dev04", true); err != nil || len(r.GetWarnings()) != 1 || !strings.Contains(r.GetWarnings()[0], "only if it was a manager before") {
 		t.Errorf("a worker: got %v, error %v; want one warning", r, err)
 	}
-	_, err := w.reportCompromised("dev09", false)
-	w.wantRefusal(err, errdefs.IsNotFound, "dev09", "")
-	_, err = w.CondemnNode(w.ctx(), &controlv1.CondemnNodeRequest{RequestId: newRequestID(), Ref: "dev02", Deadline: int64(time.Second)})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "deadline 1s: want 1m0s", "")
-	w.quorumErr = errors.New("1 of 2 managers is reachable")
-	_, err = w.reportCompromised("dev02", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "loss of quorum: 1 of 2 managers is reachable", "promote another node")
-	w.quorumErr = nil
+	_, err := w.ReportCompromised("dev09", false)
+	w.WantRefusal(err, errdefs.IsNotFound, "dev09", "")
+	_, err = w.CondemnNode(w.Ctx(), &controlv1.CondemnNodeRequest{RequestId: newRequestID(), Ref: "dev02", Deadline: int64(time.Second)})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "deadline 1s: want 1m0s", "")
+	w.Group.QuorumErr = errors.New("1 of 2 managers is reachable")
+	_, err = w.ReportCompromised("dev02", false)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "loss of quorum: 1 of 2 managers is reachable", "promote another node")
+	w.Group.QuorumErr = nil
 	// A second request can remove a node that is already demoted.
 	c := w.snapshot().Cluster()
 	c.Condemnation.Step = modelv1.CondemnationStep_CONDEMNATION_STEP_ROOT
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
-	if r, err := w.reportCompromised("dev04", true); err != nil || !r.GetJoined() || w.snapshot().Node(num(4)) != nil {
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	if r, err := w.ReportCompromised("dev04", true); err != nil || !r.GetJoined() || w.snapshot().Node(num(4)) != nil {
 		t.Errorf("remove a demoted node: got %v, error %v; want it deleted", r, err)
 	}
-	if r, err := w.reportCompromised("dev04", true); err != nil || !r.GetJoined() {
+	if r, err := w.ReportCompromised("dev04", true); err != nil || !r.GetJoined() {
 		t.Errorf("remove a deleted node: got %v, error %v; want joined", r, err)
 	}
 	alone := newWorld(t, 1)
-	_, err = alone.reportCompromised("dev01", false)
-	alone.wantRefusal(err, errdefs.IsFailedPrecondition, "the last manager", "ctl node promote NODE")
+	_, err = alone.ReportCompromised("dev01", false)
+	alone.WantRefusal(err, errdefs.IsFailedPrecondition, "the last manager", "ctl node promote NODE")
 }
 
 // asRotator returns the context of a caller with the role rotator.
@@ -128,7 +124,7 @@ func TestARotatorCanOnlyRotate(t *testing.T) {
 	} {
 		ask.RequestId = newRequestID()
 		_, err := w.RotateRoot(ctx, ask)
-		w.wantRefusal(err, errdefs.IsPermissionDenied, want, "ask an admin")
+		w.WantRefusal(err, errdefs.IsPermissionDenied, want, "ask an admin")
 	}
 	if w.snapshot().Cluster().GetRoot().GetRotation() != nil {
 		t.Fatal("a refused request started a rotation")
@@ -142,7 +138,7 @@ func TestARotatorCanOnlyRotate(t *testing.T) {
 	if got := withoutOverrides(ctx, w.snapshot().Cluster(), ask); got.GetDeadline() != 0 || got.GetOnStraggler() != 0 {
 		t.Errorf("a rotator that joins a rotation: got %v, want no overrides", got)
 	}
-	if got := withoutOverrides(w.ctx(), w.snapshot().Cluster(), ask); got.GetDeadline() == 0 {
+	if got := withoutOverrides(w.Ctx(), w.snapshot().Cluster(), ask); got.GetDeadline() == 0 {
 		t.Errorf("an admin that joins a rotation: got %v, want the deadline kept", got)
 	}
 }

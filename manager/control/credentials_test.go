@@ -38,7 +38,7 @@ func (w *world) private(image, password string) {
 	w.Helper()
 	req := web()
 	req.Template.Container.Image, req.RegistryAuth = image, registryAuth(registryOf(image), password)
-	w.create(req)
+	w.Create(req)
 }
 
 func TestNewRegistryCredentialsCreateNoRevision(t *testing.T) {
@@ -47,10 +47,10 @@ func TestNewRegistryCredentialsCreateNoRevision(t *testing.T) {
 	w.private("r.test/app", "honey")
 	step := func(what string, change func(*controlv1.UpdateServiceRequest), revision uint64, auths string) {
 		t.Helper()
-		if err := w.update("web", change); err != nil {
+		if err := w.Update("web", change); err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
-		if got := w.view("web").GetService().GetTarget(); got != revision {
+		if got := w.View("web").GetService().GetTarget(); got != revision {
 			t.Errorf("%s: revision %d, want %d", what, got, revision)
 		}
 		if got := w.auths("web"); got != auths {
@@ -86,25 +86,25 @@ func (w *world) completeUpdate(t *testing.T) {
 	t.Helper()
 	v := proto.CloneOf(w.snapshot().ServiceByName("web"))
 	v.Current = v.GetTarget()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 }
 
 func TestAnswersContainNoRegistryCredentials(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	w.private("r.test/app", "hunter2")
-	ctx, stop := context.WithCancel(w.ctx())
+	ctx, stop := context.WithCancel(w.Ctx())
 	watch := &stream{ctx: ctx, sent: make(chan *controlv1.WatchServiceResponse)}
 	ended := make(chan error, 1)
 	go func() { ended <- w.WatchService(&controlv1.WatchServiceRequest{Ref: "web"}, watch) }()
 	watched := <-watch.sent
 	stop()
 	<-ended
-	list, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{})
+	list, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, answer := range []proto.Message{w.view("web"), list, watched} {
+	for _, answer := range []proto.Message{w.View("web"), list, watched} {
 		data, err := proto.Marshal(answer)
 		if err != nil || !strings.Contains(string(data), "r.test/app") {
 			t.Errorf("got %v, error %v; want an answer with the image of the service", answer, err)
@@ -129,14 +129,14 @@ func TestInvalidRegistryCredentialsAreRefusedAndNotQuoted(t *testing.T) {
 	} {
 		req := web()
 		req.Template.Container.Image, req.RegistryAuth = "r.test/app", auth
-		_, err := w.CreateService(w.ctx(), req)
-		w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+		_, err := w.CreateService(w.Ctx(), req)
+		w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error %q contains a secret", err)
 		}
 	}
 	w.private("r.test/app", "honey")
-	w.wantRefusal(w.update("web", func(req *controlv1.UpdateServiceRequest) {
+	w.WantRefusal(w.Update("web", func(req *controlv1.UpdateServiceRequest) {
 		req.Template, req.RegistryAuth = nil, registryAuth("elsewhere.test", "wax")
 	}), errdefs.IsInvalidArgument, "the image is in r.test", "")
 	if got := w.auths("web"); got != "r.test=honey" {
@@ -149,8 +149,8 @@ func TestARetryWithRegistryCredentialsIsTheSameRequest(t *testing.T) {
 	w := newWorld(t, 1)
 	req := web()
 	req.Template.Container.Image, req.RegistryAuth = "r.test/app", registryAuth("r.test", "honey")
-	first := w.create(req)
-	if again := w.create(req); again != first || !slices.Equal(w.view("web").GetService().GetId(), first.Bytes()) {
+	first := w.Create(req)
+	if again := w.Create(req); again != first || !slices.Equal(w.View("web").GetService().GetId(), first.Bytes()) {
 		t.Errorf("the retry created service %s, want %s", again, first)
 	}
 }
@@ -183,7 +183,7 @@ func TestAnImageIsResolvedWithTheCredentialsOfItsService(t *testing.T) {
 		{"other.test/r.test/app:2", "web", nil, []string{""}, "refused"},
 	} {
 		sent = nil
-		resp, err := w.ResolveImage(w.ctx(), &controlv1.ResolveImageRequest{Image: tt.image, Service: tt.service, RegistryAuth: tt.auth})
+		resp, err := w.ResolveImage(w.Ctx(), &controlv1.ResolveImageRequest{Image: tt.image, Service: tt.service, RegistryAuth: tt.auth})
 		if !slices.Equal(sent, tt.sent) || !strings.Contains(fmt.Sprint(err), tt.err) || tt.err == "" && resp.GetImage() != tt.image+"@digest" {
 			t.Errorf("%s for service %q: %v, %v with the passwords %q; want the error %q and %q", tt.image, tt.service, resp, err, sent, tt.err, tt.sent)
 		}

@@ -16,19 +16,19 @@ import (
 
 func (w *world) raiseTo(level uint32) {
 	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
 }
 
 func (w *world) setContainerDefaults(n uint32) error {
-	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ContainerDefaults: n}})
+	_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ContainerDefaults: n}})
 	return err
 }
 
 // askForLatestDefaults updates a service as --defaults latest does.
 func (w *world) askForLatestDefaults(ref string) *controlv1.UpdateServiceResponse {
 	w.Helper()
-	v := w.view(ref).GetService()
-	resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+	v := w.View(ref).GetService()
+	resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: ref, Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), LatestDefaults: true,
 	})
 	if err != nil {
@@ -56,7 +56,7 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 	create := func(name string) {
 		req := web()
 		req.Spec.Name = name
-		w.create(req)
+		w.Create(req)
 	}
 	want := func(name string, defaults, level uint32) {
 		t.Helper()
@@ -66,9 +66,9 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 		}
 	}
 	w.raiseTo(featurelevel.Second)
-	w.wantRefusal(w.setContainerDefaults(2), errdefs.IsFailedPrecondition, "container defaults needs feature level 3", rpc.FeatureLevelHint)
+	w.WantRefusal(w.setContainerDefaults(2), errdefs.IsFailedPrecondition, "container defaults needs feature level 3", rpc.FeatureLevelHint)
 	w.raiseTo(featurelevel.Third)
-	w.wantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 3: at most 2", "")
+	w.WantRefusal(w.setContainerDefaults(clusterspec.LatestDefaults+1), errdefs.IsInvalidArgument, "container defaults 3: at most 2", "")
 
 	create("before")
 	if got := w.askForLatestDefaults("before").GetWarnings(); len(got) != 1 || !strings.Contains(got[0], "ctl swarm update --container-defaults latest") {
@@ -98,13 +98,13 @@ func TestNoNewPrivilegesIsStoredFromLevelThree(t *testing.T) {
 	w.raiseTo(featurelevel.Second)
 	req := web()
 	req.Template.Container.NoNewPrivileges = true
-	w.create(req)
+	w.Create(req)
 	forbid := func(revision uint64, stored bool) {
 		t.Helper()
-		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.NoNewPrivileges = true }); err != nil {
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.NoNewPrivileges = true }); err != nil {
 			t.Fatal(err)
 		}
-		if v := w.view("web"); v.GetService().GetTarget() != revision || v.GetTemplate().GetContainer().GetNoNewPrivileges() != stored {
+		if v := w.View("web"); v.GetService().GetTarget() != revision || v.GetTemplate().GetContainer().GetNoNewPrivileges() != stored {
 			t.Errorf("revision %d is %v, want revision %d with no_new_privileges %t", v.GetService().GetTarget(), v.GetTemplate(), revision, stored)
 		}
 	}
@@ -115,7 +115,7 @@ func TestNoNewPrivilegesIsStoredFromLevelThree(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.askForLatestDefaults("web")
-	if got := w.view("web").GetTemplate(); got.GetDefaults() != 2 || !got.GetContainer().GetNoNewPrivileges() {
+	if got := w.View("web").GetTemplate(); got.GetDefaults() != 2 || !got.GetContainer().GetNoNewPrivileges() {
 		t.Errorf("the template is %v, want defaults 2 and still no new privileges", got)
 	}
 }

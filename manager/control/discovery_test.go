@@ -21,14 +21,14 @@ func TestDiscoveryShowsNoSettings(t *testing.T) {
 	req := web()
 	c := req.GetTemplate().GetContainer()
 	c.Labels, c.Env, c.Args = map[string]string{"visible": "yes"}, []string{"KEY=hush"}, []string{"--token=hush"}
-	x := w.create(req)
-	w.task(100, x, 1, 1, taskstate.Running)
-	w.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+	x := w.Create(req)
+	w.Task(100, x, 1, 1, taskstate.Running)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 		Task: num(100).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed, Error: "hush"},
 	}}})
 	n := proto.CloneOf(w.snapshot().Node(num(1)))
 	n.JoinedFrom = "hush"
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
 	for _, tt := range []struct {
 		role modelv1.UserRole
 		sees bool

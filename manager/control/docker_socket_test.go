@@ -21,11 +21,11 @@ func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
 		}
 		req := publishing("proxy")
 		req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: source, Target: "/var/run/docker.sock"}}
-		created, err := w.CreateService(w.ctx(), req)
+		created, err := w.CreateService(w.Ctx(), req)
 		check("create", created.GetWarnings(), err, want)
 		update := func(tpl *modelv1.TaskTemplate) ([]string, error) {
-			v := w.view("proxy").GetService()
-			resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "proxy", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: tpl})
+			v := w.View("proxy").GetService()
+			resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "proxy", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: tpl})
 			return resp.GetWarnings(), err
 		}
 		warnings, err := update(nil)

@@ -24,18 +24,18 @@ func database() *controlv1.CreateServiceRequest {
 
 func (w *world) endLeases(node byte) {
 	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_LeaseEnded{LeaseEnded: &logv1.LeaseEnded{Node: num(node).Bytes()}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_LeaseEnded{LeaseEnded: &logv1.LeaseEnded{Node: num(node).Bytes()}}})
 }
 
 func TestExclusiveServicesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	_, err := w.CreateService(w.ctx(), database())
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "exclusive services need feature level 2, and the swarm is at level 1", "--feature-level latest")
-	_, err = w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(time.Minute)}})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "the exclusive grace period needs feature level 2", "--feature-level latest")
-	w.raiseToLevelTwo()
-	x := w.create(database())
+	_, err := w.CreateService(w.Ctx(), database())
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "exclusive services need feature level 2, and the swarm is at level 1", "--feature-level latest")
+	_, err = w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(time.Minute)}})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the exclusive grace period needs feature level 2", "--feature-level latest")
+	w.RaiseToLevelTwo()
+	x := w.Create(database())
 	if got := w.snapshot().Revision(x, 1).GetFeatureLevel(); got != 2 { // older agents would start its containers without a guard
 		t.Errorf("the revision needs nodes of feature level %d, want 2", got)
 	}
@@ -44,7 +44,7 @@ func TestExclusiveServicesNeedFeatureLevelTwo(t *testing.T) {
 func TestInvalidExclusiveServicesAreRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	const startFirst = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 	for name, tt := range map[string]struct {
 		want   string
@@ -59,21 +59,21 @@ func TestInvalidExclusiveServicesAreRefused(t *testing.T) {
 	} {
 		req := database()
 		tt.change(req.Spec)
-		if _, err := w.CreateService(w.ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
+		if _, err := w.CreateService(w.Ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got error %v, want InvalidArgument with %q", name, err, tt.want)
 		}
 	}
-	w.create(database())
-	err := w.update("db", func(q *controlv1.UpdateServiceRequest) { q.Spec.Exclusive = false })
-	w.wantRefusal(err, errdefs.IsNotImplemented, "remove service db and create it again", "")
+	w.Create(database())
+	err := w.Update("db", func(q *controlv1.UpdateServiceRequest) { q.Spec.Exclusive = false })
+	w.WantRefusal(err, errdefs.IsNotImplemented, "remove service db and create it again", "")
 }
 
 func TestFewManagersCauseAWarning(t *testing.T) {
 	t.Parallel()
 	for managers, want := range map[byte]string{1: "the loss of the only manager stops those of service db", 2: "the loss of one of the two managers", 3: ""} {
 		w := newWorld(t, managers)
-		w.raiseToLevelTwo()
-		resp, err := w.CreateService(w.ctx(), database())
+		w.RaiseToLevelTwo()
+		resp, err := w.CreateService(w.Ctx(), database())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -86,10 +86,10 @@ func TestFewManagersCauseAWarning(t *testing.T) {
 func TestTwoManagersGetTheAdviceToUseAWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.raiseToLevelTwo()
-	w.node(4, worker)
-	w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-	resp, err := w.CreateService(w.ctx(), database())
+	w.RaiseToLevelTwo()
+	w.Node(4, worker)
+	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	resp, err := w.CreateService(w.Ctx(), database())
 	if err != nil || !strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "ctl node promote --witness dev04") {
 		t.Errorf("warnings %q, %v; want the command for a witness", resp.GetWarnings(), err)
 	}
@@ -100,25 +100,25 @@ func TestAHeldSlotShowsWhenItsSuccessorStarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
-		w.raiseToLevelTwo()
-		w.node(4, worker)
-		w.task(50, w.create(database()), 1, 4, taskstate.Running)
-		w.markDown(4, w.snapshot().Now().Add(-13*time.Second-time.Millisecond).UnixNano())
-		resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: []string{"db"}}})
+		w.RaiseToLevelTwo()
+		w.Node(4, worker)
+		w.Task(50, w.Create(database()), 1, 4, taskstate.Running)
+		w.MarkDown(4, w.snapshot().Now().Add(-13*time.Second-time.Millisecond).UnixNano())
+		resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: []string{"db"}}})
 		if err != nil || len(resp.GetTasks()) != 1 {
 			t.Fatal(resp, err)
 		}
 		if got, want := resp.GetTasks()[0].GetTask().GetReason(), "node dev04 is down; db is exclusive: successor in 3 seconds"; got != want {
 			t.Errorf("reason %q, want %q", got, want)
 		}
-		why, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "db"})
+		why, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "db"})
 		if err != nil || !strings.Contains(why.String(), "surely ended, in 3 seconds at the earliest") {
 			t.Errorf("explanation %v, %v; want when the next task starts", why, err)
 		}
-		_, err = w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04", Force: true})
-		w.wantRefusal(err, errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "try again in 3 seconds")
+		_, err = w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04", Force: true})
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "try again in 3 seconds")
 		w.endLeases(4)
-		if resp, err = w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{}); err != nil || resp.GetTasks()[0].GetTask().GetReason() != "" {
+		if resp, err = w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{}); err != nil || resp.GetTasks()[0].GetTask().GetReason() != "" {
 			t.Errorf("after the end of the leases: %v, %v; want no reason", resp, err)
 		}
 	})
@@ -127,16 +127,16 @@ func TestAHeldSlotShowsWhenItsSuccessorStarts(t *testing.T) {
 func TestANodeWithAnExclusiveContainerStays(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
-	w.node(4, worker)
-	w.task(50, w.create(database()), 1, 4, taskstate.Running)
+	w.RaiseToLevelTwo()
+	w.Node(4, worker)
+	w.Task(50, w.Create(database()), 1, 4, taskstate.Running)
 	remove := func() error {
-		_, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04", Force: true})
+		_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04", Force: true})
 		return err
 	}
-	w.wantRefusal(remove(), errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "--availability drain dev04")
-	w.markDown(4, 1)
-	w.wantRefusal(remove(), errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "try again")
+	w.WantRefusal(remove(), errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "--availability drain dev04")
+	w.MarkDown(4, 1)
+	w.WantRefusal(remove(), errdefs.IsFailedPrecondition, "the container of task db.1 may still run there", "try again")
 	w.endLeases(4)
 	if err := remove(); err != nil {
 		t.Errorf("removing the node after its leases have ended: %v", err)
@@ -147,15 +147,15 @@ func TestANodeWithAnExclusiveContainerStays(t *testing.T) {
 func TestTheNameOfAnExclusiveServiceIsFreeAfterItsContainers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
-	x := w.create(database())
-	if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+	w.RaiseToLevelTwo()
+	x := w.Create(database())
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.CreateService(w.ctx(), database())
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "the exclusive service db is being removed", "try again")
-	w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_SERVICE, Key: x.Bytes()}}})
-	if next := w.create(database()); next == x || next == (id.ID{}) {
+	_, err := w.CreateService(w.Ctx(), database())
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "the exclusive service db is being removed", "try again")
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_SERVICE, Key: x.Bytes()}}})
+	if next := w.Create(database()); next == x || next == (id.ID{}) {
 		t.Errorf("the next service has the id %v", next)
 	}
 }
@@ -163,9 +163,9 @@ func TestTheNameOfAnExclusiveServiceIsFreeAfterItsContainers(t *testing.T) {
 func TestTheExclusiveGracePeriodIsLimited(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for grace, valid := range map[time.Duration]bool{time.Millisecond: false, 100 * time.Millisecond: true, time.Hour: true, 2 * time.Hour: false, -1: false} {
-		_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(grace)}})
+		_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(grace)}})
 		if (err == nil) != valid || err != nil && !strings.Contains(err.Error(), "exclusive grace") {
 			t.Errorf("exclusive grace %v: %v, want it to be valid: %t", grace, err, valid)
 		}

@@ -76,7 +76,7 @@ func (n *catNode) Close() { n.closed = true }
 
 // exec runs a program with the requests after the first one.
 func (w *world) exec(start *controlv1.ExecStart, more ...*controlv1.ExecRequest) ([]*controlv1.ExecResponse, error) {
-	c := &execClient{ctx: w.ctx(), requests: make(chan *controlv1.ExecRequest, 10)}
+	c := &execClient{ctx: w.Ctx(), requests: make(chan *controlv1.ExecRequest, 10)}
 	for _, m := range append([]*controlv1.ExecRequest{{Start: start}}, more...) {
 		c.requests <- m
 	}
@@ -88,9 +88,9 @@ func (w *world) exec(start *controlv1.ExecStart, more ...*controlv1.ExecRequest)
 func TestExecConnectsTheClientWithTheNodeOfTheTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
-	service := w.create(web())
-	w.task(21, service, 1, 2, taskstate.Running)
+	w.RaiseToLevelTwo()
+	service := w.Create(web())
+	w.Task(21, service, 1, 2, taskstate.Running)
 	node := &catNode{received: make(chan *controlv1.ExecRequest, 10)}
 	var start *controlv1.ExecStart
 	w.cfg.OpenNode = func(_ context.Context, x id.ID, kind dispatchv1.StreamKind, request proto.Message) (NodeStream, error) {
@@ -127,14 +127,14 @@ func TestExecConnectsTheClientWithTheNodeOfTheTask(t *testing.T) {
 func TestExecRefusesInvalidRequests(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.task(21, w.create(web()), 1, 1, taskstate.Running)
+	w.Task(21, w.Create(web()), 1, 1, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
 		return nil, errors.New("must not be called")
 	}
 	ls := &controlv1.ExecStart{Ref: "web.1", Command: []string{"ls"}}
 	_, err := w.exec(proto.CloneOf(ls))
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "feature level 2", "feature-level")
-	w.raiseToLevelTwo()
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 2", "feature-level")
+	w.RaiseToLevelTwo()
 	for _, change := range []func(*controlv1.ExecStart){
 		func(s *controlv1.ExecStart) { s.Ref = "" },
 		func(s *controlv1.ExecStart) { s.Command = nil },
@@ -154,12 +154,12 @@ func TestExecRefusesInvalidRequests(t *testing.T) {
 func TestRunningTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	web, one := w.create(web()), w.create(named("one", nil))
-	w.task(20, web, 1, 1, taskstate.Failed)
-	w.task(21, web, 1, 2, taskstate.Running)
-	w.task(22, web, 2, 3, taskstate.Starting)
-	w.task(23, web, 3, 3, taskstate.Preparing)
-	w.task(24, one, 0, 2, taskstate.Running) // as of a global service
+	web, one := w.Create(web()), w.Create(named("one", nil))
+	w.Task(20, web, 1, 1, taskstate.Failed)
+	w.Task(21, web, 1, 2, taskstate.Running)
+	w.Task(22, web, 2, 3, taskstate.Starting)
+	w.Task(23, web, 3, 3, taskstate.Preparing)
+	w.Task(24, one, 0, 2, taskstate.Running) // as of a global service
 	for ref, want := range map[string]byte{
 		"web.1": 21, "web.2": 22, "web.1." + num(21).String(): 21, num(22).String(): 22,
 		"one": 24, "one.dev02": 24, "one.dev02." + num(24).String(): 24, "one." + num(2).String(): 24,
@@ -168,7 +168,7 @@ func TestRunningTask(t *testing.T) {
 			t.Errorf("%s: %v, %v; want task %s", ref, got, err, num(want))
 		}
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(),
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(),
 		Description: &modelv1.NodeDescription{Hostname: "dev02.example.com"}}}})
 	for _, ref := range []string{"one.dev02.example.com", "one.dev02.example.com." + num(24).String()} {
 		if got, err := runningTask(w.snapshot(), ref); err != nil || got.ID != num(24) {
@@ -176,9 +176,9 @@ func TestRunningTask(t *testing.T) {
 		}
 	}
 	_, err := runningTask(w.snapshot(), "web")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, `"web" is ambiguous: 2 tasks are running`, "web.1, web.2")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, `"web" is ambiguous: 2 tasks are running`, "web.1, web.2")
 	_, err = runningTask(w.snapshot(), "web.3")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "task web.3 is not running: its state is preparing", "ctl service ps web")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "task web.3 is not running: its state is preparing", "ctl service ps web")
 	_, err = runningTask(w.snapshot(), "web.9\x1b[2J")
-	w.wantRefusal(err, errdefs.IsNotFound, `task "web.9\x1b[2J" not found`, "ctl service ps")
+	w.WantRefusal(err, errdefs.IsNotFound, `task "web.9\x1b[2J" not found`, "ctl service ps")
 }

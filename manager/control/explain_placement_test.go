@@ -1,7 +1,6 @@
 package control
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,21 +11,6 @@ import (
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// wantCommand checks that a finding about web has the command and, if it is not empty, the line of evidence.
-func (w *world) wantCommand(command, evidence string) {
-	w.Helper()
-	resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "web"})
-	if err != nil {
-		w.Fatal(err)
-	}
-	checkCommands(w.T, resp)
-	if !slices.ContainsFunc(resp.GetFindings(), func(f *controlv1.Finding) bool {
-		return f.GetCommand() == command && (evidence == "" || slices.Contains(f.GetEvidence(), evidence))
-	}) {
-		w.Errorf("findings %v, want the command %q and the evidence %q", resp.GetFindings(), command, evidence)
-	}
-}
 
 // arrange gives node n what the words say: "paused", "drained", "down" and labels.
 func (w *world) arrange(n byte, words string) {
@@ -40,12 +24,12 @@ func (w *world) arrange(n byte, words string) {
 		case "drained":
 			node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
 		case "down":
-			defer w.markDown(n, 1)
+			defer w.MarkDown(n, 1)
 		default:
 			node.Spec.Labels[key] = value
 		}
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
 }
 
 func TestExplainSuggestsOnlyWhatLetsANodeTakeTheTask(t *testing.T) {
@@ -81,12 +65,12 @@ func TestExplainSuggestsOnlyWhatLetsANodeTakeTheTask(t *testing.T) {
 				for i, words := range tt.nodes {
 					w.arrange(byte(i+1), words)
 				}
-				w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
 					req.Template.Placement = &modelv1.Placement{Constraints: tt.constraints}
 					req.Template.Reservations = &modelv1.Resources{MemoryBytes: tt.memory}
 				})
-				w.settle(nil)
-				w.wantCommand(tt.command, tt.evidence)
+				w.Settle(nil)
+				w.WantCommand(tt.command, tt.evidence)
 			})
 		})
 	}
@@ -96,18 +80,18 @@ func TestExplainSuggestsStopFirstIfTheOldTaskHasTheHostPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newNetworkWorld(t)
-		w.observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		req := serviceIn("web", "isolated")
 		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}
 		req.Spec.Update = &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
 		req.Template.HostPorts = ports("8080:80")
 		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev01"}}
-		w.create(req)
-		w.settle(nil)
-		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+		w.Create(req)
+		w.Settle(nil)
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
 			t.Fatal(err)
 		}
-		w.settle(nil)
-		w.wantCommand("ctl service update --update-order stop-first web", "dev01 already uses port 8080")
+		w.Settle(nil)
+		w.WantCommand("ctl service update --update-order stop-first web", "dev01 already uses port 8080")
 	})
 }

@@ -11,57 +11,12 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// formatAnswer formats an answer as ctl prints it. TASK replaces the ids of tasks, which are random.
-func (w *world) formatAnswer(ref string) string {
-	w.Helper()
-	resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: ref})
-	if err != nil {
-		w.Fatal(err)
-	}
-	var lines []string
-	for _, f := range resp.GetFindings() {
-		lines = append(lines, f.GetCause())
-		for _, text := range f.GetEvidence() {
-			lines = append(lines, "  "+text)
-		}
-		lines = append(lines, "  next: "+f.GetCommand())
-	}
-	text := strings.Join(lines, "\n")
-	for t := range w.snapshot().Tasks() {
-		text = strings.ReplaceAll(strings.ReplaceAll(text, t.ID.String(), "TASK"), t.ID.Short(), "TASK")
-	}
-	return text
-}
-
-// run runs the swarm for d, in which tasks fail with the given error while it is not empty.
-func (w *world) run(d time.Duration, fails func(*store.Task) string) {
-	w.Helper()
-	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(6 * time.Second) {
-		w.settle(func(t *store.Task) *modelv1.TaskStatus {
-			if text := fails(t); text != "" {
-				return &modelv1.TaskStatus{State: taskstate.Failed, Error: text}
-			}
-			return &modelv1.TaskStatus{State: taskstate.Running}
-		})
-	}
-}
-
-// oneWeb creates the service web with one task.
-func (w *world) oneWeb(change func(*controlv1.CreateServiceRequest)) {
-	w.Helper()
-	w.threeWebs(func(req *controlv1.CreateServiceRequest) {
-		req.Spec.GetReplicated().Replicas = 1
-		if change != nil {
-			change(req)
-		}
-	})
-}
 
 // TestExplainAnswersQuestions contains the whole answer to each question that operators have. Package cli tests
 // those about a locked manager and a lost quorum.
@@ -74,23 +29,23 @@ func TestExplainAnswersQuestions(t *testing.T) {
 		want          string
 	}{
 		{question: "why is it pending?", ref: "web", fault: func(w *world) {
-			w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_PAUSE)
-			w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
-			w.markDown(3, w.snapshot().Now().UnixNano())
-			w.threeWebs(nil)
-			w.settle(nil)
+			w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_PAUSE)
+			w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
+			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.ThreeWebs(nil)
+			w.Settle(nil)
 		}, want: `web.1, web.2, web.3: no suitable node among 3 (1 is down, 1 is paused, 1 is drained)
   dev02 is drained
   dev01 is paused
   dev03 is down
   next: ctl node update --availability active dev02`},
 		{question: "why is it not updated?", ref: "web", fault: func(w *world) {
-			w.threeWebs(nil)
-			w.settle(nil)
-			if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+			w.ThreeWebs(nil)
+			w.Settle(nil)
+			if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
 				w.Fatal(err)
 			}
-			w.run(time.Second, func(t *store.Task) string {
+			w.RunFor(time.Second, func(t *store.Task) string {
 				if t.Revision == 2 {
 					return exitOne
 				}
@@ -106,8 +61,8 @@ web.1: task: non-zero exit (1)
   next: ctl service logs --tail 20 TASK`},
 		{question: "why was it restarted?", ref: "web.1", fault: func(w *world) {
 			failed := id.ID{}
-			w.oneWeb(nil)
-			w.run(10*time.Minute, func(t *store.Task) string {
+			w.OneWeb(nil)
+			w.RunFor(10*time.Minute, func(t *store.Task) string {
 				if failed.IsZero() || failed == t.ID {
 					failed = t.ID
 					return outOfMemory
@@ -118,54 +73,54 @@ web.1: task: non-zero exit (1)
   that task is TASK on dev01
   next: ctl service update --limit-memory SIZE web`},
 		{question: "why does it start again?", ref: "web.1", fault: func(w *world) {
-			w.oneWeb(nil)
-			w.settle(nil)
-			if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+			w.OneWeb(nil)
+			w.Settle(nil)
+			if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
 				w.Fatal(err)
 			}
-			w.settle(ends(taskstate.Starting, ""))
+			w.Settle(swarmtest.Ends(taskstate.Starting, ""))
 		}, want: `web.1: it started on dev01 less than a second ago, but is not healthy yet
   it has the health check of its image, if there is one
   it was created in place of another task: an update changed the service (TASK on dev01)
   next: ctl service logs --tail 20 TASK`},
 		{question: "why does it get no other task?", ref: "web", fault: func(w *world) {
-			w.oneWeb(func(req *controlv1.CreateServiceRequest) {
+			w.OneWeb(func(req *controlv1.CreateServiceRequest) {
 				req.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY, Delay: int64(5 * time.Second), MaxAttempts: 2}
 			})
-			w.run(time.Minute, func(*store.Task) string { return exitOne })
+			w.RunFor(time.Minute, func(*store.Task) string { return exitOne })
 		}, want: `web.1: task: non-zero exit (1)
   on dev01
   its restart policy allows 2 restarts, so it starts no other task: ctl service update --force web does
   its slot has had 3 failures in the last minutes
   next: ctl service logs --tail 20 TASK`},
 		{question: "why does it get no other task, although its node is down?", ref: "web", fault: func(w *world) {
-			w.oneWeb(func(req *controlv1.CreateServiceRequest) { req.Spec.Exclusive = true })
-			w.settle(nil)
-			w.observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: w.snapshot().Now().Add(-13 * time.Second).UnixNano()})
-			w.settle(nil)
+			w.OneWeb(func(req *controlv1.CreateServiceRequest) { req.Spec.Exclusive = true })
+			w.Settle(nil)
+			w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: w.snapshot().Now().Add(-13 * time.Second).UnixNano()})
+			w.Settle(nil)
 		}, want: `web.1: no contact with its node dev01 for 13 seconds
   web is exclusive: its next task starts when the container there has surely ended, in 4 seconds at the earliest
   next: ctl explain dev01`},
 		{question: "why is it slow?", ref: "web", fault: func(w *world) {
 			w.cfg.CallNode = func(_ context.Context, _ id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
 				if kind == dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS {
-					proto.Merge(resp, &dispatchv1.ListPullsResponse{Pulls: []*dispatchv1.Pull{{Image: webImage, Progress: &modelv1.PullProgress{Received: 3e6, Total: 30e6}}}})
+					proto.Merge(resp, &dispatchv1.ListPullsResponse{Pulls: []*dispatchv1.Pull{{Image: swarmtest.WebImage, Progress: &modelv1.PullProgress{Received: 3e6, Total: 30e6}}}})
 				}
 				return nil
 			}
-			w.oneWeb(nil)
-			w.settle(ends(taskstate.Preparing, ""))
-			w.log.Advance(3 * time.Minute)
-			w.observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+			w.OneWeb(nil)
+			w.Settle(swarmtest.Ends(taskstate.Preparing, ""))
+			w.Raft.Advance(3 * time.Minute)
+			w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}, want: `web.1: dev01 has been preparing its container for 3 minutes
   image docker.io/library/alpine:latest: 3MB of 30MB received
   next: ctl service ps web`},
 		{question: "why is it slow, without an image?", ref: "web", fault: func(w *world) {
-			w.commitTime, w.writeTime = 1234*time.Millisecond, 1190*time.Millisecond
-			w.oneWeb(nil)
-			w.settle(ends(taskstate.Preparing, ""))
-			w.log.Advance(time.Minute)
-			w.observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+			w.Group.CommitTime, w.Group.WriteTime = 1234*time.Millisecond, 1190*time.Millisecond
+			w.OneWeb(nil)
+			w.Settle(swarmtest.Ends(taskstate.Preparing, ""))
+			w.Raft.Advance(time.Minute)
+			w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}, want: `every step is slow: the leader dev01 takes 1.23s to commit a change
   its disk takes 1.19s to write the log
   run the command on the machine of dev01
@@ -173,7 +128,7 @@ web.1: task: non-zero exit (1)
 web.1: dev01 has been preparing its container for about a minute
   next: ctl service ps web`},
 		{question: "why is the node down?", ref: "dev02", fault: func(w *world) {
-			w.observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Message: "no heartbeat for 10s", ObservedAddress: "192.0.2.2:38800",
+			w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Message: "no heartbeat for 10s", ObservedAddress: "192.0.2.2:38800",
 				LostSince: w.snapshot().Now().Add(-3 * time.Minute).UnixNano()})
 		}, want: `dev02: it is down for 3 minutes
   no heartbeat for 10s
@@ -185,12 +140,12 @@ web.1: dev01 has been preparing its container for about a minute
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 3)
-				w.raiseToLevelTwo()
+				w.RaiseToLevelTwo()
 				for n := range byte(3) {
-					w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+					w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 				}
 				tt.fault(w)
-				if got := w.formatAnswer(tt.ref); got != tt.want {
+				if got := w.FormatAnswer(tt.ref); got != tt.want {
 					t.Errorf("answer:\n%s\n\nwant:\n%s", got, tt.want)
 				}
 			})
@@ -213,16 +168,16 @@ func TestOnlyASlowLeaderIsACause(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 3)
-			w.raiseToLevelTwo()
+			w.RaiseToLevelTwo()
 			for n := range byte(3) {
-				w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+				w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 			}
-			w.commitTime, w.writeTime = tt.commit, tt.write
-			w.oneWeb(nil)
-			w.settle(ends(tt.state, ""))
-			w.log.Advance(3 * time.Minute)
-			w.observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-			got := w.formatAnswer("web")
+			w.Group.CommitTime, w.Group.WriteTime = tt.commit, tt.write
+			w.OneWeb(nil)
+			w.Settle(swarmtest.Ends(tt.state, ""))
+			w.Raft.Advance(3 * time.Minute)
+			w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+			got := w.FormatAnswer("web")
 			if strings.Contains(got, "every step is slow") != (tt.want != "") || !strings.Contains(got, tt.want) {
 				t.Errorf("%s: answer:\n%s\n\nwant %q", tt.what, got, tt.want)
 			}

@@ -23,8 +23,8 @@ func TestAnswersContainNoExternalCAKey(t *testing.T) {
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.Root.Key, c.Root.External = nil, at()
 	c.Root.Rotation = &modelv1.RootRotation{From: &modelv1.RootKey{External: at()}, To: &modelv1.RootKey{External: at()}}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
-	resp, err := w.GetCluster(w.ctx(), &controlv1.GetClusterRequest{})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	resp, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestAnswersContainNoExternalCAKey(t *testing.T) {
 	if err != nil || bytes.Contains(data, []byte("hidden")) || resp.GetCluster().GetRoot().GetExternal()[0].GetUrl() == "" {
 		t.Errorf("GetCluster returned root %v, error %v; want the URL without the key", resp.GetCluster().GetRoot(), err)
 	}
-	up, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: c.GetSpec(), External: []*modelv1.ExternalCA{{Url: "https://two:8888", AuthKey: []byte("hidden")}}})
+	up, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: c.GetSpec(), External: []*modelv1.ExternalCA{{Url: "https://two:8888", AuthKey: []byte("hidden")}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,11 +51,11 @@ func TestACertificateLifetimeThatTheExternalCARefusesIsRefused(t *testing.T) {
 	w := newWorld(t, 1)
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.Root.Key, c.Root.External = nil, []*modelv1.ExternalCA{{Url: "https://one:8888"}}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	set := func(life time.Duration) error {
 		spec := proto.CloneOf(c.GetSpec())
 		spec.CertExpiry = int64(life)
-		_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
+		_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
 		return err
 	}
 	if err := set(30 * time.Minute); !errdefs.IsInvalidArgument(err) {
@@ -94,11 +94,11 @@ func TestInvalidExternalCAsAreRefused(t *testing.T) {
 		"invalid certificate to trust":     {&controlv1.RotateRootRequest{Certificate: root, External: []*modelv1.ExternalCA{{Url: "https://one", Trust: [][]byte{[]byte("x")}}}}, "certificate to trust"},
 	} {
 		tt.q.RequestId = newRequestID()
-		if _, err := w.RotateRoot(w.ctx(), tt.q); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
+		if _, err := w.RotateRoot(w.Ctx(), tt.q); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got error %v, want %q", name, err, tt.want)
 		}
 	}
-	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{Name: "default"}, External: cas("https://one")})
+	_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{Name: "default"}, External: cas("https://one")})
 	if !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("external CA for a root with its key in the swarm: got error %v, want FailedPrecondition", err)
 	}

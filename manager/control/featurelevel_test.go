@@ -14,29 +14,24 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func (w *world) raiseToLevelTwo() {
-	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 2}}})
-}
-
 func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	if got := w.view("web").GetTemplate().GetDefaults(); got != 0 {
+	w.Create(web())
+	if got := w.View("web").GetTemplate().GetDefaults(); got != 0 {
 		t.Fatalf("defaults at feature level 1 = %d, want 0, the only ones that agents of the first release support", got)
 	}
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	later := web()
 	later.Spec.Name = "later"
-	w.create(later)
-	if got := w.view("later").GetTemplate().GetDefaults(); got != 1 {
+	w.Create(later)
+	if got := w.View("later").GetTemplate().GetDefaults(); got != 1 {
 		t.Errorf("defaults of a service created at feature level 2 = %d, want 1", got)
 	}
 	change := func(latest bool) *controlv1.UpdateServiceResponse {
-		v := w.view("web")
+		v := w.View("web")
 		tpl := v.GetTemplate()
-		resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+		resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 			RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(),
 			LatestDefaults: latest,
 			Template:       &modelv1.TaskTemplate{Container: tpl.GetContainer(), Force: tpl.GetForce() + 1, Defaults: 77},
@@ -46,11 +41,11 @@ func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 		}
 		return resp
 	}
-	if resp := change(false); len(resp.GetDefaultsChanged()) > 0 || w.view("web").GetTemplate().GetDefaults() != 0 {
-		t.Errorf("an update changed the defaults to %d (%q), want them kept", w.view("web").GetTemplate().GetDefaults(), resp.GetDefaultsChanged())
+	if resp := change(false); len(resp.GetDefaultsChanged()) > 0 || w.View("web").GetTemplate().GetDefaults() != 0 {
+		t.Errorf("an update changed the defaults to %d (%q), want them kept", w.View("web").GetTemplate().GetDefaults(), resp.GetDefaultsChanged())
 	}
 	resp := change(true)
-	if got := w.view("web").GetTemplate().GetDefaults(); got != 1 || len(resp.GetDefaultsChanged()) == 0 {
+	if got := w.View("web").GetTemplate().GetDefaults(); got != 1 || len(resp.GetDefaultsChanged()) == 0 {
 		t.Errorf("defaults = %d, changes %q; want 1 and a list of changes", got, resp.GetDefaultsChanged())
 	}
 	if resp := change(true); len(resp.GetDefaultsChanged()) > 0 {
@@ -66,15 +61,15 @@ func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 func TestTheLatestDefaultsCanBeRequestedAlone(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	w.raiseToLevelTwo()
-	v := w.view("web")
-	if _, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+	w.Create(web())
+	w.RaiseToLevelTwo()
+	v := w.View("web")
+	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
 	}); err != nil {
 		t.Fatal(err)
 	}
-	now := w.view("web")
+	now := w.View("web")
 	if now.GetTemplate().GetDefaults() != 1 || now.GetTemplate().GetContainer().GetImage() != v.GetTemplate().GetContainer().GetImage() {
 		t.Errorf("template = %v, want the previous one with the latest defaults", now.GetTemplate())
 	}
@@ -83,15 +78,15 @@ func TestTheLatestDefaultsCanBeRequestedAlone(t *testing.T) {
 func TestARevisionAboveTheClustersLevelIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.create(web())
-	v := w.view("web")
-	_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+	x := w.Create(web())
+	v := w.View("web")
+	_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
 	})
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the latest defaults need feature level 2") {
 		t.Errorf("latest defaults at feature level 1: got error %v, want FailedPrecondition", err)
 	}
-	_, err = w.cfg.DB.Update(w.ctx(), nil, func(tx *store.Tx) error {
+	_, err = w.DB.Update(w.Ctx(), nil, func(tx *store.Tx) error {
 		return putRevision(tx, x, 2, &modelv1.TaskTemplate{Defaults: 1})
 	})
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(rpc.HintOf(err), "--feature-level latest") {
@@ -103,12 +98,12 @@ func TestFeatureLevelStatusListsOutdatedNodes(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	member := func(n byte, level uint32, since int64) {
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
 			RaftId: uint64(n), Node: num(n).Bytes(), Address: "a:1", Voter: true, FeatureLevel: level, FeatureLevelSince: since,
 		}}})
 	}
 	status := func() *controlv1.FeatureLevelStatus {
-		resp, err := w.GetCluster(w.ctx(), &controlv1.GetClusterRequest{})
+		resp, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +117,7 @@ func TestFeatureLevelStatusListsOutdatedNodes(t *testing.T) {
 	if s := status(); s.GetAvailable() != 2 || len(s.GetManagersBelow()) != 0 || s.GetRaisedAt() != 7+24*3600*1e9 {
 		t.Errorf("status = %v, want level 2 available, to be raised one day after time 7", s)
 	}
-	resp, err := w.Server.RaiseFeatureLevel(w.ctx(), &controlv1.RaiseFeatureLevelRequest{RequestId: newRequestID()})
+	resp, err := w.Server.RaiseFeatureLevel(w.Ctx(), &controlv1.RaiseFeatureLevelRequest{RequestId: newRequestID()})
 	if err != nil || resp.GetLevel() != 2 || status().GetLevel() != 2 {
 		t.Errorf("RaiseFeatureLevel = %v, error %v; want level 2", resp, err)
 	}
@@ -136,9 +131,9 @@ func TestFeatureLevelStatusListsOutdatedNodes(t *testing.T) {
 func TestAWorkerOfAnOlderVersionCannotBecomeAManager(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.node(2, worker)
+	w.Node(2, worker)
 	describe := func(version string, level uint32) {
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 			Node: num(2).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev02", Version: version, FeatureLevel: level},
 		}}})
 	}
@@ -150,8 +145,8 @@ func TestAWorkerOfAnOlderVersionCannotBecomeAManager(t *testing.T) {
 	if err := errors.Join(promote(manager), promote(worker)); err != nil {
 		t.Errorf("at feature level 1: %v", err)
 	}
-	w.raiseToLevelTwo()
-	w.wantRefusal(promote(manager), errdefs.IsFailedPrecondition, "node dev02 cannot become a manager: it runs version 0.1.0, and the swarm uses feature level 2", "install the version of the managers")
+	w.RaiseToLevelTwo()
+	w.WantRefusal(promote(manager), errdefs.IsFailedPrecondition, "node dev02 cannot become a manager: it runs version 0.1.0, and the swarm uses feature level 2", "install the version of the managers")
 	describe("0.2.0", 2)
 	if err := promote(manager); err != nil {
 		t.Errorf("after its upgrade: %v", err)

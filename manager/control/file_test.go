@@ -22,12 +22,12 @@ import (
 func newFileWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	return w
 }
 
 func (w *world) trySecret(name, data string) (id.ID, error) {
-	resp, err := w.CreateSecret(w.ctx(), &controlv1.CreateSecretRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: name}, Data: []byte(data)})
+	resp, err := w.CreateSecret(w.Ctx(), &controlv1.CreateSecretRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: name}, Data: []byte(data)})
 	return idOf(resp.GetId()), err
 }
 
@@ -41,7 +41,7 @@ func (w *world) secret(name, data string) id.ID {
 }
 
 func (w *world) removeSecret(ref string) (warnings []string, err error) {
-	resp, err := w.RemoveSecret(w.ctx(), &controlv1.RemoveSecretRequest{RequestId: newRequestID(), Ref: ref})
+	resp, err := w.RemoveSecret(w.Ctx(), &controlv1.RemoveSecretRequest{RequestId: newRequestID(), Ref: ref})
 	return resp.GetWarnings(), err
 }
 
@@ -55,7 +55,7 @@ func withSecrets(names ...string) *modelv1.TaskTemplate {
 }
 
 func (w *world) tryServiceWith(name string, t *modelv1.TaskTemplate) (id.ID, error) {
-	resp, err := w.CreateService(w.ctx(), &controlv1.CreateServiceRequest{RequestId: newRequestID(), Spec: &modelv1.ServiceSpec{Name: name}, Template: t})
+	resp, err := w.CreateService(w.Ctx(), &controlv1.CreateServiceRequest{RequestId: newRequestID(), Spec: &modelv1.ServiceSpec{Name: name}, Template: t})
 	return idOf(resp.GetId()), err
 }
 
@@ -72,7 +72,7 @@ func (w *world) serviceWith(name string, t *modelv1.TaskTemplate) id.ID {
 func (w *world) replaceTemplate(x id.ID, t *modelv1.TaskTemplate) {
 	w.Helper()
 	v := w.snapshot().Service(x)
-	if _, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: x.String(), Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: t}); err != nil {
+	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: x.String(), Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: t}); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -81,11 +81,11 @@ func TestATemplateIsCheckedWhenItIsStored(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
 	create := func(name, driver, data string) error {
-		_, err := w.CreateConfig(w.ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: name, TemplateDriver: driver}, Data: []byte(data)})
+		_, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: name, TemplateDriver: driver}, Data: []byte(data)})
 		return err
 	}
-	w.wantRefusal(create("conf", "golang", "a\n{{ hunter2 }}"), errdefs.IsInvalidArgument, "data: invalid template in line 2", "")
-	w.wantRefusal(create("conf", "jinja", "a"), errdefs.IsInvalidArgument, `template driver "jinja": want golang`, "")
+	w.WantRefusal(create("conf", "golang", "a\n{{ hunter2 }}"), errdefs.IsInvalidArgument, "data: invalid template in line 2", "")
+	w.WantRefusal(create("conf", "jinja", "a"), errdefs.IsInvalidArgument, `template driver "jinja": want golang`, "")
 	if err := errors.Join(create("conf", "golang", `port={{ env "PORT" }}`), create("plain", "", "{{ no template")); err != nil {
 		t.Fatal(err)
 	}
@@ -93,15 +93,15 @@ func TestATemplateIsCheckedWhenItIsStored(t *testing.T) {
 	if refs := w.snapshot().Revision(x, 1).GetTemplate().GetConfigs(); !refs[0].GetTemplate() || refs[1].GetTemplate() {
 		t.Errorf("references %v, want that only the first is a template", refs)
 	}
-	_, err := w.RotateConfig(w.ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("{{")})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "data: invalid template in line 1", "")
+	_, err := w.RotateConfig(w.Ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("{{")})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "data: invalid template in line 1", "")
 }
 
 func TestNoAnswerContainsTheDataOfASecret(t *testing.T) {
 	t.Parallel()
 	w := newFileWorld(t)
 	x := w.secret("key", "hunter2")
-	if _, err := w.CreateConfig(w.ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "key"}, Data: []byte("\xef\xbb\xbfa=b\r\n")}); err != nil {
+	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "key"}, Data: []byte("\xef\xbb\xbfa=b\r\n")}); err != nil {
 		t.Fatal(err)
 	}
 	w.serviceWith("app", withSecrets("key"))
@@ -113,10 +113,10 @@ func TestNoAnswerContainsTheDataOfASecret(t *testing.T) {
 		}
 		answers = append(answers, m)
 	}
-	add(w.GetSecret(w.ctx(), &controlv1.GetSecretRequest{Ref: "key"}))
-	add(w.ListSecrets(w.ctx(), &controlv1.ListSecretsRequest{Page: &controlv1.Page{}}))
-	add(w.GetService(w.ctx(), &controlv1.GetServiceRequest{Ref: "app"}))
-	add(w.ListServices(w.ctx(), &controlv1.ListServicesRequest{}))
+	add(w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: "key"}))
+	add(w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{Page: &controlv1.Page{}}))
+	add(w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: "app"}))
+	add(w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{}))
 	for _, m := range answers {
 		if text := prototext.Format(m); strings.Contains(text, "hunter2") || !strings.Contains(text, "key") {
 			t.Errorf("%T has the data of a secret, or not its name: %s", m, text)
@@ -126,11 +126,11 @@ func TestNoAnswerContainsTheDataOfASecret(t *testing.T) {
 	if !errdefs.IsAlreadyExists(err) || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("a second secret with the name: %v", err)
 	}
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "secret key already exists", "ctl secret rotate key FILE")
-	if _, err := w.GetConfig(w.ctx(), &controlv1.GetConfigRequest{Ref: x.String()}); !errdefs.IsNotFound(err) {
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "secret key already exists", "ctl secret rotate key FILE")
+	if _, err := w.GetConfig(w.Ctx(), &controlv1.GetConfigRequest{Ref: x.String()}); !errdefs.IsNotFound(err) {
 		t.Errorf("the secret, read as a config: %v, want that it is not found", err)
 	}
-	config, err := w.GetConfig(w.ctx(), &controlv1.GetConfigRequest{Ref: "key"})
+	config, err := w.GetConfig(w.Ctx(), &controlv1.GetConfigRequest{Ref: "key"})
 	if err != nil || string(config.GetConfig().GetData()) != "\xef\xbb\xbfa=b\r\n" {
 		t.Errorf("config %v, %v, want its unchanged data", config, err)
 	}
@@ -149,9 +149,9 @@ func TestSecretsAreChecked(t *testing.T) {
 	}
 	w.secret("a.b-c_9", strings.Repeat("x", 500<<10))
 	largest := 0
-	w.log.Before = func(tx []byte) error { largest = max(largest, len(tx)); return nil }
+	w.Raft.Before = func(tx []byte) error { largest = max(largest, len(tx)); return nil }
 	labels := map[string]string{"a": strings.Repeat("x", maxFileLabelBytes-1)}
-	if _, err := w.CreateConfig(w.ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "big", Labels: labels}, Data: make([]byte, maxConfigBytes)}); err != nil {
+	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "big", Labels: labels}, Data: make([]byte, maxConfigBytes)}); err != nil {
 		t.Errorf("a config with the most data and labels: %v", err)
 	}
 	if largest > 1<<20 || largest < maxConfigBytes {
@@ -206,26 +206,26 @@ func TestTheRefusalToRemoveASecretNamesItsServices(t *testing.T) {
 		t.Errorf("removal: %v", err)
 	}
 	w.replaceTemplate(b, withSecrets())
-	if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "a"}); err != nil {
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "a"}); err != nil {
 		t.Fatal(err)
 	}
 	warnings, err := w.removeSecret("key")
 	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "for a rollback of service b") {
 		t.Errorf("removal while only a previous revision uses the secret: %v, %v, want a warning", warnings, err)
 	}
-	list, err := w.ListSecrets(w.ctx(), &controlv1.ListSecretsRequest{})
+	list, err := w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{})
 	if err != nil || len(list.GetSecrets()) != 0 {
 		t.Errorf("list %v, %v after the removal", list, err)
 	}
 	w.secret("key", "next") // the name is free
-	if _, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "b", Rollback: true}); err != nil {
+	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "b", Rollback: true}); err != nil {
 		t.Fatalf("a rollback to the removed secret: %v", err)
 	}
 	if f := w.snapshot().File(x); string(f.GetData()) != "hunter2" {
 		t.Errorf("the service has the secret %v, want the former one", f)
 	}
 	for _, service := range []id.ID{a, b} {
-		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: service.Bytes()}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: service.Bytes()}}})
 	}
 	if f := w.snapshot().File(x); f != nil {
 		t.Errorf("%v after the end of both services, want it deleted", f)
@@ -237,7 +237,7 @@ func TestAnUpdateOfASecretCanRequireItsData(t *testing.T) {
 	w := newFileWorld(t)
 	x := w.secret("key", "hunter2")
 	update := func(data string) error {
-		_, err := w.UpdateSecret(w.ctx(), &controlv1.UpdateSecretRequest{
+		_, err := w.UpdateSecret(w.Ctx(), &controlv1.UpdateSecretRequest{
 			RequestId: newRequestID(), Ref: "key", Version: w.snapshot().File(x).GetMeta().GetVersion(), SameData: []byte(data)})
 		return err
 	}
@@ -257,7 +257,7 @@ func TestOnlyLabelsOfASecretCanBeUpdated(t *testing.T) {
 	w := newFileWorld(t)
 	x := w.secret("key", "hunter2")
 	update := func(version uint64, spec *modelv1.FileSpec) error {
-		_, err := w.UpdateSecret(w.ctx(), &controlv1.UpdateSecretRequest{RequestId: newRequestID(), Ref: "key", Version: version, Spec: spec})
+		_, err := w.UpdateSecret(w.Ctx(), &controlv1.UpdateSecretRequest{RequestId: newRequestID(), Ref: "key", Version: version, Spec: spec})
 		return err
 	}
 	version := w.snapshot().File(x).GetMeta().GetVersion()

@@ -14,32 +14,32 @@ import (
 func TestRequestsNameALimitedNumberOfObjects(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	w.task(21, w.create(web()), 1, 1, taskstate.Running)
+	w.RaiseToLevelTwo()
+	w.Task(21, w.Create(web()), 1, 1, taskstate.Running)
 	for name, ask := range map[string]func(refs []string) error{
 		"nodes": func(refs []string) error {
-			_, err := w.ListNodes(w.ctx(), &controlv1.ListNodesRequest{Filter: &controlv1.Filter{Ids: refs}})
+			_, err := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{Filter: &controlv1.Filter{Ids: refs}})
 			return err
 		},
 		"services": func(refs []string) error {
 			half := len(refs) / 2
-			_, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{Filter: &controlv1.Filter{Names: refs[:half], Labels: refs[half:]}})
+			_, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{Filter: &controlv1.Filter{Names: refs[:half], Labels: refs[half:]}})
 			return err
 		},
 		"tasks": func(refs []string) error {
-			_, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: refs}})
+			_, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: refs}})
 			return err
 		},
 		"networks": func(refs []string) error {
-			_, err := w.ListNetworks(w.ctx(), &controlv1.ListNetworksRequest{Filter: &controlv1.Filter{Names: refs}})
+			_, err := w.ListNetworks(w.Ctx(), &controlv1.ListNetworksRequest{Filter: &controlv1.Filter{Names: refs}})
 			return err
 		},
 		"secrets": func(refs []string) error {
-			_, err := w.ListSecrets(w.ctx(), &controlv1.ListSecretsRequest{Filter: &controlv1.Filter{Names: refs}})
+			_, err := w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{Filter: &controlv1.Filter{Names: refs}})
 			return err
 		},
 		"balance": func(refs []string) error {
-			_, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{Services: refs, DryRun: true})
+			_, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{Services: refs, DryRun: true})
 			return err
 		},
 		"statistics": func(refs []string) error {

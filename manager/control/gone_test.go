@@ -22,7 +22,7 @@ func (w *world) editNodeRecord(n byte, change func(*modelv1.Node)) {
 	w.Helper()
 	record := proto.CloneOf(w.snapshot().Node(num(n)))
 	change(record)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: record}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: record}})
 }
 
 // goneWorld returns a swarm whose leader removes gone nodes. Node 4 is down, and has a gone_after of one hour.
@@ -30,12 +30,12 @@ func goneWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 2)
 	w.raiseTo(3)
-	w.node(4, worker)
+	w.Node(4, worker)
 	w.editNodeRecord(4, func(n *modelv1.Node) { n.GoneAfter = int64(time.Hour) })
-	w.markDown(4, 1) // in 1970
+	w.MarkDown(4, 1) // in 1970
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = RemoveGoneNodes(ctx, w.cfg.DB, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { _ = RemoveGoneNodes(ctx, w.DB, slog.New(slog.DiscardHandler)) })
 	t.Cleanup(func() { stop(); running.Wait() })
 	return w
 }
@@ -52,8 +52,8 @@ func TestOnlyTheTimeThatTheLeaderCountsRemovesAGoneNode(t *testing.T) {
 	for name, between := range map[string]func(w *world){
 		"the record says that the node is down since 1970": func(*world) {},
 		"log time jumps ahead": func(w *world) {
-			w.log.Advance(1000 * time.Hour)
-			w.node(5, worker)
+			w.Raft.Advance(1000 * time.Hour)
+			w.Node(5, worker)
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestANodeThatReturnsBetweenTwoChecksGetsItsWholeTimeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := goneWorld(t)
 		time.Sleep(59*time.Minute + time.Second)
-		w.markDown(4, 2)
+		w.MarkDown(4, 2)
 		if !w.hasNodeAfter(time.Hour, 4) || w.hasNodeAfter(2*gonePause, 4) {
 			t.Error("want the removal one hour after the second loss")
 		}
@@ -86,7 +86,7 @@ func TestTheLeaderKeepsGoneNodesThatTheSwarmNeeds(t *testing.T) {
 	t.Parallel()
 	member := func(kind modelv1.MemberKind) func(w *world) {
 		return func(w *world) {
-			w.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 4, Node: num(4).Bytes(), Kind: kind, Voter: true}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 4, Node: num(4).Bytes(), Kind: kind, Voter: true}}})
 		}
 	}
 	for name, change := range map[string]func(w *world){
@@ -96,10 +96,10 @@ func TestTheLeaderKeepsGoneNodesThatTheSwarmNeeds(t *testing.T) {
 		"it is the witness":            member(modelv1.MemberKind_MEMBER_KIND_WITNESS),
 		"it becomes the witness":       func(w *world) { w.editNodeRecord(4, func(n *modelv1.Node) { n.Spec.Witness = true }) },
 		"it has a pinned volume": func(w *world) {
-			w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(4).Bytes()}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(4).Bytes()}}})
 		},
 		"it is not down": func(w *world) {
-			w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 				Node: num(4).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: 1},
 			}}})
 		},
@@ -118,19 +118,19 @@ func TestTheLeaderKeepsGoneNodesThatTheSwarmNeeds(t *testing.T) {
 func TestGoneAfterNeedsAWorkerAMinuteAndLevelThree(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	create := func(role modelv1.Role, after time.Duration) (*controlv1.CreateTokenResponse, error) {
 		hash := sha256.Sum256(newRequestID())
-		return w.CreateToken(w.ctx(), &controlv1.CreateTokenRequest{RequestId: newRequestID(), SecretHash: hash[:], Role: role, GoneAfter: int64(after)})
+		return w.CreateToken(w.Ctx(), &controlv1.CreateTokenRequest{RequestId: newRequestID(), SecretHash: hash[:], Role: role, GoneAfter: int64(after)})
 	}
 	_, err := create(worker, time.Hour)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "feature level 3", "ctl swarm update --feature-level")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 3", "ctl swarm update --feature-level")
 	w.raiseTo(3)
 	_, err = create(manager, time.Hour)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "only for workers", "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "only for workers", "")
 	for _, short := range []time.Duration{59 * time.Second, -time.Hour} {
 		_, err = create(worker, short)
-		w.wantRefusal(err, errdefs.IsInvalidArgument, "at least 1m0s", "")
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "at least 1m0s", "")
 	}
 	if resp, err := create(worker, time.Hour); err != nil || resp.GetToken().GetGoneAfter() != int64(time.Hour) {
 		t.Errorf("got %v, %v; want a token with one hour", resp, err)

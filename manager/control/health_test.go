@@ -22,7 +22,7 @@ func checked(h *modelv1.HealthCheck) *controlv1.CreateServiceRequest {
 func TestHealthCheckIsValidated(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for _, tt := range []struct {
 		health *modelv1.HealthCheck
 		want   string
@@ -38,7 +38,7 @@ func TestHealthCheckIsValidated(t *testing.T) {
 		{&modelv1.HealthCheck{StartInterval: 1}, "health check start interval 1ns: at least 1ms"},
 		{&modelv1.HealthCheck{Retries: 1 << 30}, "health check retries 1073741824: at most 1048576"},
 	} {
-		if _, err := w.CreateService(w.ctx(), checked(tt.health)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
+		if _, err := w.CreateService(w.Ctx(), checked(tt.health)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v: %v, want %q", tt.health, err, tt.want)
 		}
 	}
@@ -47,14 +47,14 @@ func TestHealthCheckIsValidated(t *testing.T) {
 	} {
 		req := checked(h)
 		req.Spec.Name = "valid-" + string(rune('a'+i))
-		w.create(req)
+		w.Create(req)
 	}
 }
 
 func TestHealthCheckNeedsTheFeatureLevel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	_, err := w.CreateService(w.ctx(), checked(&modelv1.HealthCheck{Test: []string{"NONE"}}))
+	_, err := w.CreateService(w.Ctx(), checked(&modelv1.HealthCheck{Test: []string{"NONE"}}))
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
 		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
 	}

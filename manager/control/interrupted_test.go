@@ -30,25 +30,25 @@ type operation struct {
 func operations() []operation {
 	update := func(image string) func(*world) error {
 		return func(w *world) error {
-			return w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = image })
+			return w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = image })
 		}
 	}
 	rotateSecret := func(data string) func(*world) error {
 		return func(w *world) error {
-			_, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte(data)})
+			_, err := w.RotateSecret(w.Ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte(data)})
 			return err
 		}
 	}
 	removeService := func(w *world) error {
-		_, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"})
+		_, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"})
 		return err
 	}
 	return []operation{
-		{name: "service create", prepare: removeService, run: func(w *world) error { _, err := w.CreateService(w.ctx(), webWithAll()); return err }},
+		{name: "service create", prepare: removeService, run: func(w *world) error { _, err := w.CreateService(w.Ctx(), webWithAll()); return err }},
 		{name: "service update", run: update("alpine:2")},
 		{name: "service rollback", prepare: update("alpine:2"), run: func(w *world) error { return w.rollBack("web") }},
-		{name: "service balance", prepare: func(w *world) error { w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE); return nil }, run: func(w *world) error {
-			_, err := w.BalanceServices(w.ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
+		{name: "service balance", prepare: func(w *world) error { w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE); return nil }, run: func(w *world) error {
+			_, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})
 			return err
 		}},
 		{name: "service rm", run: removeService},
@@ -64,21 +64,21 @@ func operations() []operation {
 			return err
 		}},
 		{name: "config rotate", run: func(w *world) error {
-			_, err := w.RotateConfig(w.ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("two")})
+			_, err := w.RotateConfig(w.Ctx(), &controlv1.RotateConfigRequest{RequestId: newRequestID(), Ref: "conf", Data: []byte("two")})
 			return err
 		}},
 		{name: "config rm", prepare: removeService, run: func(w *world) error {
-			_, err := w.RemoveConfig(w.ctx(), &controlv1.RemoveConfigRequest{RequestId: newRequestID(), Ref: "conf"})
+			_, err := w.RemoveConfig(w.Ctx(), &controlv1.RemoveConfigRequest{RequestId: newRequestID(), Ref: "conf"})
 			return err
 		}},
 		{name: "job", run: func(w *world) error {
 			req := web()
 			req.Spec = &modelv1.ServiceSpec{Name: "job", Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 2, MaxConcurrent: 1}}}
-			_, err := w.CreateService(w.ctx(), req)
+			_, err := w.CreateService(w.Ctx(), req)
 			return err
 		}},
 		{name: "volume rm", run: func(w *world) error {
-			_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
+			_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
 			return err
 		}},
 	}
@@ -116,13 +116,13 @@ func TestNoInterruptedOperationLeavesAMark(t *testing.T) {
 func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool) {
 	t.Helper()
 	w, _ := pinnedWorld(t)
-	w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
-	w.network("front")
+	w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+	w.Network("front")
 	w.secret("key", "one")
-	if _, err := w.CreateConfig(w.ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "conf"}, Data: []byte("one")}); err != nil {
+	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "conf"}, Data: []byte("one")}); err != nil {
 		t.Fatal(err)
 	}
-	w.create(webWithAll())
+	w.Create(webWithAll())
 	w.lead()
 	if op.prepare != nil {
 		if err := op.prepare(w); err != nil {
@@ -133,7 +133,7 @@ func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool
 
 	faults := w.backupFaults() // the test's certificates and keys are not real
 	var proposed atomic.Int64
-	w.log.Before = func([]byte) error {
+	w.Raft.Before = func([]byte) error {
 		if proposed.Add(1) > entries {
 			return errdefs.ErrUnavailable
 		}
@@ -144,9 +144,9 @@ func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool
 	}
 	for round := 0; round < leadRounds && proposed.Load() <= entries; round++ {
 		_ = w.leadOnce() // fails at the interruption
-		w.pass(leadPause)
+		w.Pass(leadPause)
 	}
-	interrupted, w.log.Before = proposed.Load() > entries, nil
+	interrupted, w.Raft.Before = proposed.Load() > entries, nil
 	if got := w.backupFaults(); !slices.Equal(got, faults) {
 		t.Errorf("faults of a backup after %d entries: %q, want only %q", entries, got, faults)
 	}
@@ -166,13 +166,13 @@ func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool
 
 // backupFaults returns the reasons for which a restore would refuse a backup of the state.
 func (w *world) backupFaults() []string {
-	return (&backups.Image{Store: w.cfg.DB.Store()}).Check(time.Now())
+	return (&backups.Image{Store: w.Store}).Check(time.Now())
 }
 
 // leadOnce runs the leader's loops until they wait. Jobs complete, and tasks with a secret that contains "wrong" fail.
 func (w *world) leadOnce() error {
 	w.Helper()
-	w.settle(func(t *store.Task) *modelv1.TaskStatus {
+	w.Settle(func(t *store.Task) *modelv1.TaskStatus {
 		snap := w.snapshot()
 		isWrong := func(r *modelv1.FileReference) bool { return string(snap.File(idOf(r.GetFile())).GetData()) == "wrong" }
 		switch {
@@ -184,7 +184,7 @@ func (w *world) leadOnce() error {
 		return &modelv1.TaskStatus{State: taskstate.Running}
 	})
 	log := slog.New(slog.DiscardHandler)
-	ctx, db := w.Context(), w.cfg.DB
+	ctx, db := w.Context(), w.DB
 	return errors.Join(RotateSecrets(ctx, db, log), RotateConfigs(ctx, db, log), GrowNetworks(ctx, db), networks.Step(ctx, db), w.EndVolumeRemovals(ctx))
 }
 
@@ -201,14 +201,8 @@ func (w *world) lead() {
 		if err := w.leadOnce(); err != nil {
 			w.Error(err)
 		}
-		w.pass(leadPause)
+		w.Pass(leadPause)
 	}
-}
-
-// pass advances the clock and log time. It must be called under synctest.
-func (w *world) pass(d time.Duration) {
-	time.Sleep(d)
-	w.log.Advance(d)
 }
 
 // marksOf returns the steps of operations that have not ended.

@@ -19,7 +19,7 @@ func (w *world) pausedAt(service id.ID, x byte) {
 	w.Helper()
 	v := proto.CloneOf(w.snapshot().Service(service))
 	v.Update.State = modelv1.UpdateState_UPDATE_STATE_PAUSED
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}},
 		&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(x).Bytes(), Service: service.Bytes(), Revision: v.GetTarget(), Slot: 1, Node: num(1).Bytes(), Desired: taskstate.Running,
 		}}})
@@ -28,7 +28,7 @@ func (w *world) pausedAt(service id.ID, x byte) {
 // stopTask stores that a task should stop, and its observed state.
 func (w *world) stopTask(x byte, state modelv1.TaskState) {
 	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: num(x).Bytes(), Desired: taskstate.Shutdown}}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: num(x).Bytes(), Desired: taskstate.Shutdown}}},
 		&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 			Task: num(x).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: state},
 		}}})
@@ -65,12 +65,12 @@ func TestASecretIsKeptForTasksOfAnOlderRevision(t *testing.T) {
 func TestANetworkOfOldTasksIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("front")
+	w.Network("front")
 	req := web()
-	x := w.create(req)
+	x := w.Create(req)
 	connect := func(remove, add []string) {
 		t.Helper()
-		if err := w.update("web", func(r *controlv1.UpdateServiceRequest) {
+		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 			r.NetworksRm, r.NetworksAdd, r.Template = remove, refs(add...), nil
 		}); err != nil {
 			t.Fatal(err)
@@ -79,7 +79,7 @@ func TestANetworkOfOldTasksIsNotRemoved(t *testing.T) {
 	connect(nil, []string{"front"})
 	w.pausedAt(x, 9)
 	connect([]string{"front"}, nil)
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by tasks of service web that have an older revision", "ctl service update --force web")
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by tasks of service web that have an older revision", "ctl service update --force web")
 	w.stopTask(9, taskstate.Shutdown)
 	if err := w.removeNetwork("front"); err != nil {
 		t.Errorf("removal after the end of the task: %v", err)
@@ -89,20 +89,20 @@ func TestANetworkOfOldTasksIsNotRemoved(t *testing.T) {
 func TestAPortOfOldTasksIsNotFree(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.create(publishingOnHosts("web", "8000:8000"))
+	x := w.Create(publishingOnHosts("web", "8000:8000"))
 	publish := func(ports []*modelv1.PublishedPort) {
 		t.Helper()
-		if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = ports }); err != nil {
+		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = ports }); err != nil {
 			t.Fatal(err)
 		}
 	}
 	publish(publishingOnHosts("web", "9000:9000").GetTemplate().GetHostPorts())
 	w.pausedAt(x, 9)
 	publish(nil)
-	_, err := w.CreateService(w.ctx(), publishing("api", "9000:80"))
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by tasks of service web that have an older revision", "ctl service update --force web")
+	_, err := w.CreateService(w.Ctx(), publishing("api", "9000:80"))
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by tasks of service web that have an older revision", "ctl service update --force web")
 	w.stopTask(9, taskstate.Shutdown)
-	w.create(publishing("api", "9000:80"))
+	w.Create(publishing("api", "9000:80"))
 }
 
 // TestAnUpdateClaimsNothingThatOldTasksHaveLost: a task of a failed update is still stopping, for example on a host that is
@@ -110,16 +110,16 @@ func TestAPortOfOldTasksIsNotFree(t *testing.T) {
 func TestAnUpdateClaimsNothingThatOldTasksHaveLost(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	key, back := w.secret("key", "1"), w.network("back")
-	w.network("front")
+	key, back := w.secret("key", "1"), w.Network("back")
+	w.Network("front")
 	req := publishingOnHosts("web", "9000:9000")
 	req.Template.Secrets, req.Networks = withSecrets("key").GetSecrets(), refs("back")
-	x := w.create(req)
-	w.task(9, x, 1, 1, taskstate.Running)
+	x := w.Create(req)
+	w.Task(9, x, 1, 1, taskstate.Running)
 	w.stopTask(9, taskstate.Running)
 	edit := func(change func(*controlv1.UpdateServiceRequest)) {
 		t.Helper()
-		if err := w.update("web", change); err != nil {
+		if err := w.Update("web", change); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -137,7 +137,7 @@ func TestAnUpdateClaimsNothingThatOldTasksHaveLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.deleteNetwork(back)
-	w.create(publishing("api", "9000:80"))
+	w.Create(publishing("api", "9000:80"))
 
 	edit(func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "web:4" })
 	snap := w.snapshot()

@@ -9,38 +9,29 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// backup returns a request that creates a job with three completions, two at once.
-func backup(schedule *modelv1.Schedule) *controlv1.CreateServiceRequest {
-	req := web()
-	req.Spec = &modelv1.ServiceSpec{Name: "backup", Schedule: schedule,
-		Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 3, MaxConcurrent: 2}}}
-	return req
-}
-
-func nightly() *modelv1.Schedule { return &modelv1.Schedule{Cron: "0 3 * * *"} }
-
 func TestJobsNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	_, err := w.CreateService(w.ctx(), backup(nil))
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "jobs need feature level 2, and the swarm is at level 1", "--feature-level latest")
-	w.raiseToLevelTwo()
-	w.create(backup(nil))
+	_, err := w.CreateService(w.Ctx(), swarmtest.Backup(nil))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "jobs need feature level 2, and the swarm is at level 1", "--feature-level latest")
+	w.RaiseToLevelTwo()
+	w.Create(swarmtest.Backup(nil))
 }
 
 func TestAJobHasNoUpdatePolicy(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	req := backup(nil)
+	w.RaiseToLevelTwo()
+	req := swarmtest.Backup(nil)
 	req.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY}
-	w.create(req)
-	spec := w.view("backup").GetService().GetSpec()
+	w.Create(req)
+	spec := w.View("backup").GetService().GetSpec()
 	if spec.GetUpdate() != nil || spec.GetRollback() != nil || spec.GetRestart().GetCondition() != modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE {
 		t.Errorf("policies of a job: update %v, rollback %v, restart %v; want only restart on failure", spec.GetUpdate(), spec.GetRollback(), spec.GetRestart())
 	}
@@ -49,7 +40,7 @@ func TestAJobHasNoUpdatePolicy(t *testing.T) {
 func TestInvalidJobsAreRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for want, change := range map[string]func(*modelv1.ServiceSpec){
 		"update config: the tasks of a job are not updated":    func(s *modelv1.ServiceSpec) { s.Update = &modelv1.UpdateConfig{} },
 		"rollback config: a job has no updates":                func(s *modelv1.ServiceSpec) { s.Rollback = &modelv1.UpdateConfig{} },
@@ -61,10 +52,10 @@ func TestInvalidJobsAreRefused(t *testing.T) {
 		"max concurrent 100001: at most 100000":                func(s *modelv1.ServiceSpec) { s.GetReplicatedJob().MaxConcurrent = 100_001 },
 		"max replicas per node: a global service has one task": func(s *modelv1.ServiceSpec) { s.Mode = &modelv1.ServiceSpec_GlobalJob{GlobalJob: &modelv1.GlobalJob{}} },
 	} {
-		req := backup(nightly())
+		req := swarmtest.Backup(swarmtest.Nightly())
 		req.Template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
 		change(req.Spec)
-		if _, err := w.CreateService(w.ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
+		if _, err := w.CreateService(w.Ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want InvalidArgument with %q", err, want)
 		}
 	}
@@ -83,20 +74,20 @@ func TestWhatStartsARun(t *testing.T) {
 		want     [4]int // runs after creation and after each change
 	}{
 		{"without a schedule", nil, [4]int{1, 1, 2, 3}},
-		{"with a schedule", nightly(), [4]int{0, 0, 0, 1}},
+		{"with a schedule", swarmtest.Nightly(), [4]int{0, 0, 0, 1}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, 1)
-			w.raiseToLevelTwo()
-			w.create(backup(tt.schedule))
+			w.RaiseToLevelTwo()
+			w.Create(swarmtest.Backup(tt.schedule))
 			for i, change := range []func(*controlv1.UpdateServiceRequest){nil, label, image, force} {
 				if change != nil {
-					if err := w.update("backup", change); err != nil {
+					if err := w.Update("backup", change); err != nil {
 						t.Fatal(err)
 					}
 				}
-				v := w.view("backup").GetService()
+				v := w.View("backup").GetService()
 				if got := len(v.GetJob().GetRuns()); got != tt.want[i] {
 					t.Errorf("%d runs after change %d, want %d", got, i, tt.want[i])
 				}
@@ -112,19 +103,19 @@ func TestWhatStartsARun(t *testing.T) {
 func TestANewScheduleCountsFromNow(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	w.create(backup(nightly()))
-	first := w.view("backup")
-	if err := w.update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Keep = 3 }); err != nil {
+	w.RaiseToLevelTwo()
+	w.Create(swarmtest.Backup(swarmtest.Nightly()))
+	first := w.View("backup")
+	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Keep = 3 }); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := w.view("backup").GetService().GetJob().GetScheduledUntil(), first.GetService().GetJob().GetScheduledUntil(); got != want || got == 0 {
+	if got, want := w.View("backup").GetService().GetJob().GetScheduledUntil(), first.GetService().GetJob().GetScheduledUntil(); got != want || got == 0 {
 		t.Errorf("schedule counts from %d after another setting changed, want %d as before", got, want)
 	}
-	if err := w.update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Cron = "* * * * *" }); err != nil {
+	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Cron = "* * * * *" }); err != nil {
 		t.Fatal(err)
 	}
-	v := w.view("backup")
+	v := w.View("backup")
 	if until := v.GetService().GetJob().GetScheduledUntil(); until <= first.GetService().GetJob().GetScheduledUntil() {
 		t.Errorf("schedule counts from %d after its times changed, want later than before", until)
 	}
@@ -136,19 +127,19 @@ func TestANewScheduleCountsFromNow(t *testing.T) {
 func TestAJobShowsItsCompletions(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	x := w.create(backup(nil))
+	w.RaiseToLevelTwo()
+	x := w.Create(swarmtest.Backup(nil))
 	for n, state := range []modelv1.TaskState{taskstate.Complete, taskstate.Running} {
 		task := num(byte(100 + n)).Bytes()
-		w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: task, Service: x.Bytes(), Revision: 1, Slot: uint64(n + 1), Run: 1, Node: num(1).Bytes(), Desired: taskstate.Running}}},
 			&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: task, Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
 	}
-	v := w.view("backup")
+	v := w.View("backup")
 	if got, want := [4]uint64{v.GetRunning(), v.GetDesired(), v.GetCompleted(), v.GetCompletions()}, [4]uint64{1, 2, 1, 3}; got != want {
 		t.Errorf("running, desired, completed and completions = %v, want %v", got, want)
 	}
-	list, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{})
+	list, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
 	var desired []modelv1.TaskState
 	for _, v := range list.GetTasks() {
 		desired = append(desired, v.GetTask().GetDesired())
@@ -156,7 +147,7 @@ func TestAJobShowsItsCompletions(t *testing.T) {
 	if want := []modelv1.TaskState{taskstate.Complete, taskstate.Running}; err != nil || !slices.Equal(desired, want) {
 		t.Errorf("desired states %v, %v, want %v", desired, err, want)
 	}
-	if err := w.update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Mode = nil }); !errdefs.IsNotImplemented(err) {
+	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Mode = nil }); !errdefs.IsNotImplemented(err) {
 		t.Errorf("a job becomes a replicated service: got error %v, want NotImplemented", err)
 	}
 }

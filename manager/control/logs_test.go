@@ -124,7 +124,7 @@ func (c *logCaller) take() string {
 }
 
 func (n *logNodes) read(req *controlv1.ReadServiceLogsRequest) (string, error) {
-	c := &logCaller{ctx: n.ctx()}
+	c := &logCaller{ctx: n.Ctx()}
 	err := n.ReadServiceLogs(req, c)
 	return c.take(), err
 }
@@ -132,13 +132,13 @@ func (n *logNodes) read(req *controlv1.ReadServiceLogsRequest) (string, error) {
 func TestLogsOfAllNodesAreMergedByTime(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	web, db := n.create(web()), n.create(serviceNamed("db"))
-	n.task(50, web, 1, 1, taskstate.Running)
-	n.task(51, web, 2, 2, taskstate.Complete)
-	n.task(52, db, 1, 2, taskstate.Running)
-	n.node(9, modelv1.Role_ROLE_WORKER)
-	n.task(53, web, 3, 9, taskstate.Orphaned)
-	n.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_NODE, Key: num(9).Bytes()}}})
+	web, db := n.Create(web()), n.Create(serviceNamed("db"))
+	n.Task(50, web, 1, 1, taskstate.Running)
+	n.Task(51, web, 2, 2, taskstate.Complete)
+	n.Task(52, db, 1, 2, taskstate.Running)
+	n.Node(9, modelv1.Role_ROLE_WORKER)
+	n.Task(53, web, 3, 9, taskstate.Orphaned)
+	n.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_NODE, Key: num(9).Bytes()}}})
 	n.away[num(9)] = true // the node was removed, so the output of its task is lost without a warning
 	n.lines[num(1)] = []*localv1.LogLine{logLine(50, 10), logLine(50, 30)}
 	n.lines[num(2)] = []*localv1.LogLine{logLine(50, 15), logLine(51, 20), logLine(52, 25), logLine(51, 40)}
@@ -162,11 +162,11 @@ func TestLogsOfAllNodesAreMergedByTime(t *testing.T) {
 func TestLogTasksHaveTheTagAndTheLabels(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	n.raiseToLevelTwo()
+	n.RaiseToLevelTwo()
 	req := web()
 	req.Template.Container.Labels = map[string]string{"tier": "front, main", "other": "x"}
 	req.Template.LogDriver = &modelv1.LogDriver{Tag: "{{.Service.Name}}.{{.Task.Slot}}", Labels: []string{"tier", "none"}}
-	n.task(50, n.create(req), 1, 1, taskstate.Running)
+	n.Task(50, n.Create(req), 1, 1, taskstate.Running)
 	if got, want := logTask(n.snapshot(), num(50)).GetAttributes(), "tag=web.1,tier=front%2C+main"; got != want {
 		t.Errorf("attributes %q, want %q", got, want)
 	}
@@ -175,7 +175,7 @@ func TestLogTasksHaveTheTagAndTheLabels(t *testing.T) {
 func TestLogDriversAreValidated(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for want, d := range map[string]*modelv1.LogDriver{
 		`log driver "syslog": want local, journald or none`: {Name: "syslog"},
 		"log driver none: it has no options":                {Name: "none", Tag: "x"},
@@ -184,13 +184,13 @@ func TestLogDriversAreValidated(t *testing.T) {
 	} {
 		req := web()
 		req.Template.LogDriver = d
-		if _, err := w.CreateService(w.ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
+		if _, err := w.CreateService(w.Ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("log driver %v: %v, want %q", d, err, want)
 		}
 	}
 	req := web()
 	req.Template.LogDriver = &modelv1.LogDriver{Name: "journald", Tag: "{{.Name}}", Labels: []string{"tier"}, MaxFiles: 2}
-	if _, err := w.CreateService(w.ctx(), req); err != nil {
+	if _, err := w.CreateService(w.Ctx(), req); err != nil {
 		t.Error(err)
 	}
 }
@@ -204,10 +204,10 @@ func serviceNamed(name string) *controlv1.CreateServiceRequest {
 func TestLogsAreRefusedWithAReason(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	n.raiseToLevelTwo()
+	n.RaiseToLevelTwo()
 	silent := web()
 	silent.Template.LogDriver = &modelv1.LogDriver{Name: "none"}
-	n.task(50, n.create(silent), 1, 1, taskstate.Running)
+	n.Task(50, n.Create(silent), 1, 1, taskstate.Running)
 	for ref, want := range map[string]string{"web": "log driver none", "nope": "no service or task nope found", "web.x": "no service or task", "": "must be named"} {
 		if _, err := n.read(&controlv1.ReadServiceLogsRequest{Refs: []string{ref}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("logs of %q: %v, want %q", ref, err, want)
@@ -221,11 +221,11 @@ func TestLogsAreRefusedWithAReason(t *testing.T) {
 func TestFollowedLogsContinueWithNewTasksAndAfterAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newLogNodes(t)
-		web := n.create(web())
-		n.task(50, web, 1, 1, taskstate.Running)
+		web := n.Create(web())
+		n.Task(50, web, 1, 1, taskstate.Running)
 		n.lines[num(1)] = []*localv1.LogLine{logLine(50, 10)}
 		n.later[num(1)], n.later[num(2)] = make(chan []*localv1.LogLine), make(chan []*localv1.LogLine)
-		ctx, leave := context.WithCancel(n.ctx())
+		ctx, leave := context.WithCancel(n.Ctx())
 		c := &logCaller{ctx: ctx}
 		ended := make(chan error, 1)
 		tail := uint64(5)
@@ -243,7 +243,7 @@ func TestFollowedLogsContinueWithNewTasksAndAfterAFailure(t *testing.T) {
 		n.later[num(1)] <- []*localv1.LogLine{logLine(50, 20)}
 		expect("20")
 
-		n.task(51, web, 2, 2, taskstate.Running)
+		n.Task(51, web, 2, 2, taskstate.Running)
 		synctest.Wait()
 		n.later[num(2)] <- []*localv1.LogLine{logLine(51, 30)}
 		expect("web.2@dev02 30")
@@ -275,13 +275,13 @@ func TestFollowedLogsContinueWithNewTasksAndAfterAFailure(t *testing.T) {
 func TestFollowedLogsEndWithTheService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newLogNodes(t)
-		x := n.create(web())
+		x := n.Create(web())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- n.ReadServiceLogs(&controlv1.ReadServiceLogsRequest{Refs: []string{"web"}, Follow: true}, &logCaller{ctx: n.ctx()})
+			ended <- n.ReadServiceLogs(&controlv1.ReadServiceLogsRequest{Refs: []string{"web"}, Follow: true}, &logCaller{ctx: n.Ctx()})
 		}()
 		synctest.Wait()
-		n.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: x.Bytes()}}})
+		n.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: x.Bytes()}}})
 		if err := <-ended; err != nil {
 			t.Errorf("end of the stream: %v, want no error", err)
 		}
@@ -293,7 +293,7 @@ func TestFollowedLogsEndWithTheService(t *testing.T) {
 func TestLinesOfATaskThatThisManagerLearnsOfLateAreSent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	service := w.create(web())
+	service := w.Create(web())
 	tasks, err := selectTasks(w.snapshot(), []string{"web"})
 	if err != nil {
 		t.Fatal(err)
@@ -304,7 +304,7 @@ func TestLinesOfATaskThatThisManagerLearnsOfLateAreSent(t *testing.T) {
 	if got := n.filter(ctx, []*localv1.LogLine{logLine(21, 1)}); len(got) != 0 {
 		t.Errorf("lines of an unknown task were sent: %v", got)
 	}
-	w.task(21, service, 1, 1, taskstate.Running)
+	w.Task(21, service, 1, 1, taskstate.Running)
 	if got := n.filter(ctx, []*localv1.LogLine{logLine(21, 2)}); len(got) != 1 {
 		t.Errorf("%d lines were sent after this manager learned of the task, want 1", len(got))
 	}

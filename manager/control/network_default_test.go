@@ -35,7 +35,7 @@ func newIsolatedWorld(t *testing.T) *world {
 
 func (w *world) mustSet(s *modelv1.NetworkSettings) {
 	w.Helper()
-	if err := w.settings(s); err != nil {
+	if err := w.SetNetworks(s); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -44,7 +44,7 @@ func (w *world) mustSet(s *modelv1.NetworkSettings) {
 func (w *world) networksOf(service string) string {
 	w.Helper()
 	var names []string
-	for _, m := range w.view(service).GetTemplate().GetNetworks() {
+	for _, m := range w.View(service).GetTemplate().GetNetworks() {
 		names = append(names, w.snapshot().Network(idOf(m.GetNetwork())).GetSpec().GetName())
 	}
 	return strings.Join(names, " ")
@@ -67,20 +67,20 @@ func serviceIn(name string, networks ...string) *controlv1.CreateServiceRequest 
 func TestOnlyANewServiceWithoutNetworksGetsTheDefault(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("shop")
-	w.create(serviceIn("old"))
+	w.Network("shop")
+	w.Create(serviceIn("old"))
 	w.mustSet(isolated())
-	w.create(serviceIn("new"))
+	w.Create(serviceIn("new"))
 	everywhere := serviceIn("everywhere")
 	everywhere.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-	w.create(everywhere)
+	w.Create(everywhere)
 	once := serviceIn("once")
 	once.Spec.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_NONE}
-	w.create(once)
-	w.create(serviceIn("raw", "Host"))
-	w.create(serviceIn("api", "shop"))
+	w.Create(once)
+	w.Create(serviceIn("raw", "Host"))
+	w.Create(serviceIn("api", "shop"))
 	w.mustSet(onHosts())
-	w.create(serviceIn("last"))
+	w.Create(serviceIn("last"))
 	for service, want := range map[string]string{"old": "", "new": "isolated", "everywhere": "isolated", "once": "isolated", "raw": "", "api": "shop", "last": ""} {
 		w.wantNetworks(service, want)
 	}
@@ -89,17 +89,17 @@ func TestOnlyANewServiceWithoutNetworksGetsTheDefault(t *testing.T) {
 func TestAnUpdateWithoutNetworksKeepsThem(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("shop")
-	w.create(serviceIn("old"))
+	w.Network("shop")
+	w.Create(serviceIn("old"))
 	w.mustSet(isolated())
-	w.create(serviceIn("new"))
-	w.create(serviceIn("api", "shop"))
+	w.Create(serviceIn("new"))
+	w.Create(serviceIn("api", "shop"))
 	for service, want := range map[string]string{"old": "", "new": "isolated", "api": "shop"} {
 		template := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine:9"}}
-		if err := w.update(service, func(r *controlv1.UpdateServiceRequest) { r.Template = template }); err != nil {
+		if err := w.Update(service, func(r *controlv1.UpdateServiceRequest) { r.Template = template }); err != nil {
 			t.Fatal(err)
 		}
-		if got := w.view(service).GetTemplate().GetContainer().GetImage(); !strings.HasSuffix(got, "alpine:9") {
+		if got := w.View(service).GetTemplate().GetContainer().GetImage(); !strings.HasSuffix(got, "alpine:9") {
 			t.Errorf("service %s has the image %s, want the new one", service, got)
 		}
 		w.wantNetworks(service, want)
@@ -109,10 +109,10 @@ func TestAnUpdateWithoutNetworksKeepsThem(t *testing.T) {
 func TestAServiceThatLosesItsLastNetworkGetsTheDefault(t *testing.T) {
 	t.Parallel()
 	w := newIsolatedWorld(t)
-	w.network("shop")
-	w.create(serviceIn("web", "shop"))
+	w.Network("shop")
+	w.Create(serviceIn("web", "shop"))
 	change := func(remove, add string) error {
-		return w.update("web", func(r *controlv1.UpdateServiceRequest) {
+		return w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 			r.NetworksRm, r.NetworksAdd = strings.Fields(remove), refs(strings.Fields(add)...)
 		})
 	}
@@ -130,7 +130,7 @@ func TestAServiceThatLosesItsLastNetworkGetsTheDefault(t *testing.T) {
 		}
 		w.wantNetworks("web", tt.want)
 	}
-	w.wantRefusal(change("isolated", ""), errdefs.IsFailedPrecondition, "service web: it has no other network than isolated, the default of the swarm", "--network-add host")
+	w.WantRefusal(change("isolated", ""), errdefs.IsFailedPrecondition, "service web: it has no other network than isolated, the default of the swarm", "--network-add host")
 
 	w.mustSet(onHosts())
 	if err := change("isolated", ""); err != nil {
@@ -142,31 +142,31 @@ func TestAServiceThatLosesItsLastNetworkGetsTheDefault(t *testing.T) {
 func TestTheDefaultIsTheHostsNetworkUntilTheSwarmCanHaveNetworks(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.wantRefusal(w.settings(isolated()), errdefs.IsFailedPrecondition, "networks need feature level 2, and the swarm is at level 1", "")
+	w.WantRefusal(w.SetNetworks(isolated()), errdefs.IsFailedPrecondition, "networks need feature level 2, and the swarm is at level 1", "")
 	c := proto.CloneOf(w.snapshot().Cluster())
 	c.Spec.Networks = isolated()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
-	w.create(serviceIn("old"))
-	w.raiseToLevelTwo()
-	w.create(serviceIn("new"))
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	w.Create(serviceIn("old"))
+	w.RaiseToLevelTwo()
+	w.Create(serviceIn("new"))
 	w.wantNetworks("old", "")
 	w.wantNetworks("new", "isolated")
 
-	w.wantRefusal(w.settings(&modelv1.NetworkSettings{DefaultNetwork: 9}), errdefs.IsInvalidArgument, "default network: want isolated or host", "")
+	w.WantRefusal(w.SetNetworks(&modelv1.NetworkSettings{DefaultNetwork: 9}), errdefs.IsInvalidArgument, "default network: want isolated or host", "")
 }
 
 func TestAServiceThatCannotGetTheDefaultNamesTheWayRoundIt(t *testing.T) {
 	t.Parallel()
 	w := newWorldWith(t, 1, true)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	w.mustSet(&modelv1.NetworkSettings{DefaultNetwork: modelv1.DefaultNetwork_DEFAULT_NETWORK_ISOLATED})
-	_, err := w.CreateService(w.ctx(), serviceIn("web"))
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "--data-path-encryption off")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "", "--network host")
-	w.create(serviceIn("web", "host"))
+	_, err := w.CreateService(w.Ctx(), serviceIn("web"))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "--data-path-encryption off")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "", "--network host")
+	w.Create(serviceIn("web", "host"))
 
-	_, err = w.CreateService(w.ctx(), publishing("api", "80:80"))
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "FIPS 140-3 mode", "--data-path-encryption off")
+	_, err = w.CreateService(w.Ctx(), publishing("api", "80:80"))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "FIPS 140-3 mode", "--data-path-encryption off")
 	if hint := rpc.HintOf(err); strings.Contains(hint, "--network host") {
 		t.Errorf("hint %q for a service that publishes a port, which is impossible in the network of its hosts", hint)
 	}
@@ -192,19 +192,19 @@ func TestAWarningNamesWhyNoNodeCanConnectContainers(t *testing.T) {
 		{"older versions", nil, &modelv1.NodeDescription{}, &modelv1.NodeDescription{}, "dev01: it runs an older version"},
 	} {
 		w := newWorld(t, 2)
-		w.raiseToLevelTwo()
+		w.RaiseToLevelTwo()
 		w.mustSet(tt.settings)
 		for n, d := range map[byte]*modelv1.NodeDescription{1: tt.first, 2: tt.second} {
 			d = proto.CloneOf(d)
 			d.Os, d.Hostname = "linux", map[byte]string{1: "dev01", 2: "dev02"}[n]
-			w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 		}
-		resp, err := w.CreateService(w.ctx(), serviceIn("web", "isolated"))
+		resp, err := w.CreateService(w.Ctx(), serviceIn("web", "isolated"))
 		got := strings.Join(resp.GetWarnings(), "\n")
 		if err != nil || (got == "") != (tt.want == "") || !strings.Contains(got, tt.want) || tt.want != "" && !strings.Contains(got, "--network host") {
 			t.Errorf("%s: warnings %q, %v; want %q and the way round it", tt.what, got, err, tt.want)
 		}
-		if resp, err := w.CreateService(w.ctx(), serviceIn("raw", "host")); err != nil || len(resp.GetWarnings()) > 0 {
+		if resp, err := w.CreateService(w.Ctx(), serviceIn("raw", "host")); err != nil || len(resp.GetWarnings()) > 0 {
 			t.Errorf("%s: in the network of the hosts: warnings %q, %v; want none", tt.what, resp.GetWarnings(), err)
 		}
 	}
@@ -215,7 +215,7 @@ func TestAWarningNamesTheNetworkThatPortsNeed(t *testing.T) {
 	for want, settings := range map[string]*modelv1.NetworkSettings{"because it publishes ports": onHosts(), "": isolated()} {
 		w := newNetworkWorld(t)
 		w.mustSet(settings)
-		resp, err := w.CreateService(w.ctx(), publishing("web", "80:80"))
+		resp, err := w.CreateService(w.Ctx(), publishing("web", "80:80"))
 		if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
 			t.Errorf("default %v: warnings %q, %v; want %q", settings.GetDefaultNetwork(), got, err, want)
 		}

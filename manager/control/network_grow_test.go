@@ -20,12 +20,12 @@ func (w *world) fill(service, network id.ID, subnet string, count int) {
 			Attachments: []*modelv1.Attachment{{Network: network.Bytes(), Address: a.AsSlice()}},
 		}}})
 	}
-	w.do(ops...)
+	w.Do(ops...)
 }
 
 func (w *world) grow() {
 	w.Helper()
-	if err := GrowNetworks(w.Context(), w.cfg.DB); err != nil {
+	if err := GrowNetworks(w.Context(), w.DB); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -33,8 +33,8 @@ func (w *world) grow() {
 func TestANetworkWithFewFreeAddressesGetsAnotherSubnet(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	service := w.create(web())
-	front, chosen := w.network("front"), w.network("chosen", "172.16.0.0/24")
+	service := w.Create(web())
+	front, chosen := w.Network("front"), w.Network("chosen", "172.16.0.0/24")
 	w.fill(service, front, "10.0.0.0/24", 201)
 	w.fill(service, chosen, "172.16.0.0/24", 250)
 	want := func(when, subnets string, entries uint64) {
@@ -60,7 +60,7 @@ func TestANetworkWithFewFreeAddressesGetsAnotherSubnet(t *testing.T) {
 	if owner, held := w.snapshot().Holder(store.ClaimSubnet, "10.0.3.0/24"); !held || owner != front {
 		t.Errorf("10.0.3.0/24 belongs to %s, want the network that has got it", owner)
 	}
-	if got := w.subnets(w.network("next")); got != "10.0.4.0/24" {
+	if got := w.subnets(w.Network("next")); got != "10.0.4.0/24" {
 		t.Errorf("the next network has %s, want the first subnet that is free", got)
 	}
 }
@@ -89,7 +89,7 @@ func TestANetworkGrowsWithinThePools(t *testing.T) {
 		for b := range blocks(prefixOf(test.have)) {
 			ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimSubnet, Key: b.String(), Owner: x.Bytes()}}})
 		}
-		w.do(ops...)
+		w.Do(ops...)
 		got := ""
 		if subnet, ok := nextSubnet(w.snapshot(), w.snapshot().Network(x)); ok {
 			got = subnet.String()

@@ -21,46 +21,22 @@ import (
 func newNetworkWorld(t *testing.T) *world {
 	t.Helper()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	if err := w.settings(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
+	w.RaiseToLevelTwo()
+	if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
 		t.Fatal(err)
 	}
 	return w
 }
 
-// settings replaces the network settings of the swarm.
-func (w *world) settings(s *modelv1.NetworkSettings) error {
-	w.Helper()
-	spec := proto.CloneOf(w.snapshot().Cluster().GetSpec())
-	spec.Networks = s
-	_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
-	return err
-}
-
-// tryNetwork creates a network.
-func (w *world) tryNetwork(name string, subnets ...string) (id.ID, error) {
-	resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: name, Subnets: subnets}})
-	return idOf(resp.GetId()), err
-}
-
-func (w *world) network(name string, subnets ...string) id.ID {
-	w.Helper()
-	x, err := w.tryNetwork(name, subnets...)
-	if err != nil {
-		w.Fatal(err)
-	}
-	return x
-}
-
 func (w *world) removeNetwork(ref string) error {
-	_, err := w.RemoveNetwork(w.ctx(), &controlv1.RemoveNetworkRequest{RequestId: newRequestID(), Ref: ref})
+	_, err := w.RemoveNetwork(w.Ctx(), &controlv1.RemoveNetworkRequest{RequestId: newRequestID(), Ref: ref})
 	return err
 }
 
 // deleteNetwork deletes a network as the leader does.
 func (w *world) deleteNetwork(x id.ID) {
 	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNetwork, Key: x.Bytes()}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNetwork, Key: x.Bytes()}}})
 }
 
 // subnets returns the subnets of a network.
@@ -80,9 +56,9 @@ func refs(texts ...string) (out []*controlv1.NetworkRef) {
 func TestNetworksGetTheSubnetsOfThePoolsInTurn(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	a, b := w.network("a"), w.network("b")
-	big := w.network("big", " 10.0.2.9/23 ", "172.16.5.0/28")
-	c := w.network("c")
+	a, b := w.Network("a"), w.Network("b")
+	big := w.Network("big", " 10.0.2.9/23 ", "172.16.5.0/28")
+	c := w.Network("c")
 	if got := w.subnets(a) + ", " + w.subnets(b) + ", " + w.subnets(big) + ", " + w.subnets(c); got != "10.0.0.0/24, 10.0.1.0/24, 10.0.2.0/23 172.16.5.0/28, 10.0.4.0/24" {
 		t.Errorf("subnets %s, want the first free ones, and those that the operator chose without host bits", got)
 	}
@@ -90,7 +66,7 @@ func TestNetworksGetTheSubnetsOfThePoolsInTurn(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.deleteNetwork(a)
-	if got := w.subnets(w.network("d")); got != "10.0.5.0/24" {
+	if got := w.subnets(w.Network("d")); got != "10.0.5.0/24" {
 		t.Errorf("subnet %s after the first network was deleted, want 10.0.5.0/24, so that a subnet is used again late", got)
 	}
 }
@@ -98,14 +74,14 @@ func TestNetworksGetTheSubnetsOfThePoolsInTurn(t *testing.T) {
 func TestAChosenSubnetContainsNoHost(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 		Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Address: "10.0.0.7"},
 		Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: "10.0.1.7:41000"},
 	}}})
-	if got := w.subnets(w.network("a")); got != "10.0.2.0/24" {
+	if got := w.subnets(w.Network("a")); got != "10.0.2.0/24" {
 		t.Errorf("subnet %s, want 10.0.2.0/24, which does not contain the host 10.0.0.7 with the connection from 10.0.1.7", got)
 	}
-	resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "lan", Subnets: []string{"10.0.0.0/24"}}})
+	resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "lan", Subnets: []string{"10.0.0.0/24"}}})
 	if err != nil || len(resp.GetWarnings()) != 1 || !strings.Contains(resp.GetWarnings()[0], "contains the address 10.0.0.7 of host dev01") {
 		t.Errorf("the subnet of a host: warnings %q, %v; want one that names the host", resp.GetWarnings(), err)
 	}
@@ -123,16 +99,16 @@ func TestAChosenSubnetAvoidsTheRoutesOfHosts(t *testing.T) {
 		{[]string{"10.0.0.0/8", "10.0.0.0/9", "10.128.0.0/9"}, "10.0.0.0/24"}, // nothing else is free
 	} {
 		w := newNetworkWorld(t)
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 			Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Routes: tt.routes},
 		}}})
-		if got := w.subnets(w.network("a")); got != tt.want {
+		if got := w.subnets(w.Network("a")); got != tt.want {
 			t.Errorf("hosts with the routes %v: subnet %s, want %s", tt.routes, got, tt.want)
 		}
 		if tt.routes == nil {
 			continue
 		}
-		resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "lan", Subnets: []string{"10.0.9.0/24"}}})
+		resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "lan", Subnets: []string{"10.0.9.0/24"}}})
 		if want := "subnet 10.0.9.0/24 overlaps with " + tt.routes[0] + ", to which host dev01 has a route"; err != nil || len(resp.GetWarnings()) != 1 || !strings.HasPrefix(resp.GetWarnings()[0], want) {
 			t.Errorf("a subnet in a route of a host: warnings %q, %v; want %q", resp.GetWarnings(), err, want)
 		}
@@ -142,8 +118,8 @@ func TestAChosenSubnetAvoidsTheRoutesOfHosts(t *testing.T) {
 func TestARefusedNetworkNamesTheReason(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("front", "10.1.0.0/24")
-	w.network("small", "10.2.0.0/28")
+	w.Network("front", "10.1.0.0/24")
+	w.Network("small", "10.2.0.0/28")
 	for _, tt := range []struct {
 		name    string
 		subnets []string
@@ -161,50 +137,50 @@ func TestARefusedNetworkNamesTheReason(t *testing.T) {
 		{"x", []string{"10.1.0.0/16"}, errdefs.IsAlreadyExists, "network x: subnet 10.1.0.0/16 overlaps with network front (10.1.0.0/24)", "another subnet"},
 		{"x", []string{"10.2.0.128/28"}, errdefs.IsAlreadyExists, "subnet 10.2.0.128/28 is in 10.2.0.0/24, of which network small uses a part (10.2.0.0/28)", "another subnet"},
 	} {
-		_, err := w.tryNetwork(tt.name, tt.subnets...)
-		w.wantRefusal(err, tt.is, tt.want, tt.hint)
+		_, err := w.TryNetwork(tt.name, tt.subnets...)
+		w.WantRefusal(err, tt.is, tt.want, tt.hint)
 	}
 	for option, want := range map[string]string{"encrypted": "a setting of the swarm", "com.docker.network.driver.mtu": "a setting of the swarm", "driver": "not supported by this version"} {
-		_, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "x", Options: map[string]string{option: "1"}}})
-		w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+		_, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "x", Options: map[string]string{option: "1"}}})
+		w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 	}
 	if err := w.removeNetwork("front"); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.tryNetwork("front", "10.1.0.0/24")
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "overlaps with network front (10.1.0.0/24), which is being removed", "about a minute")
-	w.network("front") // the name is free
+	_, err := w.TryNetwork("front", "10.1.0.0/24")
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "overlaps with network front (10.1.0.0/24), which is being removed", "about a minute")
+	w.Network("front") // the name is free
 }
 
 // TestANetworkWithIPv6HasOnlyIPv4Subnets matters because the IPv6 addresses follow from the IPv4 ones.
 func TestANetworkWithIPv6HasOnlyIPv4Subnets(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "dual", Ipv6: true}})
+	resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "dual", Ipv6: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if n := w.snapshot().Network(idOf(resp.GetId())); !n.GetSpec().GetIpv6() || strings.Join(n.GetSubnets(), " ") != "10.0.0.0/24" {
 		t.Errorf("network %v, want one with IPv6 and the subnet 10.0.0.0/24", n)
 	}
-	w.create(serviceIn("web", "dual"))
-	if got := w.view("web").GetNetworks(); len(got) != 1 || !got[0].GetIpv6() {
+	w.Create(serviceIn("web", "dual"))
+	if got := w.View("web").GetNetworks(); len(got) != 1 || !got[0].GetIpv6() {
 		t.Errorf("the service has the networks %v, want one with IPv6", got)
 	}
-	_, err = w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "x", Ipv6: true, Subnets: []string{"fd00::/64"}}})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, `network x: subnet "fd00::/64": want IPv4 addresses, from which the IPv6 ones follow: network create --ipv6`, "")
+	_, err = w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "x", Ipv6: true, Subnets: []string{"fd00::/64"}}})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, `network x: subnet "fd00::/64": want IPv4 addresses, from which the IPv6 ones follow: network create --ipv6`, "")
 }
 
 func TestTheOptionEncryptedIsAcceptedWhileTheSwarmEncrypts(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
 	create := func(name, value string) error {
-		_, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: name, Options: map[string]string{"encrypted": value}}})
+		_, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: name, Options: map[string]string{"encrypted": value}}})
 		return err
 	}
 	const refusal = "option encrypted: encryption is a setting of the swarm"
-	w.wantRefusal(create("plain", ""), errdefs.IsInvalidArgument, refusal, "")
-	if err := w.settings(nil); err != nil {
+	w.WantRefusal(create("plain", ""), errdefs.IsInvalidArgument, refusal, "")
+	if err := w.SetNetworks(nil); err != nil {
 		t.Fatal(err)
 	}
 	for i, value := range []string{"", "true", " True"} {
@@ -212,12 +188,12 @@ func TestTheOptionEncryptedIsAcceptedWhileTheSwarmEncrypts(t *testing.T) {
 			t.Errorf("option encrypted=%q: %v, want the network created", value, err)
 		}
 	}
-	w.wantRefusal(create("plain", "false"), errdefs.IsInvalidArgument, refusal, "")
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
+	w.WantRefusal(create("plain", "false"), errdefs.IsInvalidArgument, refusal, "")
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
 	if err := create("kept", ""); err != nil {
 		t.Fatal(err)
 	}
-	resp, err := w.GetNetwork(w.ctx(), &controlv1.GetNetworkRequest{Ref: "kept"})
+	resp, err := w.GetNetwork(w.Ctx(), &controlv1.GetNetworkRequest{Ref: "kept"})
 	if got := fmt.Sprint(resp.GetNetwork().GetSpec().GetOptions()); err != nil || got != "map[encrypted:]" {
 		t.Errorf("options %s (%v), want the option as it was given", got, err)
 	}
@@ -228,64 +204,64 @@ func TestTheOptionMetadataCanOnlyBeAllow(t *testing.T) {
 	w := newNetworkWorld(t)
 	create := func(spec *modelv1.NetworkSpec, value string) (*modelv1.Network, error) {
 		spec.Options = map[string]string{"metadata": value}
-		resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: spec})
+		resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: spec})
 		return w.snapshot().Network(idOf(resp.GetId())), err
 	}
 	if n, err := create(&modelv1.NetworkSpec{Name: "cloud"}, " Allow\r"); err != nil || n.GetSpec().GetOptions()["metadata"] != "allow" {
 		t.Errorf("network %v, %v; want one with metadata=allow", n, err)
 	}
 	_, err := create(&modelv1.NetworkSpec{Name: "x"}, "deny")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, `option "metadata=deny": want metadata=allow`, "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, `option "metadata=deny": want metadata=allow`, "")
 	_, err = create(&modelv1.NetworkSpec{Name: "x", Internal: true}, "allow")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "internal network", "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "internal network", "")
 }
 
 func TestNetworksNeedTheSecondFeatureLevel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	off := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
-	_, create := w.tryNetwork("front")
-	_, list := w.ListNetworks(w.ctx(), &controlv1.ListNetworksRequest{})
-	_, get := w.GetNetwork(w.ctx(), &controlv1.GetNetworkRequest{Ref: "front"})
+	_, create := w.TryNetwork("front")
+	_, list := w.ListNetworks(w.Ctx(), &controlv1.ListNetworksRequest{})
+	_, get := w.GetNetwork(w.Ctx(), &controlv1.GetNetworkRequest{Ref: "front"})
 	connected, dnsrr := web(), web()
 	connected.Networks, dnsrr.Spec.EndpointMode = refs("front"), modelv1.EndpointMode_ENDPOINT_MODE_DNSRR
-	_, connect := w.CreateService(w.ctx(), connected)
-	_, mode := w.CreateService(w.ctx(), dnsrr)
-	for what, err := range map[string]error{"create": create, "list": list, "get": get, "remove": w.removeNetwork("front"), "settings": w.settings(off), "service": connect, "endpoint mode": mode} {
+	_, connect := w.CreateService(w.Ctx(), connected)
+	_, mode := w.CreateService(w.Ctx(), dnsrr)
+	for what, err := range map[string]error{"create": create, "list": list, "get": get, "remove": w.removeNetwork("front"), "settings": w.SetNetworks(off), "service": connect, "endpoint mode": mode} {
 		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "feature level 2, and the swarm is at level 1") {
 			t.Errorf("%s at feature level 1: error %v, want one that names the level", what, err)
 		}
 	}
 	host := web()
 	host.Networks, host.Spec.EndpointMode = refs("host"), modelv1.EndpointMode_ENDPOINT_MODE_VIP
-	w.create(host) // as all services of this level
+	w.Create(host) // as all services of this level
 
-	w.raiseToLevelTwo()
-	w.network("front")
+	w.RaiseToLevelTwo()
+	w.Network("front")
 	for _, s := range []*modelv1.NetworkSettings{off, nil} {
-		if err := w.settings(s); err != nil {
+		if err := w.SetNetworks(s); err != nil {
 			t.Errorf("encryption %v with networks: %v, want that it changes", s.GetEncryption(), err)
 		}
 	}
-	w.wantRefusal(w.settings(&modelv1.NetworkSettings{DataPathPort: 1}), errdefs.IsInvalidArgument, "data path port 1", "")
+	w.WantRefusal(w.SetNetworks(&modelv1.NetworkSettings{DataPathPort: 1}), errdefs.IsInvalidArgument, "data path port 1", "")
 }
 
 func TestNetworksOfASwarmInFIPSModeAreNotEncrypted(t *testing.T) {
 	t.Parallel()
 	w := newWorldWith(t, 1, true)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	off := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
-	_, err := w.tryNetwork("front")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "network front: the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "ctl swarm update --data-path-encryption off")
-	if err := w.settings(off); err != nil {
+	_, err := w.TryNetwork("front")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "network front: the swarm requires FIPS 140-3 mode, in which WireGuard cannot encrypt", "ctl swarm update --data-path-encryption off")
+	if err := w.SetNetworks(off); err != nil {
 		t.Fatal(err)
 	}
-	w.network("front")
-	w.wantRefusal(w.settings(nil), errdefs.IsFailedPrecondition, "and it has network front", "ctl network rm")
+	w.Network("front")
+	w.WantRefusal(w.SetNetworks(nil), errdefs.IsFailedPrecondition, "and it has network front", "ctl network rm")
 	if err := w.removeNetwork("front"); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.settings(nil); err != nil {
+	if err := w.SetNetworks(nil); err != nil {
 		t.Errorf("encryption without networks: %v, want it turned on", err)
 	}
 }
@@ -293,23 +269,23 @@ func TestNetworksOfASwarmInFIPSModeAreNotEncrypted(t *testing.T) {
 func TestKernelSettingsOfNetworksNeedANetwork(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("front")
+	w.Network("front")
 	req := web()
 	req.Template.Container.Sysctls = map[string]string{"net.core.somaxconn": "99"}
-	_, err := w.CreateService(w.ctx(), req)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "sysctl net.core.somaxconn", "")
+	_, err := w.CreateService(w.Ctx(), req)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "sysctl net.core.somaxconn", "")
 	req.RequestId, req.Networks = newRequestID(), refs("front")
-	w.create(req)
+	w.Create(req)
 
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) {
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 		r.Template, r.NetworksRm = nil, []string{"front"}
 	}), errdefs.IsInvalidArgument, "sysctl net.core.somaxconn", "")
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 		r.Template.Container.Sysctls, r.NetworksRm = nil, []string{"front"}
 	}); err != nil {
 		t.Errorf("removal of the setting and of the network: %v", err)
 	}
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 		r.Template.Container.Sysctls, r.NetworksAdd = map[string]string{"net.core.somaxconn": "99"}, refs("front")
 	}); err != nil {
 		t.Errorf("addition of the setting and of the network: %v", err)
@@ -319,11 +295,11 @@ func TestKernelSettingsOfNetworksNeedANetwork(t *testing.T) {
 func TestErrorsOfTheNetworksOfAService(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.network("front")
-	gone := w.network("gone")
+	w.Network("front")
+	gone := w.Network("gone")
 	req := web()
 	req.Networks = refs("front")
-	w.create(req)
+	w.Create(req)
 	if err := w.removeNetwork("gone"); err != nil {
 		t.Fatal(err)
 	}
@@ -340,24 +316,24 @@ func TestErrorsOfTheNetworksOfAService(t *testing.T) {
 		{refs("bridge"), errdefs.IsInvalidArgument, "network bridge is not supported by this version", "ctl network create"},
 		{refs(""), errdefs.IsInvalidArgument, "a network must be named", ""},
 	} {
-		err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksAdd = tt.refs })
-		w.wantRefusal(err, tt.is, tt.want, tt.hint)
+		err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksAdd = tt.refs })
+		w.WantRefusal(err, tt.is, tt.want, tt.hint)
 	}
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksRm = []string{"back"} }), errdefs.IsNotFound, "network back not found", "")
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksRm = []string{"back"} }), errdefs.IsNotFound, "network back not found", "")
 	for text, want := range map[string]string{"front=-": `alias "-"`, "front=a b": `alias "a b": want letters`} {
 		other := web()
 		other.Spec.Name, other.Networks = "other", refs(text)
-		_, err := w.CreateService(w.ctx(), other)
-		w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+		_, err := w.CreateService(w.Ctx(), other)
+		w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 	}
 	twice := web()
 	twice.Spec.Name, twice.Networks = "twice", refs("front", "front")
-	_, err := w.CreateService(w.ctx(), twice)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "service twice: network front: it is listed twice", "")
+	_, err := w.CreateService(w.Ctx(), twice)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "service twice: network front: it is listed twice", "")
 	unknown := web()
 	unknown.Spec.Name, unknown.Template.Networks = "unknown", []*modelv1.NetworkMembership{{Network: num(99).Bytes()}}
-	_, err = w.CreateService(w.ctx(), unknown)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "does not exist", "")
+	_, err = w.CreateService(w.Ctx(), unknown)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "does not exist", "")
 }
 
 // TestPredefinedNetworksAreExplained: "ctl network ls" does not list them, although services can use them.
@@ -365,8 +341,8 @@ func TestPredefinedNetworksAreExplained(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
 	for ref, hint := range map[string]string{"host": "services with --network host use the addresses of their hosts", "Isolated": "with the first service that uses it"} {
-		_, err := w.GetNetwork(w.ctx(), &controlv1.GetNetworkRequest{Ref: ref})
-		w.wantRefusal(err, errdefs.IsNotFound, "network "+ref+" not found", hint)
+		_, err := w.GetNetwork(w.Ctx(), &controlv1.GetNetworkRequest{Ref: ref})
+		w.WantRefusal(err, errdefs.IsNotFound, "network "+ref+" not found", hint)
 	}
 }
 
@@ -376,8 +352,8 @@ func TestARetryOfANetworkRequestGetsTheFirstAnswer(t *testing.T) {
 	create := &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "front"}}
 	remove := &controlv1.RemoveNetworkRequest{RequestId: newRequestID(), Ref: "front"}
 	for _, call := range []func() (proto.Message, error){
-		func() (proto.Message, error) { return w.CreateNetwork(w.ctx(), create) },
-		func() (proto.Message, error) { return w.RemoveNetwork(w.ctx(), remove) },
+		func() (proto.Message, error) { return w.CreateNetwork(w.Ctx(), create) },
+		func() (proto.Message, error) { return w.RemoveNetwork(w.Ctx(), remove) },
 	} {
 		first, err := call()
 		if err != nil {
@@ -392,10 +368,10 @@ func TestARetryOfANetworkRequestGetsTheFirstAnswer(t *testing.T) {
 func TestListsAreFilteredByNetwork(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	front, back := w.network("front"), w.network("back")
+	front, back := w.Network("front"), w.Network("back")
 	req, other := web(), web()
 	req.Networks, other.Spec.Name = refs("front"), "other"
-	x, y := w.create(req), w.create(other)
+	x, y := w.Create(req), w.Create(other)
 	for n, at := range map[byte][]*modelv1.Attachment{
 		100: {{Network: front.Bytes(), Address: []byte{10, 0, 0, 5}}, {Network: back.Bytes(), Address: []byte{10, 0, 1, 5}}},
 		101: {{Network: front.Bytes(), Address: []byte{10, 0, 0, 6}}},
@@ -405,27 +381,27 @@ func TestListsAreFilteredByNetwork(t *testing.T) {
 		if at == nil {
 			service = y
 		}
-		w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{Id: num(n).Bytes(), Service: service.Bytes(), Revision: 1,
+		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{Id: num(n).Bytes(), Service: service.Bytes(), Revision: 1,
 			Slot: uint64(n), Node: num(1).Bytes(), Desired: taskstate.Running, Attachments: at}}})
 	}
-	w.log.Advance(time.Second)
-	w.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(101).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
+	w.Raft.Advance(time.Second)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(101).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
 	for _, tt := range []struct {
 		networks        []string
 		tasks, services int
 	}{
 		{nil, 3, 2}, {[]string{"front"}, 1, 1}, {[]string{"back"}, 1, 0}, {[]string{"front", "back"}, 1, 1},
 	} {
-		tasks, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Networks: tt.networks}, Page: &controlv1.Page{}})
+		tasks, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Networks: tt.networks}, Page: &controlv1.Page{}})
 		if err != nil || len(tasks.GetTasks()) != tt.tasks {
 			t.Errorf("networks %v: %d tasks, %v; want %d", tt.networks, len(tasks.GetTasks()), err, tt.tasks)
 		}
-		services, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{Filter: &controlv1.Filter{Networks: tt.networks}})
+		services, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{Filter: &controlv1.Filter{Networks: tt.networks}})
 		if err != nil || len(services.GetServices()) != tt.services {
 			t.Errorf("networks %v: %d services, %v; want %d", tt.networks, len(services.GetServices()), err, tt.services)
 		}
 	}
-	if _, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Networks: []string{"none"}}}); !errdefs.IsNotFound(err) {
+	if _, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Networks: []string{"none"}}}); !errdefs.IsNotFound(err) {
 		t.Errorf("tasks of an unknown network: %v, want not found", err)
 	}
 	for _, tt := range []struct {
@@ -434,7 +410,7 @@ func TestListsAreFilteredByNetwork(t *testing.T) {
 	}{
 		{nil, 2}, {&controlv1.Filter{Names: []string{"fr"}}, 1}, {&controlv1.Filter{Ids: []string{back.String()}}, 1}, {&controlv1.Filter{Labels: []string{"a"}}, 0},
 	} {
-		resp, err := w.ListNetworks(w.ctx(), &controlv1.ListNetworksRequest{Filter: tt.filter})
+		resp, err := w.ListNetworks(w.Ctx(), &controlv1.ListNetworksRequest{Filter: tt.filter})
 		if err != nil || len(resp.GetNetworks()) != tt.want {
 			t.Errorf("filter %v: %d networks, %v; want %d", tt.filter, len(resp.GetNetworks()), err, tt.want)
 		}
@@ -445,20 +421,20 @@ func TestTheIsolatedNetworkIsCreatedForItsFirstService(t *testing.T) {
 	t.Parallel()
 	for pool, want := range map[string]string{"10.0.0.0/8": "10.0.0.0/20", "10.9.0.0/16": "10.9.0.0/20", "10.9.0.0/22": "10.9.0.0/24"} {
 		w := newNetworkWorld(t)
-		if err := w.settings(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{pool}}); err != nil {
+		if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{pool}}); err != nil {
 			t.Fatal(err)
 		}
 		var used []string
 		for name, ref := range map[string]string{"web": "isolated", "api": "Isolated"} {
 			req := web()
 			req.Spec.Name, req.Networks = name, refs(ref)
-			used = append(used, w.usedBy(w.create(req)))
+			used = append(used, w.usedBy(w.Create(req)))
 		}
 		x, _ := w.snapshot().Holder(store.ClaimNetworkName, "isolated")
 		if got := strings.Join(used, " "); got != "isolated isolated" || w.subnets(x) != want {
 			t.Errorf("pool %s: the services are in %s with the subnet %s, want both in isolated with %s", pool, got, w.subnets(x), want)
 		}
-		if next := w.subnets(w.network("front")); prefixOf(next).Bits() != defaultSubnetLength {
+		if next := w.subnets(w.Network("front")); prefixOf(next).Bits() != defaultSubnetLength {
 			t.Errorf("pool %s: the next network has the subnet %s, want an ordinary one", pool, next)
 		}
 	}
@@ -472,7 +448,7 @@ func TestANetworkWithIPv6WarnsOfASmallMTU(t *testing.T) {
 	}{{1409, true, true}, {1410, true, false}, {0, true, false}, {1409, false, false}} {
 		w := newNetworkWorld(t)
 		w.mustSet(&modelv1.NetworkSettings{DataPathMtu: tt.mtu})
-		resp, err := w.CreateNetwork(w.ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "shop", Ipv6: tt.ipv6}})
+		resp, err := w.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: newRequestID(), Spec: &modelv1.NetworkSpec{Name: "shop", Ipv6: tt.ipv6}})
 		if err != nil || strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "--data-path-mtu 1410") != tt.warns {
 			t.Errorf("%+v: warnings %q, %v", tt, resp.GetWarnings(), err)
 		}

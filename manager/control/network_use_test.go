@@ -36,33 +36,33 @@ func TestAServiceHoldsTheNetworksOfItsRevisions(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
 	for _, name := range []string{"a", "b", "c"} {
-		w.network(name)
+		w.Network(name)
 	}
 	req := web()
 	req.Networks = refs("a=www,web.internal,www")
-	x := w.create(req)
-	if m := w.view("web").GetTemplate().GetNetworks(); len(m) != 1 || strings.Join(m[0].GetAliases(), " ") != "www web.internal" {
+	x := w.Create(req)
+	if m := w.View("web").GetTemplate().GetNetworks(); len(m) != 1 || strings.Join(m[0].GetAliases(), " ") != "www web.internal" {
 		t.Errorf("networks %v, want network a with two aliases", m)
 	}
-	if got := w.view("web").GetNetworks(); len(got) != 1 || got[0].GetName() != "a" || strings.Join(got[0].GetSubnets(), " ") != "10.0.0.0/24" {
+	if got := w.View("web").GetNetworks(); len(got) != 1 || got[0].GetName() != "a" || strings.Join(got[0].GetSubnets(), " ") != "10.0.0.0/24" {
 		t.Errorf("networks of the view %v, want a with its subnet", got)
 	}
 	// finish completes the update of the service, as the reconcile loop does.
 	finish := func() {
 		v := proto.CloneOf(w.snapshot().Service(x))
 		v.Current, v.Update.State = v.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 	}
 	networks := func(remove string, add ...string) func() error {
 		return func() error {
-			return w.update("web", func(r *controlv1.UpdateServiceRequest) {
+			return w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 				r.NetworksRm, r.NetworksAdd = strings.Fields(remove), refs(add...)
 				r.Template = nil
 			})
 		}
 	}
 	rollBack := func() error {
-		_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true})
+		_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true})
 		return err
 	}
 	for _, tt := range []struct {
@@ -77,12 +77,12 @@ func TestAServiceHoldsTheNetworksOfItsRevisions(t *testing.T) {
 		{"only c", func() error { finish(); return networks("a", "c")() }, "a c"},
 		{"the next update", func() error { finish(); return networks("")() }, "a c"},
 		{"another image", func() error {
-			return w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:9" })
+			return w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:9" })
 		}, "c"},
 		{"the network of the host", func() error { finish(); return networks("c", "Host")() }, "c"},
 		{"and the next update", func() error {
 			finish()
-			return w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ })
+			return w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ })
 		}, ""},
 	} {
 		if err := tt.do(); err != nil {
@@ -98,16 +98,16 @@ func TestAServiceHoldsTheNetworksOfItsRevisions(t *testing.T) {
 func TestAnUpdateWarnsOfANetworkThatItCannotRemove(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	back := w.network("back")
-	w.network("front")
+	back := w.Network("back")
+	w.Network("front")
 	req := web()
 	req.Networks = refs("front")
-	w.create(req)
+	w.Create(req)
 	for _, tt := range []struct{ remove, want string }{
 		{"back", "service web was not connected to network back"}, {back.String(), "service web was not connected to network back"}, {"host", ""}, {"front", ""},
 	} {
-		v := w.view("web").GetService()
-		resp, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+		v := w.View("web").GetService()
+		resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 			RequestId: newRequestID(), Ref: "web", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), NetworksRm: []string{tt.remove},
 		})
 		if got := strings.Join(resp.GetWarnings(), "; "); err != nil || got != tt.want {
@@ -119,27 +119,27 @@ func TestAnUpdateWarnsOfANetworkThatItCannotRemove(t *testing.T) {
 func TestANetworkInUseIsNotRemoved(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.network("front")
+	x := w.Network("front")
 	services := map[string]id.ID{}
 	for _, name := range []string{"web", "api"} {
 		req := web()
 		req.Spec.Name, req.Networks = name, refs("front")
-		services[name] = w.create(req)
+		services[name] = w.Create(req)
 	}
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by services api, web", "ctl service update --network-rm front api")
-	if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "api"}); err != nil {
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by services api, web", "ctl service update --network-rm front api")
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "api"}); err != nil {
 		t.Fatal(err)
 	}
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by service web", "--network-rm front web")
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by service web", "--network-rm front web")
 
 	v := proto.CloneOf(w.snapshot().Service(services["web"]))
 	put := func(current, previous, target uint64) {
 		v.Current, v.Previous, v.Target, v.LastRevision = current, previous, target, 2
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: proto.CloneOf(v)}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: proto.CloneOf(v)}})
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: v.GetId(), Number: 2, Template: &modelv1.TaskTemplate{}}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: v.GetId(), Number: 2, Template: &modelv1.TaskTemplate{}}}})
 	put(2, 1, 2)
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by the previous revision of service web, which a rollback restores", "ctl service update --force web")
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by the previous revision of service web, which a rollback restores", "ctl service update --force web")
 	put(2, 0, 2) // after a rollback that the reconcile loop started
 	if err := w.removeNetwork("front"); err != nil {
 		t.Fatal(err)
@@ -153,26 +153,26 @@ func TestANetworkInUseIsNotRemoved(t *testing.T) {
 	if err := w.removeNetwork(x.String()); err != nil {
 		t.Errorf("a second removal: %v, want no error", err)
 	}
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsNotFound, "network front not found", "")
-	w.wantRefusal(w.removeNetwork("host"), errdefs.IsFailedPrecondition, "network host cannot be removed", "")
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsNotFound, "network front not found", "")
+	w.WantRefusal(w.removeNetwork("host"), errdefs.IsFailedPrecondition, "network host cannot be removed", "")
 }
 
 // TestANetworkIsNotAddedWhileItIsRemoved removes the network after the request has read it.
 func TestANetworkIsNotAddedWhileItIsRemoved(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.network("front")
-	w.log.Before = func([]byte) error {
-		w.log.Before = nil
+	x := w.Network("front")
+	w.Raft.Before = func([]byte) error {
+		w.Raft.Before = nil
 		n := proto.CloneOf(w.snapshot().Network(x))
 		n.Removing = true
-		return w.log.Do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: n}},
+		return w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: n}},
 			&logv1.Operation{Op: &logv1.Operation_Release{Release: &modelv1.Claim{Kind: store.ClaimNetworkName, Key: "front", Owner: x.Bytes()}}})
 	}
 	req := web()
 	req.Networks = refs("front")
-	_, err := w.CreateService(w.ctx(), req)
-	w.wantRefusal(err, errdefs.IsNotFound, "network front not found", "")
+	_, err := w.CreateService(w.Ctx(), req)
+	w.WantRefusal(err, errdefs.IsNotFound, "network front not found", "")
 }
 
 // TestANetworkIsNotRemovedWhileAServiceIsAdded creates the service after the request has read the
@@ -180,15 +180,15 @@ func TestANetworkIsNotAddedWhileItIsRemoved(t *testing.T) {
 func TestANetworkIsNotRemovedWhileAServiceIsAdded(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.network("front")
-	w.log.Before = func([]byte) error {
-		w.log.Before = nil
+	x := w.Network("front")
+	w.Raft.Before = func([]byte) error {
+		w.Raft.Before = nil
 		req := web()
 		req.Networks = refs("front")
-		w.create(req)
+		w.Create(req)
 		return nil
 	}
-	w.wantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by service web", "--network-rm front web")
+	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by service web", "--network-rm front web")
 	if w.snapshot().Network(x).GetRemoving() {
 		t.Error("the network is being removed although a new service uses it")
 	}

@@ -15,12 +15,12 @@ func (w *world) failures() []*modelv1.NodeFailure {
 	w.Helper()
 	var indexes [2]uint64
 	for i := range indexes {
-		if err := RecordNodeFailures(w.Context(), w.cfg.DB); err != nil {
+		if err := RecordNodeFailures(w.Context(), w.DB); err != nil {
 			w.Fatal(err)
 		}
 		indexes[i] = w.snapshot().Index()
 	}
-	resp, err := w.ListNodeFailures(w.ctx(), &controlv1.ListNodeFailuresRequest{})
+	resp, err := w.ListNodeFailures(w.Ctx(), &controlv1.ListNodeFailuresRequest{})
 	if err != nil || indexes[0] != indexes[1] {
 		w.Fatalf("got %v and the indexes %v, want no second entry", err, indexes)
 	}
@@ -28,7 +28,7 @@ func (w *world) failures() []*modelv1.NodeFailure {
 }
 
 func (w *world) raiseToThird() {
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: 3}}})
 }
 
 func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
@@ -36,12 +36,12 @@ func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
 		w := newWorld(t, 3)
 		ready := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}
 		for n := range byte(3) {
-			w.observe(n+1, ready)
+			w.Observe(n+1, ready)
 		}
-		w.threeWebs(nil)
-		w.settle(nil)
+		w.ThreeWebs(nil)
+		w.Settle(nil)
 		lost := now(w.snapshot())
-		w.markDown(3, lost)
+		w.MarkDown(3, lost)
 		if got := w.failures(); len(got) != 0 {
 			t.Fatalf("below feature level 3: got %v, want no record", got)
 		}
@@ -49,18 +49,18 @@ func TestTheFailureOfANodeIsRecordedFromLossToReturn(t *testing.T) {
 		if got := w.failures(); len(got) != 1 || got[0].GetName() != "dev03" || got[0].GetLostAt() != lost || got[0].GetTasks() != 1 || got[0].GetReplacedAt() != 0 {
 			t.Fatalf("after the loss: got %v, want dev03 with one task that is not replaced", got)
 		}
-		w.log.Advance(12 * time.Second)
-		w.settle(nil)
+		w.Raft.Advance(12 * time.Second)
+		w.Settle(nil)
 		if got := w.failures()[0]; time.Duration(got.GetReplacedAt()-lost) < 12*time.Second || got.GetBackAt() != 0 {
 			t.Fatalf("after the replacement: got %v, want it after 12 s, and no return", got)
 		}
-		w.observe(3, ready)
+		w.Observe(3, ready)
 		if got := w.failures()[0]; got.GetBackAt() < got.GetReplacedAt() {
 			t.Fatalf("after the return: got %v", got)
 		}
-		w.settle(nil) // the node stops its old task
-		w.log.Advance(time.Minute)
-		w.markDown(3, now(w.snapshot()))
+		w.Settle(nil) // the node stops its old task
+		w.Raft.Advance(time.Minute)
+		w.MarkDown(3, now(w.snapshot()))
 		if got := w.failures(); len(got) != 2 || got[0].GetBackAt() != 0 || got[0].GetTasks() != 0 || got[1].GetLostAt() != lost {
 			t.Fatalf("after a second loss: got %v, want the new failure before the old one", got)
 		}
@@ -72,8 +72,8 @@ func TestOnlyTheNewestFailuresStayAlsoIfMoreNodesAreDown(t *testing.T) {
 	w := newWorld(t, 1)
 	w.raiseToThird()
 	for n := byte(2); n < 2+maxNodeFailures+20; n++ {
-		w.node(n, worker)
-		w.markDown(n, int64(n))
+		w.Node(n, worker)
+		w.MarkDown(n, int64(n))
 		if n == 50 {
 			w.failures()
 		}
@@ -87,12 +87,12 @@ func TestARestartOfAHostIsAFailureUnlessItEndsOne(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	w.raiseToThird()
-	w.markDown(2, w.snapshot().LogTime().UnixNano())
+	w.MarkDown(2, w.snapshot().LogTime().UnixNano())
 	w.failures()
-	w.log.Advance(time.Minute)
-	w.node(4, worker) // so that the log has the new time
+	w.Raft.Advance(time.Minute)
+	w.Node(4, worker) // so that the log has the new time
 	for _, n := range []byte{2, 3} {
-		w.observe(n, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().LogTime().UnixNano()})
+		w.Observe(n, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().LogTime().UnixNano()})
 	}
 	if got := w.failures(); len(got) != 2 || got[0].GetName() != "dev03" || got[0].GetBackAt() != got[0].GetLostAt() || got[1].GetBackAt() == 0 {
 		t.Errorf("got %v, want the restart of dev03, and one ended failure of dev02", got)

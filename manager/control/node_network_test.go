@@ -20,9 +20,9 @@ import (
 func TestCheckNodeNetworkAsksTheNodeAndNamesItsPeers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for n := range byte(3) {
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: num(n + 1).Bytes(), Number: uint32(n + 1)}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: num(n + 1).Bytes(), Number: uint32(n + 1)}}})
 	}
 	var asked id.ID
 	var request *localv1.CheckNetworkRequest
@@ -34,7 +34,7 @@ func TestCheckNodeNetworkAsksTheNodeAndNamesItsPeers(t *testing.T) {
 		proto.Merge(resp, &localv1.CheckNetworkResponse{Port: 51820, Links: []*localv1.NetworkLink{{Node: 3}}})
 		return nil
 	}
-	resp, err := w.CheckNodeNetwork(w.ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev02"})
+	resp, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev02"})
 	if err != nil || asked != num(2) || request.GetNodeNames()[1] != "dev01" {
 		t.Errorf("asked node %s with %v: %v", asked, request, err)
 	}
@@ -45,11 +45,11 @@ func TestCheckNodeNetworkAsksTheNodeAndNamesItsPeers(t *testing.T) {
 	w.cfg.CallNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 		return rpc.Errorf(errdefs.ErrFailedPrecondition, "node dev02 is down")
 	}
-	if _, err := w.CheckNodeNetwork(w.ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev02"}); !errdefs.IsFailedPrecondition(err) {
+	if _, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev02"}); !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("node that does not answer: %v", err)
 	}
 	for _, wrong := range []*controlv1.CheckNodeNetworkRequest{{}, {From: "web"}, {To: "db"}, {Ref: "dev02", From: "web", To: "db"}} {
-		if _, err := w.CheckNodeNetwork(w.ctx(), wrong); !errdefs.IsInvalidArgument(err) {
+		if _, err := w.CheckNodeNetwork(w.Ctx(), wrong); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("request %v: %v, want InvalidArgument", wrong, err)
 		}
 	}
@@ -64,7 +64,7 @@ func TestCheckNodeNetworkReturnsOnlyPrintableText(t *testing.T) {
 		})
 		return nil
 	}
-	resp, err := w.CheckNodeNetwork(w.ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev01"})
+	resp, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev01"})
 	want := &localv1.CheckNetworkResponse{
 		Faults: []string{"no route to 10.0.1.2", "all is well?[2J"}, Links: []*localv1.NetworkLink{{Address: "192.0.2.2?]0;title?"}},
 	}
@@ -76,10 +76,10 @@ func TestCheckNodeNetworkReturnsOnlyPrintableText(t *testing.T) {
 func TestCheckNodeNetworkFindsTheNodeOfATask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.raiseToLevelTwo()
-	service, network := w.create(web()), w.network("front", "10.0.1.0/24")
+	w.RaiseToLevelTwo()
+	service, network := w.Create(web()), w.Network("front", "10.0.1.0/24")
 	connected := func(x byte, slot uint64, node byte, state modelv1.TaskState) {
-		w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(x).Bytes(), Service: service.Bytes(), Revision: 1, Slot: slot, Node: num(node).Bytes(), Desired: modelv1.TaskState_TASK_STATE_RUNNING,
 			Attachments: []*modelv1.Attachment{{Network: network.Bytes(), Address: []byte{10, 0, 1, x}}},
 		}}}, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
@@ -89,7 +89,7 @@ func TestCheckNodeNetworkFindsTheNodeOfATask(t *testing.T) {
 	connected(20, 1, 1, modelv1.TaskState_TASK_STATE_FAILED)
 	connected(21, 1, 2, modelv1.TaskState_TASK_STATE_STARTING)
 	connected(22, 2, 3, modelv1.TaskState_TASK_STATE_RUNNING)
-	w.task(23, service, 3, 1, modelv1.TaskState_TASK_STATE_RUNNING) // without a network
+	w.Task(23, service, 3, 1, modelv1.TaskState_TASK_STATE_RUNNING) // without a network
 	var asked id.ID
 	var from string
 	w.cfg.CallNode = func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, req, _ proto.Message) error {
@@ -99,12 +99,12 @@ func TestCheckNodeNetworkFindsTheNodeOfATask(t *testing.T) {
 	for ref, want := range map[string][2]id.ID{
 		"web.1": {num(2), num(21)}, "web": {num(3), num(22)}, num(21).String(): {num(2), num(21)},
 	} {
-		if _, err := w.CheckNodeNetwork(w.ctx(), &controlv1.CheckNodeNetworkRequest{From: ref, To: "db"}); err != nil || asked != want[0] || from != want[1].String() {
+		if _, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{From: ref, To: "db"}); err != nil || asked != want[0] || from != want[1].String() {
 			t.Errorf("task %s: asked node %s for task %s, %v; want %v", ref, asked, from, err, want)
 		}
 	}
 	for _, ref := range []string{"web.3", "db", num(20).String()} {
-		if _, err := w.CheckNodeNetwork(w.ctx(), &controlv1.CheckNodeNetworkRequest{From: ref, To: "db"}); !errdefs.IsNotFound(err) {
+		if _, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{From: ref, To: "db"}); !errdefs.IsNotFound(err) {
 			t.Errorf("task %s: %v, want NotFound", ref, err)
 		}
 	}

@@ -18,31 +18,31 @@ import (
 
 func (w *world) updateNode(req *controlv1.UpdateNodeRequest) (*controlv1.UpdateNodeResponse, error) {
 	req.RequestId = newRequestID()
-	return w.UpdateNode(w.ctx(), req)
+	return w.UpdateNode(w.Ctx(), req)
 }
 
 func TestANodeIsFoundByIDNameAndPrefix(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
+	w.Node(3, worker)
 	whole := num(2).String()
 	for ref, want := range map[string]byte{"dev02": 2, whole: 2, "self": 1} {
-		resp, err := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: ref})
+		resp, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: ref})
 		if err != nil || idOf(resp.GetNode().GetNode().GetId()) != num(want) {
 			t.Errorf("GetNode(%q) = %v, %v; want node %d", ref, resp, err, want)
 		}
 	}
-	_, err := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: whole[:24]})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous (3 matches found)", "use the id of one of them")
-	_, err = w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: "dev09"})
-	w.wantRefusal(err, errdefs.IsNotFound, "node dev09 not found", "")
-	_, err = w.GetNode(w.ctx(), &controlv1.GetNodeRequest{})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "must be named", "")
+	_, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: whole[:24]})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous (3 matches found)", "use the id of one of them")
+	_, err = w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: "dev09"})
+	w.WantRefusal(err, errdefs.IsNotFound, "node dev09 not found", "")
+	_, err = w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "must be named", "")
 	// A name wins over the prefix of another node's id.
 	if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", Name: new("0")}); err != nil {
 		t.Fatal(err)
 	}
-	resp, err := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: "0"})
+	resp, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: "0"})
 	if err != nil || idOf(resp.GetNode().GetNode().GetId()) != num(3) {
 		t.Errorf("GetNode(0) = %v, %v; want the node with the name 0", resp, err)
 	}
@@ -52,11 +52,11 @@ func TestANodeCannotBeRenamedToSelf(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	_, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev02", Name: new("self")})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, `the name "self" is reserved`, "choose another name")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, `the name "self" is reserved`, "choose another name")
 	// A node that already has the name can still be changed by a client that sends it back.
 	n := proto.CloneOf(w.snapshot().Node(num(2)))
 	n.Spec.Name = "self"
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
 	if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev02", Name: new("self"), LabelsAdd: map[string]string{"a": "1"}}); err != nil {
 		t.Errorf("change of a node that has the name: got error %v, want nil", err)
 	}
@@ -80,9 +80,9 @@ func TestSelfIsTheNodeThatTheClientCalled(t *testing.T) {
 func TestNodesAreListedWithReachability(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
-	w.leader, w.unreachable[1] = 2, true
-	resp, err := w.ListNodes(w.ctx(), &controlv1.ListNodesRequest{})
+	w.Node(3, worker)
+	w.Group.LeaderID, w.Group.Unreachable[1] = 2, true
+	resp, err := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{})
 	if err != nil || len(resp.GetNodes()) != 3 {
 		t.Fatalf("ListNodes = %v, %v; want 3 nodes", resp, err)
 	}
@@ -101,7 +101,7 @@ func TestNodesAreListedWithReachability(t *testing.T) {
 func TestNodesAreFiltered(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
+	w.Node(3, worker)
 	if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", LabelsAdd: map[string]string{"zone": "a"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -122,20 +122,20 @@ func TestNodesAreFiltered(t *testing.T) {
 		{"engine label", &controlv1.Filter{Labels: []string{"zone"}}, 0},
 		{"membership", &controlv1.Filter{Memberships: []modelv1.Membership{modelv1.Membership_MEMBERSHIP_PENDING}}, 0},
 	} {
-		resp, err := w.ListNodes(w.ctx(), &controlv1.ListNodesRequest{Filter: tt.filter})
+		resp, err := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{Filter: tt.filter})
 		if err != nil || len(resp.GetNodes()) != tt.want {
 			t.Errorf("filter by %s: got %d nodes, error %v; want %d", tt.name, len(resp.GetNodes()), err, tt.want)
 		}
 	}
-	_, err := w.ListNodes(w.ctx(), &controlv1.ListNodesRequest{Filter: &controlv1.Filter{Modes: []string{"global"}}})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "nodes cannot be filtered by modes", "")
+	_, err := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{Filter: &controlv1.Filter{Modes: []string{"global"}}})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "nodes cannot be filtered by modes", "")
 }
 
 func TestANodeUpdateChangesOnlyTheGivenFields(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.node(3, worker)
-	w.node(4, worker)
+	w.Node(3, worker)
+	w.Node(4, worker)
 	if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", LabelsAdd: map[string]string{"a": "1", "b": "2"}, Name: new("box")}); err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestANodeUpdateChangesOnlyTheGivenFields(t *testing.T) {
 		t.Errorf("spec = %v, %v", spec, err)
 	}
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev04", Name: new("box")})
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "the name box belongs to node", "")
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "the name box belongs to node", "")
 	if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "box", Name: new("")}); err != nil {
 		t.Fatal(err)
 	}
@@ -154,18 +154,18 @@ func TestANodeUpdateChangesOnlyTheGivenFields(t *testing.T) {
 		t.Errorf("reuse of a released name: got error %v, want nil", err)
 	}
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", Version: 1})
-	w.wantRefusal(err, errdefs.IsAborted, "update out of sequence", "read it again")
+	w.WantRefusal(err, errdefs.IsAborted, "update out of sequence", "read it again")
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", Role: modelv1.Role(9).Enum(), Availability: modelv1.Availability(0).Enum(),
 		LabelsAdd: map[string]string{"": "x"}, Name: new("-no-")})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "role: want worker or manager; availability: want active, pause or drain; label: a key is empty; name", "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "role: want worker or manager; availability: want active, pause or drain; label: a key is empty; name", "")
 }
 
 func TestWarningsForPromotionAndDemotion(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.node(2, worker)
-	w.node(3, worker)
-	w.markDown(3, 1)
+	w.Node(2, worker)
+	w.Node(3, worker)
+	w.MarkDown(3, 1)
 	role := func(ref string, r modelv1.Role) (string, bool) {
 		resp, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: ref, Role: r.Enum()})
 		if err != nil {
@@ -193,40 +193,40 @@ func TestWarningsForPromotionAndDemotion(t *testing.T) {
 func TestADemotionThatLosesTheQuorumIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
-	w.quorumErr = errors.New("of the 2 managers that would remain, 1 can be reached and 2 are needed for a quorum")
+	w.Group.QuorumErr = errors.New("of the 2 managers that would remain, 1 can be reached and 2 are needed for a quorum")
 	_, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev02", Role: worker.Enum()})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "loss of quorum: of the 2 managers that would remain", "restart the other managers")
-	w.quorumErr = rpc.Errorf(errdefs.ErrUnavailable, "the leader was just elected")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "loss of quorum: of the 2 managers that would remain", "restart the other managers")
+	w.Group.QuorumErr = rpc.Errorf(errdefs.ErrUnavailable, "the leader was just elected")
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev02", Role: worker.Enum()})
-	w.wantRefusal(err, errdefs.IsUnavailable, "dev02 cannot be demoted now: the leader was just elected", "try again")
-	w.quorumErr = nil
+	w.WantRefusal(err, errdefs.IsUnavailable, "dev02 cannot be demoted now: the leader was just elected", "try again")
+	w.Group.QuorumErr = nil
 	for _, ref := range []string{"dev02", "dev03"} {
 		if _, err := w.updateNode(&controlv1.UpdateNodeRequest{Ref: ref, Role: worker.Enum()}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev01", Role: worker.Enum()})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "attempting to demote the last manager of the swarm", "ctl node promote")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "attempting to demote the last manager of the swarm", "ctl node promote")
 }
 
 func TestANodeIsRemovedOnlyIfItIsDownOrForced(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
-	w.node(4, worker)
-	x := w.create(web())
-	w.task(100, x, 1, 4, taskstate.Running)
+	w.Node(3, worker)
+	w.Node(4, worker)
+	x := w.Create(web())
+	w.Task(100, x, 1, 4, taskstate.Running)
 	remove := func(ref string, force bool) (*controlv1.RemoveNodeResponse, error) {
-		return w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: ref, Force: force})
+		return w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: ref, Force: force})
 	}
 	_, err := remove("dev03", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "node dev03 is not down and can't be removed", "--force")
-	w.markDown(2, 1)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev03 is not down and can't be removed", "--force")
+	w.MarkDown(2, 1)
 	for _, force := range []bool{false, true} {
 		_, err = remove("dev02", force)
-		w.wantRefusal(err, errdefs.IsFailedPrecondition, "must be demoted to worker before removal", "ctl node demote dev02")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "must be demoted to worker before removal", "ctl node demote dev02")
 	}
-	w.markDown(3, 1)
+	w.MarkDown(3, 1)
 	resp, err := remove("dev03", false)
 	if err != nil || idOf(resp.GetId()) != num(3) || len(resp.GetWarnings()) != 0 || w.snapshot().Node(num(3)) != nil {
 		t.Errorf("RemoveNode = %v, %v; want dev03 deleted without warnings", resp, err)
@@ -236,13 +236,13 @@ func TestANodeIsRemovedOnlyIfItIsDownOrForced(t *testing.T) {
 		t.Errorf("RemoveNode with force = %v, %v; want one warning", resp, err)
 	}
 	_, err = remove("dev04", false)
-	w.wantRefusal(err, errdefs.IsNotFound, "not found", "")
+	w.WantRefusal(err, errdefs.IsNotFound, "not found", "")
 }
 
 func TestClusterAnswersContainNoSecrets(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	resp, err := w.GetCluster(w.ctx(), &controlv1.GetClusterRequest{})
+	resp, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -256,7 +256,7 @@ func TestClusterAnswersContainNoSecrets(t *testing.T) {
 	if w.snapshot().Cluster().GetRoot().GetKey() == nil {
 		t.Error("GetCluster removed the root key from the store")
 	}
-	updated, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{}})
+	updated, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{}})
 	if err != nil || updated.GetCluster().GetRoot().GetKey() != nil || updated.GetCluster().GetManagerToken() != nil {
 		t.Errorf("UpdateCluster = %v, %v; want no keys and tokens", updated, err)
 	}
@@ -266,7 +266,7 @@ func TestAJoinTokenPinsTheRootAndRotates(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	get := func(r modelv1.Role) ca.Token {
-		resp, err := w.GetJoinToken(w.ctx(), &controlv1.GetJoinTokenRequest{Role: r})
+		resp, err := w.GetJoinToken(w.Ctx(), &controlv1.GetJoinTokenRequest{Role: r})
 		if err != nil || resp.GetAddress() != "dev01:2377" {
 			t.Fatalf("GetJoinToken = %v, %v", resp, err)
 		}
@@ -280,7 +280,7 @@ func TestAJoinTokenPinsTheRootAndRotates(t *testing.T) {
 	if first.Digest != ca.RootDigest(w.snapshot().Cluster().GetRoot().GetCertificates()[0]) || string(first.Secret.Reveal()) != "worker secret 16" {
 		t.Errorf("token = %v, want the digest of the root and the stored secret", first)
 	}
-	resp, err := w.RotateJoinToken(w.ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker})
+	resp, err := w.RotateJoinToken(w.Ctx(), &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -290,8 +290,8 @@ func TestAJoinTokenPinsTheRootAndRotates(t *testing.T) {
 	if got := get(manager); string(got.Secret.Reveal()) != "manager secret16" {
 		t.Error("the manager token changed, want only the worker token rotated")
 	}
-	_, err = w.GetJoinToken(w.ctx(), &controlv1.GetJoinTokenRequest{})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "want the role worker or manager", "")
+	_, err = w.GetJoinToken(w.Ctx(), &controlv1.GetJoinTokenRequest{})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "want the role worker or manager", "")
 }
 
 func TestClusterSettingsAreChecked(t *testing.T) {
@@ -299,21 +299,21 @@ func TestClusterSettingsAreChecked(t *testing.T) {
 	w := newWorld(t, 1)
 	version := w.snapshot().Cluster().GetMeta().GetVersion()
 	set := func(version uint64, spec *modelv1.ClusterSpec) error {
-		_, err := w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Version: version, Spec: spec})
+		_, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Version: version, Spec: spec})
 		return err
 	}
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 1e6, Lease: 1e6, CertExpiry: 60e9}), errdefs.IsInvalidArgument,
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 1e6, Lease: 1e6, CertExpiry: 60e9}), errdefs.IsInvalidArgument,
 		"heartbeat 1ms: at least 100ms", "")
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 5e9}), errdefs.IsInvalidArgument, "lease 10s: at least 3 heartbeats of 5s", "")
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 1 << 62}), errdefs.IsInvalidArgument, "lease 10s: at least 3 heartbeats", "")
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{DeadManagerRemoval: 59e9}), errdefs.IsInvalidArgument,
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 5e9}), errdefs.IsInvalidArgument, "lease 10s: at least 3 heartbeats of 5s", "")
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 1 << 62}), errdefs.IsInvalidArgument, "lease 10s: at least 3 heartbeats", "")
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{DeadManagerRemoval: 59e9}), errdefs.IsInvalidArgument,
 		"dead manager removal 59s: at least 1m0s, or 0 for never", "")
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{CertExpiry: 599e9}), errdefs.IsInvalidArgument, "certificate expiry 9m59s: at least 10m0s", "")
-	w.wantRefusal(set(version, nil), errdefs.IsInvalidArgument, "spec: missing", "")
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{CertExpiry: 599e9}), errdefs.IsInvalidArgument, "certificate expiry 9m59s: at least 10m0s", "")
+	w.WantRefusal(set(version, nil), errdefs.IsInvalidArgument, "spec: missing", "")
 	if err := set(version, &modelv1.ClusterSpec{HeartbeatPeriod: 1e9, Lease: 5e9, CertExpiry: 600e9, ManagerCertExpiry: 600e9}); err != nil {
 		t.Error(err)
 	}
-	w.wantRefusal(set(version, &modelv1.ClusterSpec{}), errdefs.IsAborted, "the swarm is at version", "read it again")
+	w.WantRefusal(set(version, &modelv1.ClusterSpec{}), errdefs.IsAborted, "the swarm is at version", "read it again")
 }
 
 // TestARetryAtAnotherManagerIsNotAppliedTwice checks the retry of a request whose first

@@ -30,7 +30,7 @@ func (reportClient) Send(*controlv1.ReadNodeReportResponse) error { return nil }
 func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
 		t.Error("a stream to the node was opened")
 		return nil, rpc.Errorf(errdefs.ErrInternal, "must not be called")
@@ -41,9 +41,9 @@ func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 		return rpc.Errorf(errdefs.ErrUnavailable, "no leader")
 	}
 	for want, use := range map[string]func() error{
-		"dev02 asked to load images": func() error { return w.LoadImage(loadClient{copyClient{ctx: w.ctx()}}) },
+		"dev02 asked to load images": func() error { return w.LoadImage(loadClient{copyClient{ctx: w.Ctx()}}) },
 		"dev02 asked for its report": func() error {
-			return w.ReadNodeReport(&controlv1.ReadNodeReportRequest{Ref: "dev02"}, reportClient{copyClient{ctx: w.ctx()}})
+			return w.ReadNodeReport(&controlv1.ReadNodeReportRequest{Ref: "dev02"}, reportClient{copyClient{ctx: w.Ctx()}})
 		},
 	} {
 		if err := use(); !errdefs.IsUnavailable(err) || recorded != want {

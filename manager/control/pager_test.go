@@ -13,12 +13,12 @@ import (
 func TestAListIsPagedOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.create(web())
+	x := w.Create(web())
 	for n := range byte(7) {
-		w.task(100+n, x, uint64(7-n), 1, taskstate.Running)
+		w.Task(100+n, x, uint64(7-n), 1, taskstate.Running)
 	}
 	list := func(page *controlv1.Page) *controlv1.ListTasksResponse {
-		resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: []string{"web"}}, Page: page})
+		resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Services: []string{"web"}}, Page: page})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +41,7 @@ func TestAListIsPagedOnlyOnRequest(t *testing.T) {
 		page = &controlv1.Page{Size: 3, After: resp.GetNextPage()}
 		// The list continues even if the last item of a page is deleted.
 		if len(sizes) == 1 {
-			w.do(opDeleteTask(resp.GetNextPage()))
+			w.Do(opDeleteTask(resp.GetNextPage()))
 		}
 	}
 	if fmt.Sprint(sizes) != "[3 3 1]" || !slices.IsSorted(ids) || len(slices.Compact(ids)) != 7 {
@@ -56,12 +56,12 @@ func TestAPageFitsIntoAMessage(t *testing.T) {
 		req := web()
 		req.Spec.Name = fmt.Sprintf("web%d", n)
 		req.Template.Container.Env = []string{"X=" + strings.Repeat("x", 480<<10)}
-		w.create(req)
+		w.Create(req)
 	}
 	seen := map[string]bool{}
 	pages := 0
 	for page := (&controlv1.Page{}); page != nil; pages++ {
-		resp, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{Page: page})
+		resp, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{Page: page})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -26,15 +26,15 @@ func udpRange(first, count int) (all []string) {
 func TestAServicePublishesThousandsOfPorts(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.create(publishingOnHosts("turn", udpRange(40000, maxHostPorts)...))
-	x := w.create(publishing("sip", append(udpRange(10000, 2001), "5060:5060/udp")...))
-	if err := w.update("sip", func(req *controlv1.UpdateServiceRequest) { req.Spec.Ports = ports(udpRange(20000, maxServicePorts)...) }); err != nil {
+	w.Create(publishingOnHosts("turn", udpRange(40000, maxHostPorts)...))
+	x := w.Create(publishing("sip", append(udpRange(10000, 2001), "5060:5060/udp")...))
+	if err := w.Update("sip", func(req *controlv1.UpdateServiceRequest) { req.Spec.Ports = ports(udpRange(20000, maxServicePorts)...) }); err != nil {
 		t.Fatal(err)
 	}
 	if claims := strings.Fields(w.portClaims(x)); len(claims) != maxServicePorts {
 		t.Errorf("%d claims, want %d", len(claims), maxServicePorts)
 	}
-	w.create(publishing("next", "10000:10000/udp"))
+	w.Create(publishing("next", "10000:10000/udp"))
 }
 
 func TestThousandsOfChosenPortsStayInAnUpdate(t *testing.T) {
@@ -52,18 +52,18 @@ func TestThousandsOfChosenPortsStayInAnUpdate(t *testing.T) {
 func TestManyPortsLimitTheTasksOfAService(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.create(publishing("sip", udpRange(10000, 2001)...))
-	w.create(publishing("few", udpRange(20000, fewPorts)...))
+	w.Create(publishing("sip", udpRange(10000, 2001)...))
+	w.Create(publishing("few", udpRange(20000, fewPorts)...))
 	scale := func(name string, replicas uint64) error {
-		return w.update(name, func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = replicas })
+		return w.Update(name, func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = replicas })
 	}
 	for name, replicas := range map[string]uint64{"sip": 11, "few": 1000} {
 		if err := scale(name, replicas); err != nil {
 			t.Errorf("scale %s to %d: %v", name, replicas, err)
 		}
 	}
-	w.wantRefusal(scale("sip", 12), errdefs.IsInvalidArgument, "service sip: 2001 published ports can lead to at most 11 tasks, and it can have 12", "--network host")
-	v := w.view("sip")
+	w.WantRefusal(scale("sip", 12), errdefs.IsInvalidArgument, "service sip: 2001 published ports can lead to at most 11 tasks, and it can have 12", "--network host")
+	v := w.View("sip")
 	spec := proto.CloneOf(v.GetService().GetSpec())
 	spec.GetReplicated().Replicas = 12
 	if err := CheckPorts(spec, v.GetTemplate()); err == nil || !strings.Contains(err.Error(), "at most 11 tasks") {
@@ -76,13 +76,13 @@ func TestAGlobalServiceWithManyPortsCanChangeAfterNodesHaveJoined(t *testing.T) 
 	w := newNetworkWorld(t)
 	req := publishing("sip", udpRange(10000, 2001)...)
 	req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-	w.create(req)
+	w.Create(req)
 	for n := byte(20); n < 32; n++ {
-		w.node(n, worker)
+		w.Node(n, worker)
 	}
-	if err := w.update("sip", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
+	if err := w.Update("sip", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
 		t.Error(err)
 	}
-	err := w.update("sip", func(req *controlv1.UpdateServiceRequest) { req.Spec.Ports = ports(udpRange(10000, 2002)...) })
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "2002 published ports can lead to at most 11 tasks", "--network host")
+	err := w.Update("sip", func(req *controlv1.UpdateServiceRequest) { req.Spec.Ports = ports(udpRange(10000, 2002)...) })
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "2002 published ports can lead to at most 11 tasks", "--network host")
 }

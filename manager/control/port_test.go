@@ -72,20 +72,20 @@ func (w *world) portClaims(service id.ID) string {
 
 func (w *world) remove(ref string) {
 	w.Helper()
-	if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: ref}); err != nil {
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: ref}); err != nil {
 		w.Fatal(err)
 	}
 }
 
 func (w *world) rollBack(ref string) error {
-	_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: ref, Rollback: true})
+	_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: ref, Rollback: true})
 	return err
 }
 
 func TestAnInvalidPortIsNamedWithTheReason(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 1, Node: num(1).Bytes(), Address: "[2001:db8::1]:7000", Voter: true}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 1, Node: num(1).Bytes(), Address: "[2001:db8::1]:7000", Voter: true}}})
 	startFirst := publishingOnHosts("x", "80:80")
 	startFirst.Spec.Mode, startFirst.Spec.Update = &modelv1.ServiceSpec_Global{}, &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
 	both := publishing("x", "80:80")
@@ -110,30 +110,30 @@ func TestAnInvalidPortIsNamedWithTheReason(t *testing.T) {
 		{publishing("x", "4789:80/udp"), "port 4789/udp: the nodes send each other the packets of containers through it"},
 		{startFirst, "order start-first: the old task of a global service with ports in mode host must stop first"},
 	} {
-		_, err := w.CreateService(w.ctx(), tt.req)
-		w.wantRefusal(err, errdefs.IsInvalidArgument, tt.want, "")
+		_, err := w.CreateService(w.Ctx(), tt.req)
+		w.WantRefusal(err, errdefs.IsInvalidArgument, tt.want, "")
 	}
-	w.create(publishing("x", "22:22/udp", "4789:80", "65535:65535"))
+	w.Create(publishing("x", "22:22/udp", "4789:80", "65535:65535"))
 }
 
 func TestPublishedPortsNeedTheSecondFeatureLevel(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	_, every := w.CreateService(w.ctx(), publishing("x", "80:80"))
-	_, single := w.CreateService(w.ctx(), publishingOnHosts("x", "80:80"))
-	update := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("80:80") })
+	w.Create(web())
+	_, every := w.CreateService(w.Ctx(), publishing("x", "80:80"))
+	_, single := w.CreateService(w.Ctx(), publishingOnHosts("x", "80:80"))
+	update := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("80:80") })
 	for _, err := range []error{every, single, update} {
-		w.wantRefusal(err, errdefs.IsFailedPrecondition, "published ports need feature level 2, and the swarm is at level 1", "")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "published ports need feature level 2, and the swarm is at level 1", "")
 	}
 }
 
 func TestAPortOfEveryNodeBelongsToOneService(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.create(publishing("web", "8080:80", "53:53/udp"))
-	w.create(publishingOnHosts("agent", "9100:9100", "9101:9101"))
-	w.create(publishingOnHosts("other", "9101:80")) // on other nodes
+	w.Create(publishing("web", "8080:80", "53:53/udp"))
+	w.Create(publishingOnHosts("agent", "9100:9100", "9101:9101"))
+	w.Create(publishingOnHosts("other", "9101:80")) // on other nodes
 	for _, tt := range []struct {
 		req  *controlv1.CreateServiceRequest
 		want string
@@ -143,18 +143,18 @@ func TestAPortOfEveryNodeBelongsToOneService(t *testing.T) {
 		{publishingOnHosts("api", "8080:81"), "service api: port 8080 is already published by service web"},
 		{publishing("api", "9100:80"), "service api: port 9100 is already published by service agent in mode host"},
 	} {
-		_, err := w.CreateService(w.ctx(), tt.req)
-		w.wantRefusal(err, errdefs.IsAlreadyExists, tt.want, "choose another port")
+		_, err := w.CreateService(w.Ctx(), tt.req)
+		w.WantRefusal(err, errdefs.IsAlreadyExists, tt.want, "choose another port")
 	}
 	w.remove("web")
-	w.create(publishing("api", "8080:81")) // does not wait for the tasks of web
+	w.Create(publishing("api", "8080:81")) // does not wait for the tasks of web
 }
 
 func TestManagersChooseAPortThatTheServiceKeeps(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.create(publishing("web", "80", "80", "80/udp", "8443:443"))
-	chosen := w.view("web").GetService().GetSpec().GetPorts()
+	x := w.Create(publishing("web", "80", "80", "80/udp", "8443:443"))
+	chosen := w.View("web").GetService().GetSpec().GetPorts()
 	for i, p := range chosen[:3] {
 		if p.GetPublished() < 30000 || p.GetPublished() > 32767 || i == 1 && p.GetPublished() == chosen[0].GetPublished() {
 			t.Errorf("ports %v, want different ones from 30000 to 32767", chosen)
@@ -163,10 +163,10 @@ func TestManagersChooseAPortThatTheServiceKeeps(t *testing.T) {
 	if claims := strings.Fields(w.portClaims(x)); len(claims) != 4 {
 		t.Errorf("claims %v, want one for each port", claims)
 	}
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("443", "80/udp", "80", "80") }); err != nil {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("443", "80/udp", "80", "80") }); err != nil {
 		t.Fatal(err)
 	}
-	updated := w.view("web").GetService().GetSpec().GetPorts()
+	updated := w.View("web").GetService().GetSpec().GetPorts()
 	for i, old := range []int{2, 0, 1} {
 		if !proto.Equal(updated[i+1], chosen[old]) {
 			t.Errorf("port %v after an update that leaves it open, want %v", updated[i+1], chosen[old])
@@ -180,8 +180,8 @@ func TestManagersChooseAPortThatTheServiceKeeps(t *testing.T) {
 func TestManagersChooseAPortOfTheTasksNodesThatTheServiceKeeps(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.create(publishingOnHosts("agent", "80", "81", "9000:9000"))
-	chosen := w.view("agent").GetTemplate().GetHostPorts()
+	x := w.Create(publishingOnHosts("agent", "80", "81", "9000:9000"))
+	chosen := w.View("agent").GetTemplate().GetHostPorts()
 	for _, p := range chosen[:2] {
 		if p.GetPublished() < clusterspec.FirstChosenPort || p.GetPublished() > clusterspec.LastChosenPort || chosen[0].GetPublished() == chosen[1].GetPublished() {
 			t.Errorf("ports %v, want different ones from 30000 to 32767", chosen)
@@ -190,17 +190,17 @@ func TestManagersChooseAPortOfTheTasksNodesThatTheServiceKeeps(t *testing.T) {
 	if claims := strings.Fields(w.portClaims(x)); len(claims) != 3 {
 		t.Errorf("claims %v, want one for each port", claims)
 	}
-	if err := w.update("agent", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = ports("80", "81", "9000:9000") }); err != nil {
+	if err := w.Update("agent", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = ports("80", "81", "9000:9000") }); err != nil {
 		t.Fatal(err)
 	}
-	if v := w.view("agent"); v.GetService().GetTarget() != 1 || !proto.Equal(v.GetTemplate().GetHostPorts()[0], chosen[0]) {
+	if v := w.View("agent"); v.GetService().GetTarget() != 1 || !proto.Equal(v.GetTemplate().GetHostPorts()[0], chosen[0]) {
 		t.Errorf("revision %d with the ports %v after an update that leaves them open, want no new one", v.GetService().GetTarget(), v.GetTemplate().GetHostPorts())
 	}
 
 	host := publishingOnHosts("host", "9100")
 	host.Networks = refs("host")
-	w.create(host)
-	if p := w.view("host").GetTemplate().GetHostPorts()[0]; p.GetPublished() != 9100 {
+	w.Create(host)
+	if p := w.View("host").GetTemplate().GetHostPorts()[0]; p.GetPublished() != 9100 {
 		t.Errorf("a container in the network of its host publishes %v, want its own port", p)
 	}
 }
@@ -209,9 +209,9 @@ func TestManagersChooseAPortOfTheTasksNodesThatTheServiceKeeps(t *testing.T) {
 func TestAChosenPortIsChosenAgainAfterAConflict(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	other, taken := w.create(web()), ""
-	w.log.Before = func(data []byte) error {
-		w.log.Before = nil
+	other, taken := w.Create(web()), ""
+	w.Raft.Before = func(data []byte) error {
+		w.Raft.Before = nil
 		tx := &logv1.Transaction{}
 		if err := proto.Unmarshal(data, tx); err != nil {
 			return err
@@ -221,10 +221,10 @@ func TestAChosenPortIsChosenAgainAfterAConflict(t *testing.T) {
 				taken = c.GetKey()
 			}
 		}
-		return w.log.Do(&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimPort, Key: taken, Owner: other.Bytes()}}})
+		return w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimPort, Key: taken, Owner: other.Bytes()}}})
 	}
-	x := w.create(publishing("api", "80"))
-	if got := w.portClaims(x); taken == "" || got == taken || got != store.PortKey(w.view("api").GetService().GetSpec().GetPorts()[0]) {
+	x := w.Create(publishing("api", "80"))
+	if got := w.portClaims(x); taken == "" || got == taken || got != store.PortKey(w.View("api").GetService().GetSpec().GetPorts()[0]) {
 		t.Errorf("port %q after a conflict over %q, want another one, which is stored", got, taken)
 	}
 }
@@ -234,15 +234,15 @@ func TestPortClaimsFollowTheService(t *testing.T) {
 	w := newNetworkWorld(t)
 	req := publishing("web", "80:80")
 	req.Template.HostPorts = ports("9000:9000")
-	x := w.create(req)
+	x := w.Create(req)
 	finish := func() {
 		v := proto.CloneOf(w.snapshot().Service(x))
 		v.Current, v.Update.State = v.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 	}
 	publish := func(everyNode, host []string) func() error {
 		return func() error {
-			return w.update("web", func(r *controlv1.UpdateServiceRequest) {
+			return w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 				r.Spec.Ports, r.Template.HostPorts = ports(everyNode...), ports(host...)
 			})
 		}
@@ -258,7 +258,7 @@ func TestPortClaimsFollowTheService(t *testing.T) {
 		{"a port of single nodes becomes one of every node", func() error { finish(); return publish([]string{"9000:80"}, nil)() }, "tcp/9000 tcp/9000/host"},
 		{"the next update", func() error {
 			finish()
-			return w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ })
+			return w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ })
 		}, "tcp/9000"},
 		{"no ports", publish(nil, nil), ""},
 		{"ports again", publish([]string{"80:80"}, []string{"9000:9000"}), "tcp/80 tcp/9000/host"},
@@ -276,16 +276,16 @@ func TestPortClaimsFollowTheService(t *testing.T) {
 func TestAPortOfAPreviousRevisionIsKeptForARollback(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.create(publishingOnHosts("web", "9000:9000"))
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = nil }); err != nil {
+	x := w.Create(publishingOnHosts("web", "9000:9000"))
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = nil }); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.CreateService(w.ctx(), publishing("api", "9000:80"))
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by the previous revision of service web, which a rollback restores", "ctl service update --force web")
+	_, err := w.CreateService(w.Ctx(), publishing("api", "9000:80"))
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by the previous revision of service web, which a rollback restores", "ctl service update --force web")
 	v := proto.CloneOf(w.snapshot().Service(x))
 	v.Current, v.Previous = v.GetTarget(), 0 // after a rollback that the reconcile loop started
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
-	w.create(publishing("api", "9000:80"))
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	w.Create(publishing("api", "9000:80"))
 	if got := w.portClaims(x); got != "" {
 		t.Errorf("web still has the claims %s", got)
 	}
@@ -296,16 +296,16 @@ func TestAPortOfAPreviousRevisionIsKeptForARollback(t *testing.T) {
 func TestAnUpdateAfterARollbackNamesThePortInTheWay(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	x := w.create(publishingOnHosts("web", "9000:80"))
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.HostPorts = ports("9000:80"), nil }); err != nil {
+	x := w.Create(publishingOnHosts("web", "9000:80"))
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.HostPorts = ports("9000:80"), nil }); err != nil {
 		t.Fatal(err)
 	}
 	v := proto.CloneOf(w.snapshot().Service(x))
 	v.Target, v.Previous = v.GetCurrent(), 0
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 	again := func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }
-	w.wantRefusal(w.update("web", again), errdefs.IsInvalidArgument, "port 9000: it is published twice, on every node and in mode host; --publish-rm target=80,mode=host removes", "")
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { again(r); r.Template.HostPorts = nil }); err != nil {
+	w.WantRefusal(w.Update("web", again), errdefs.IsInvalidArgument, "port 9000: it is published twice, on every node and in mode host; --publish-rm target=80,mode=host removes", "")
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { again(r); r.Template.HostPorts = nil }); err != nil {
 		t.Errorf("an update without the port in mode host: %v", err)
 	}
 }
@@ -313,38 +313,38 @@ func TestAnUpdateAfterARollbackNamesThePortInTheWay(t *testing.T) {
 func TestAServiceWithPortsIsInTheIsolatedNetwork(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.wantRefusal(w.removeNetwork("isolated"), errdefs.IsNotFound, "network isolated not found", "")
+	w.WantRefusal(w.removeNetwork("isolated"), errdefs.IsNotFound, "network isolated not found", "")
 	for name, req := range map[string]*controlv1.CreateServiceRequest{"web": publishing("web", "80:80"), "agent": publishingOnHosts("agent", "9100:80")} {
-		w.create(req)
-		if got := w.view(name).GetNetworks(); len(got) != 1 || got[0].GetName() != "isolated" {
+		w.Create(req)
+		if got := w.View(name).GetNetworks(); len(got) != 1 || got[0].GetName() != "isolated" {
 			t.Errorf("service %s has the networks %v, want isolated", name, got)
 		}
 	}
-	resp, err := w.ListNetworks(w.ctx(), &controlv1.ListNetworksRequest{})
+	resp, err := w.ListNetworks(w.Ctx(), &controlv1.ListNetworksRequest{})
 	if err != nil || len(resp.GetNetworks()) != 1 {
 		t.Fatalf("networks %v, %v; want one", resp.GetNetworks(), err)
 	}
 	if n := resp.GetNetworks()[0]; !n.GetSpec().GetIsolated() || strings.Join(n.GetSubnets(), " ") != "10.0.0.0/20" {
 		t.Errorf("network %v, want an isolated one with 4,096 addresses", n)
 	}
-	_, err = w.tryNetwork("isolated")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "the name is reserved", "")
+	_, err = w.TryNetwork("isolated")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "the name is reserved", "")
 
 	front := publishing("api", "81:80")
-	w.network("front")
+	w.Network("front")
 	front.Networks = refs("front")
-	w.create(front)
-	if got := w.view("api").GetNetworks(); len(got) != 1 || got[0].GetName() != "front" {
+	w.Create(front)
+	if got := w.View("api").GetNetworks(); len(got) != 1 || got[0].GetName() != "front" {
 		t.Errorf("a service that names a network has the networks %v, want front", got)
 	}
 
-	w.wantRefusal(w.removeNetwork("isolated"), errdefs.IsFailedPrecondition, "network isolated is in use by services agent, web", "")
+	w.WantRefusal(w.removeNetwork("isolated"), errdefs.IsFailedPrecondition, "network isolated is in use by services agent, web", "")
 	w.remove("web")
 	w.remove("agent")
 	if err := w.removeNetwork("isolated"); err != nil {
 		t.Fatal(err)
 	}
-	w.create(publishing("web", "80:80")) // in a new isolated network
+	w.Create(publishing("web", "80:80")) // in a new isolated network
 }
 
 func TestAServiceInTheNetworkOfItsHostsPublishesNoPortOfEveryNode(t *testing.T) {
@@ -352,34 +352,34 @@ func TestAServiceInTheNetworkOfItsHostsPublishesNoPortOfEveryNode(t *testing.T) 
 	w := newNetworkWorld(t)
 	host := publishing("x", "80:80")
 	host.Networks = refs("host")
-	_, err := w.CreateService(w.ctx(), host)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "service x: port 80 of the containers cannot be published on every node, because they share the network of their host", "mode=host")
+	_, err := w.CreateService(w.Ctx(), host)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "service x: port 80 of the containers cannot be published on every node, because they share the network of their host", "mode=host")
 	host = publishingOnHosts("x", "8080:80")
 	host.Networks = refs("host")
-	_, err = w.CreateService(w.ctx(), host)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "service x: port 8080 cannot lead to port 80 of the containers", "omit --network host")
+	_, err = w.CreateService(w.Ctx(), host)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "service x: port 8080 cannot lead to port 80 of the containers", "omit --network host")
 	host.Template.HostPorts = ports("80:80")
-	w.create(host) // only a declaration
-	if got := w.view("x").GetNetworks(); len(got) != 0 {
+	w.Create(host) // only a declaration
+	if got := w.View("x").GetNetworks(); len(got) != 0 {
 		t.Errorf("networks %v, want the network of the host", got)
 	}
 
-	w.create(web())
+	w.Create(web())
 	publish := func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("8080:80") }
-	w.wantRefusal(w.update("web", publish), errdefs.IsFailedPrecondition, "cannot be published on every node", "ctl service update --network-add isolated web")
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { publish(r); r.NetworksAdd = refs("isolated") }); err != nil {
+	w.WantRefusal(w.Update("web", publish), errdefs.IsFailedPrecondition, "cannot be published on every node", "ctl service update --network-add isolated web")
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { publish(r); r.NetworksAdd = refs("isolated") }); err != nil {
 		t.Fatal(err)
 	}
-	w.wantRefusal(w.rollBack("web"), errdefs.IsFailedPrecondition, "cannot be published on every node", "--publish-rm")
+	w.WantRefusal(w.rollBack("web"), errdefs.IsFailedPrecondition, "cannot be published on every node", "--publish-rm")
 
 	// The reconcile loop rolls a failed update back without asking.
-	v := proto.CloneOf(w.snapshot().Service(idOf(w.view("web").GetService().GetId())))
+	v := proto.CloneOf(w.snapshot().Service(idOf(w.View("web").GetService().GetId())))
 	v.Target, v.Previous = v.GetCurrent(), 0
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = 3 }); err != nil {
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = 3 }); err != nil {
 		t.Errorf("scaling after the rollback: %v", err)
 	}
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = nil }); err != nil {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = nil }); err != nil {
 		t.Errorf("removing the port after the rollback: %v", err)
 	}
 }
@@ -387,14 +387,14 @@ func TestAServiceInTheNetworkOfItsHostsPublishesNoPortOfEveryNode(t *testing.T) 
 func TestTheDataPathPortIsNoPublishedPort(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.create(publishing("web", "7789:80/udp"))
+	w.Create(publishing("web", "7789:80/udp"))
 	settings := &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, DataPathPort: 7789}
-	w.wantRefusal(w.settings(settings), errdefs.IsFailedPrecondition, "swarm: data path port 7789 is already published by service web",
+	w.WantRefusal(w.SetNetworks(settings), errdefs.IsFailedPrecondition, "swarm: data path port 7789 is already published by service web",
 		"ctl service update --publish-rm 80/udp --publish-add PORT:80/udp web")
 	settings.DataPathPort = 7790
-	if err := w.settings(settings); err != nil {
+	if err := w.SetNetworks(settings); err != nil {
 		t.Fatal(err)
 	}
-	_, err := w.CreateService(w.ctx(), publishing("api", "7790:80/udp"))
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "port 7790/udp: the nodes send each other", "")
+	_, err := w.CreateService(w.Ctx(), publishing("api", "7790:80/udp"))
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "port 7790/udp: the nodes send each other", "")
 }

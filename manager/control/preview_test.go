@@ -17,7 +17,7 @@ import (
 func readyWorld(t *testing.T) *world {
 	w := newWorld(t, 3)
 	for n := range byte(3) {
-		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	}
 	return w
 }
@@ -25,10 +25,10 @@ func readyWorld(t *testing.T) *world {
 // newPreviewWorld returns three nodes with one task of web each. No node takes a second one.
 func newPreviewWorld(t *testing.T) *world {
 	w := readyWorld(t)
-	w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+	w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
 		req.Template.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
 	})
-	w.settle(nil)
+	w.Settle(nil)
 	return w
 }
 
@@ -42,11 +42,11 @@ func effectsText(effects []*controlv1.Effect) string {
 }
 
 func (w *world) previewWeb(change func(*controlv1.UpdateServiceRequest)) (string, error) {
-	v, before := w.view("web"), w.snapshot()
+	v, before := w.View("web"), w.snapshot()
 	req := &controlv1.UpdateServiceRequest{Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: proto.CloneOf(v.GetService().GetSpec()), Template: proto.CloneOf(v.GetTemplate())}
 	change(req)
-	resp, err := w.PreviewService(w.ctx(), &controlv1.PreviewServiceRequest{Update: req})
-	if w.snapshot() != before || !proto.Equal(w.view("web"), v) {
+	resp, err := w.PreviewService(w.Ctx(), &controlv1.PreviewServiceRequest{Update: req})
+	if w.snapshot() != before || !proto.Equal(w.View("web"), v) {
 		w.Error("the preview has changed the state")
 	}
 	return effectsText(resp.GetEffects()), err
@@ -59,8 +59,8 @@ func scaleTo(replicas uint64) func(*controlv1.UpdateServiceRequest) {
 func TestAPreviewNamesTheTasksThatStartStopAndWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPreviewWorld(t)
-		w.node(4, worker)
-		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Node(4, worker)
+		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		for _, c := range []struct {
 			change     func(*controlv1.UpdateServiceRequest)
 			begin, end string
@@ -90,7 +90,7 @@ func TestThePreviewOfADrainSaysWhetherATaskFindsANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPreviewWorld(t)
 		preview := func(to modelv1.Availability) string {
-			resp, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: to})
+			resp, err := w.PreviewNode(w.Ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: to})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -106,12 +106,12 @@ func TestThePreviewOfADrainSaysWhetherATaskFindsANode(t *testing.T) {
 		if got := preview(modelv1.Availability_AVAILABILITY_DRAIN); !strings.HasPrefix(got, "!"+name+" waits: ") {
 			t.Errorf("drain without room: got %q, want that %s waits", got, name)
 		}
-		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
-		w.settle(nil)
+		w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.Settle(nil)
 		if got, want := preview(modelv1.Availability_AVAILABILITY_ACTIVE), name+" starts on dev02."; got != want {
 			t.Errorf("activate: got %q, want %q", got, want)
 		}
-		if _, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02"}); !errdefs.IsInvalidArgument(err) {
+		if _, err := w.PreviewNode(w.Ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02"}); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("without an availability: got %v, want a refusal", err)
 		}
 	})
@@ -121,17 +121,17 @@ func TestThePreviewOfADrainSaysWhetherATaskFindsANode(t *testing.T) {
 func TestThePreviewOfADrainCountsTheRoomForAllTasks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := readyWorld(t)
-		w.threeWebs(func(req *controlv1.CreateServiceRequest) {
+		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
 			req.Spec.GetReplicated().Replicas, req.Template.Placement = 9, &modelv1.Placement{MaxReplicasPerNode: 4}
 		})
-		w.settle(nil)
-		resp, err := w.PreviewNode(w.ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: modelv1.Availability_AVAILABILITY_DRAIN})
+		w.Settle(nil)
+		resp, err := w.PreviewNode(w.Ctx(), &controlv1.PreviewNodeRequest{Ref: "dev02", Availability: modelv1.Availability_AVAILABILITY_DRAIN})
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
-		w.settle(nil)
-		if got, running := effectsText(resp.GetEffects()), w.view("web").GetRunning(); running != 8 || !strings.HasPrefix(got, "!") || !strings.Contains(got, "starts on dev01") {
+		w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.Settle(nil)
+		if got, running := effectsText(resp.GetEffects()), w.View("web").GetRunning(); running != 8 || !strings.HasPrefix(got, "!") || !strings.Contains(got, "starts on dev01") {
 			t.Errorf("the preview said %q, and then %d of 9 tasks ran; want that one waits, and the nodes of the others", got, running)
 		}
 	})

@@ -14,14 +14,12 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// webImage is the image of the service web as the managers store it.
-const webImage = "docker.io/library/alpine:latest"
 
 // nodePulls returns a CallNode in which node 2 pulls the image of web, and node 3 runs an older
 // version. It counts the requests in calls.
@@ -33,7 +31,7 @@ func nodePulls(calls *atomic.Int32) func(context.Context, id.ID, dispatchv1.Stre
 		}
 		resp.(*dispatchv1.ListPullsResponse).Pulls = []*dispatchv1.Pull{
 			{Image: "docker.io/library/redis:latest", Progress: &modelv1.PullProgress{Received: 1, Total: 2}},
-			{Image: webImage, Progress: &modelv1.PullProgress{Received: 40, Total: 100}},
+			{Image: swarmtest.WebImage, Progress: &modelv1.PullProgress{Received: 40, Total: 100}},
 		}
 		return nil
 	}
@@ -44,13 +42,13 @@ func TestListTasksReturnsTheProgressOfPulls(t *testing.T) {
 	w := newWorld(t, 3)
 	var calls atomic.Int32
 	w.cfg.CallNode = nodePulls(&calls)
-	x := w.create(web())
-	w.task(101, x, 1, 2, taskstate.Preparing)
-	w.task(102, x, 2, 2, taskstate.Running)
-	if resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{}); err != nil || calls.Load() != 0 || resp.GetTasks()[0].GetPull() != nil {
+	x := w.Create(web())
+	w.Task(101, x, 1, 2, taskstate.Preparing)
+	w.Task(102, x, 2, 2, taskstate.Running)
+	if resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{}); err != nil || calls.Load() != 0 || resp.GetTasks()[0].GetPull() != nil {
 		t.Errorf("without pulls: %v, %v, %d calls of nodes; want none", resp, err, calls.Load())
 	}
-	resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Pulls: true})
+	resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Pulls: true})
 	if err != nil || calls.Load() != 1 {
 		t.Errorf("%v, %d calls; want one call of the node with a preparing task", err, calls.Load())
 	}
@@ -63,9 +61,9 @@ func TestListTasksReturnsTheProgressOfPulls(t *testing.T) {
 			t.Errorf("task %v: %d bytes received, want %d", v.GetTask().GetSlot(), got, want)
 		}
 	}
-	w.task(103, x, 3, 3, taskstate.Preparing)
-	w.markDown(2, 5)
-	resp, err = w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Pulls: true})
+	w.Task(103, x, 3, 3, taskstate.Preparing)
+	w.MarkDown(2, 5)
+	resp, err = w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Pulls: true})
 	if err != nil || calls.Load() != 2 || len(resp.GetTasks()) != 3 {
 		t.Errorf("%v, %v, %d calls; want all tasks although one node is down and one runs an older version", resp, err, calls.Load())
 	}
@@ -87,18 +85,18 @@ func TestTheErrorOfARetriedStepIsListedAndExplained(t *testing.T) {
 			}
 			return nil
 		}
-		x := w.create(web())
-		w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+		x := w.Create(web())
+		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(101).Bytes(), Service: x.Bytes(), Revision: 1, Slot: 1, Node: num(2).Bytes(), Desired: step[0],
 		}}}, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 			Task: num(101).Bytes(), Node: num(2).Bytes(), Status: &modelv1.TaskStatus{State: step[1]},
 		}}})
-		w.task(102, x, 2, 3, taskstate.Running)
-		list, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Pulls: true})
+		w.Task(102, x, 2, 3, taskstate.Running)
+		list, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Pulls: true})
 		if tasks := list.GetTasks(); len(tasks) != 2 || tasks[0].GetTask().GetReason() != want || tasks[1].GetTask().GetReason() != "" {
 			t.Errorf("desired and observed %v: %v, %v; want the reason %q for the first task only", step, list, err, want)
 		}
-		resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "web"})
+		resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "web"})
 		if text := fmt.Sprint(resp.GetFindings()); !strings.Contains(text, want) || strings.Contains(text, "wrong") {
 			t.Errorf("desired and observed %v: %s, %v; want %q", step, text, err, want)
 		}
@@ -111,8 +109,8 @@ func TestWatchServiceSendsTheProgressOfPulls(t *testing.T) {
 		w := newWorld(t, 2)
 		var calls atomic.Int32
 		w.cfg.CallNode = nodePulls(&calls)
-		x := w.create(web())
-		ctx, cancel := context.WithCancel(w.ctx())
+		x := w.Create(web())
+		ctx, cancel := context.WithCancel(w.Ctx())
 		s := &stream{ctx: ctx, sent: make(chan *controlv1.WatchServiceResponse)}
 		ended := make(chan error, 1)
 		go func() { ended <- w.WatchService(&controlv1.WatchServiceRequest{Ref: "web", Pulls: true}, s) }()
@@ -121,16 +119,16 @@ func TestWatchServiceSendsTheProgressOfPulls(t *testing.T) {
 		if calls.Load() != 0 {
 			t.Errorf("%d calls of nodes although no task pulls an image", calls.Load())
 		}
-		w.task(101, x, 1, 2, taskstate.Preparing)
+		w.Task(101, x, 1, 2, taskstate.Preparing)
 		<-s.sent
 		if m := <-s.sent; len(m.GetTasks()) != 1 || m.GetTasks()[0].GetPull().GetReceived() != 40 || m.GetService() != nil || m.GetComplete() {
 			t.Errorf("got %v, want the task with its progress", m)
 		}
-		w.node(2, worker) // a change of the node sends its tasks again
+		w.Node(2, worker) // a change of the node sends its tasks again
 		if m := <-s.sent; len(m.GetTasks()) != 1 || m.GetTasks()[0].GetPull().GetReceived() != 40 {
 			t.Errorf("got %v, want the task with the last known progress", m)
 		}
-		w.task(102, x, 2, 2, taskstate.Running)
+		w.Task(102, x, 2, 2, taskstate.Running)
 		if m := <-s.sent; len(m.GetTasks()) != 1 || m.GetTasks()[0].GetPull() != nil {
 			t.Errorf("got %v, want only the running task, without progress", m)
 		}

@@ -19,9 +19,9 @@ func TestNodeAnswersContainNoTokenHashAndNoUserNames(t *testing.T) {
 	n := proto.CloneOf(w.snapshot().Node(num(1)))
 	n.TokenHash, n.JoinedFrom = []byte("hash of a token"), "192.0.2.7"
 	n.Wait = &modelv1.RenewalWait{Reason: "its certificate has ended", DecidedBy: "user:alice"}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
-	one, err1 := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: "dev01"})
-	all, err2 := w.ListNodes(w.ctx(), &controlv1.ListNodesRequest{})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: n}})
+	one, err1 := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: "dev01"})
+	all, err2 := w.ListNodes(w.Ctx(), &controlv1.ListNodesRequest{})
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}

@@ -15,45 +15,45 @@ import (
 func TestNodesWithOneNameAreListedAndNoneIsRemoved(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.node(2, worker)
-	w.node(3, worker)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Node(2, worker)
+	w.Node(3, worker)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 		Node: num(2).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}, Description: &modelv1.NodeDescription{Hostname: "dev03"},
 	}}})
-	_, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev03", Force: true})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "node dev03 is ambiguous (2 matches found)",
+	_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev03", Force: true})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "node dev03 is ambiguous (2 matches found)",
 		"use the id of one of them: "+num(2).String()+" (dev03, worker, down), "+num(3).String()+" (dev03, worker, ready)")
 	if w.snapshot().Node(num(2)) == nil || w.snapshot().Node(num(3)) == nil {
 		t.Error("a node was removed, want both")
 	}
 	volume := &modelv1.NodeVolume{Name: "data"}
 	_, err = singleVolume("data", []*controlv1.VolumeView{{Volume: volume, Node: num(2).Bytes(), NodeName: "dev03"}, {Volume: volume, Node: num(3).Bytes(), NodeName: "dev03"}}, nil)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "ambiguous", num(2).String()+"/data, "+num(3).String()+"/data")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "ambiguous", num(2).String()+"/data, "+num(3).String()+"/data")
 }
 
 func TestAnAmbiguousPrefixIsAnsweredWithItsMatches(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	web := w.create(web())
+	web := w.Create(web())
 	for _, n := range []byte{21, 22} {
 		x, name := num(n).Bytes(), string('a'+rune(n-21))
-		w.task(n, web, 1, 1, taskstate.Running)
-		w.do(opPutUser(&modelv1.User{Id: num(n + 10).Bytes(), Name: name}),
+		w.Task(n, web, 1, 1, taskstate.Running)
+		w.Do(opPutUser(&modelv1.User{Id: num(n + 10).Bytes(), Name: name}),
 			&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: append([]byte{0, 0, 0, 0, 1}, x[5:]...), Spec: &modelv1.ServiceSpec{Name: name}, Removing: n == 22}}})
 	}
 	snap, zeros := w.snapshot(), strings.Repeat("0", 20)
 	tasks := num(21).String() + " (web.1, running), " + num(22).String() + " (web.1, running)"
 	_, err := service(snap, "00000")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "service 00000 is ambiguous", " (b, being removed)")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "service 00000 is ambiguous", " (b, being removed)")
 	_, err = user(snap, zeros)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", num(31).String()+" (a), "+num(32).String()+" (b)")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", num(31).String()+" (a), "+num(32).String()+" (b)")
 	_, err = selectTasks(snap, []string{zeros})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
 	_, err = runningTask(snap, "web.1")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
 	for n := range byte(maxListedNames + 1) {
-		w.node(40+n, worker)
+		w.Node(40+n, worker)
 	}
-	_, err = w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: zeros})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "(10 matches found)", "ready), 2 more")
+	_, err = w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: zeros})
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "(10 matches found)", "ready), 2 more")
 }

@@ -20,7 +20,7 @@ func TestARevokedNodeWaitsForAnOperator(t *testing.T) {
 	x := num(60)
 	edit := func(change func(*modelv1.Node)) {
 		t.Helper()
-		if _, err := w.cfg.DB.Update(t.Context(), nil, func(tx *store.Tx) error {
+		if _, err := w.DB.Update(t.Context(), nil, func(tx *store.Tx) error {
 			n := &modelv1.Node{Id: x.Bytes(), Role: worker, Membership: membershipAccepted, Spec: &modelv1.NodeSpec{Role: worker},
 				Current: &modelv1.Certificate{Generation: 4}}
 			if old := tx.Node(x); old != nil {

@@ -44,15 +44,15 @@ func TestASecondRootRotationJoinsTheFirst(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	req := &controlv1.RotateRootRequest{RequestId: newRequestID()}
-	first, err := w.RotateRoot(w.ctx(), req)
+	first, err := w.RotateRoot(w.Ctx(), req)
 	if err != nil || first.GetJoined() || first.GetRoot().GetRotation() == nil {
 		t.Fatalf("first request: got %v, error %v; want a new rotation", first, err)
 	}
-	again, err := w.RotateRoot(w.ctx(), req)
+	again, err := w.RotateRoot(w.Ctx(), req)
 	if err != nil || again.GetJoined() || !bytes.Equal(again.GetRoot().GetRotation().GetId(), req.GetRequestId()) {
 		t.Errorf("retry: got %v, error %v; want the same rotation, not joined", again, err)
 	}
-	other, err := w.RotateRoot(w.ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()})
+	other, err := w.RotateRoot(w.Ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()})
 	if err != nil || !other.GetJoined() || !bytes.Equal(other.GetRoot().GetRotation().GetId(), req.GetRequestId()) {
 		t.Errorf("second request: got %v, error %v; want the same rotation, joined", other, err)
 	}
@@ -60,28 +60,28 @@ func TestASecondRootRotationJoinsTheFirst(t *testing.T) {
 		t.Errorf("%d root CAs were created, want 1", n)
 	}
 	for range 2 { // the second abort joins the first
-		aborted, err := w.AbortRootRotation(w.ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
+		aborted, err := w.AbortRootRotation(w.Ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
 		if err != nil || aborted.GetRoot().GetRotation().GetPhase() != modelv1.RootPhase_ROOT_PHASE_BACK {
 			t.Errorf("abort: got %v, error %v; want a rotation back to the first root", aborted, err)
 		}
 	}
 	idle := newWorld(t, 1)
-	_, err = idle.AbortRootRotation(idle.ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
-	idle.wantRefusal(err, errdefs.IsFailedPrecondition, "no rotation of the root is in progress", "ctl swarm ca")
+	_, err = idle.AbortRootRotation(idle.Ctx(), &controlv1.AbortRootRotationRequest{RequestId: newRequestID()})
+	idle.WantRefusal(err, errdefs.IsFailedPrecondition, "no rotation of the root is in progress", "ctl swarm ca")
 }
 
 func TestAnswersContainNoRootKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	rotated, err := w.RotateRoot(w.ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()})
+	rotated, err := w.RotateRoot(w.Ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown, err := w.GetCluster(w.ctx(), &controlv1.GetClusterRequest{})
+	shown, err := w.GetCluster(w.Ctx(), &controlv1.GetClusterRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, err := w.GetRoot(w.ctx(), &controlv1.GetRootRequest{})
+	root, err := w.GetRoot(w.Ctx(), &controlv1.GetRootRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func TestAnswersContainNoRootKey(t *testing.T) {
 func TestOnlyAdminsSeeUserNamesInRootAnswers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: func() *modelv1.Cluster {
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: func() *modelv1.Cluster {
 		c := proto.CloneOf(w.snapshot().Cluster())
 		c.Root.Last = &modelv1.RootRotationEnd{LeftBehind: 2, Stragglers: []*modelv1.RootStraggler{{Node: num(2).Bytes(), Name: "dev02"}, {User: num(9).Bytes(), Name: "alice"}}}
 		c.Root.Rotation = &modelv1.RootRotation{Id: newRequestID(), By: "user:alice"}
@@ -139,7 +139,7 @@ func TestInvalidRootRotationsAreRefused(t *testing.T) {
 		"another policy":      {OnStraggler: 17},
 	} {
 		msg.RequestId = newRequestID()
-		_, err := w.RotateRoot(w.ctx(), msg)
+		_, err := w.RotateRoot(w.Ctx(), msg)
 		if !errdefs.IsInvalidArgument(err) || bytes.Contains([]byte(err.Error()), []byte("very secret")) {
 			t.Errorf("%s: got error %v, want InvalidArgument without the key", name, err)
 		}
@@ -165,16 +165,16 @@ func (s *rootWatcher) Send(m *controlv1.WatchRootResponse) error {
 func TestWatchRootSendsOnlyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
-		ctx, stop := context.WithCancel(w.ctx())
+		ctx, stop := context.WithCancel(w.Ctx())
 		s := &rootWatcher{ctx: ctx}
 		ended := make(chan error, 1)
 		go func() { ended <- w.WatchRoot(&controlv1.WatchRootRequest{}, s) }()
 		time.Sleep(10 * time.Second)
-		if _, err := w.RotateRoot(w.ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()}); err != nil {
+		if _, err := w.RotateRoot(w.Ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()}); err != nil {
 			t.Fatal(err)
 		}
 		for range 50 { // a heartbeat causes no message
-			w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{Session: 1}}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{Session: 1}}}})
 			time.Sleep(20 * time.Millisecond)
 		}
 		stop()

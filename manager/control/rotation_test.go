@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -24,7 +25,7 @@ const (
 // rotate starts a rotation of the secret key and runs the steps that are possible at once.
 func (w *world) rotate(data string) id.ID {
 	w.Helper()
-	resp, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte(data)})
+	resp, err := w.RotateSecret(w.Ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte(data)})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func (w *world) rotate(data string) id.ID {
 
 func (w *world) continueRotations() {
 	w.Helper()
-	if err := RotateSecrets(w.Context(), w.cfg.DB, slog.New(slog.DiscardHandler)); err != nil {
+	if err := RotateSecrets(w.Context(), w.DB, slog.New(slog.DiscardHandler)); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -47,7 +48,7 @@ func (w *world) endUpdate(service id.ID, state modelv1.UpdateState) {
 	if state != updatePaused {
 		v.Current = v.GetTarget()
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 	w.continueRotations()
 }
 
@@ -71,13 +72,13 @@ func TestTheNameMovesAfterAllServicesHaveTheNextVersion(t *testing.T) {
 	second := w.rotate("two")
 	w.wantSecret(first, a, second)
 	w.wantSecret(first, b, second)
-	_, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte("three")})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "secret key is being rotated", "try again after the rotation")
+	_, err := w.RotateSecret(w.Ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: "key", Data: []byte("three")})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "secret key is being rotated", "try again after the rotation")
 	_, err = w.removeSecret("key")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "secret key is being rotated", "ctl secret inspect --pretty key")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "secret key is being rotated", "ctl secret inspect --pretty key")
 	w.endUpdate(a, updateCompleted)
 	w.wantSecret(first, a, second)
-	if list, err := w.ListSecrets(w.ctx(), &controlv1.ListSecretsRequest{}); err != nil || len(list.GetSecrets()) != 1 || idOf(list.GetSecrets()[0].GetId()) != first || len(list.GetUsers()) != 2 {
+	if list, err := w.ListSecrets(w.Ctx(), &controlv1.ListSecretsRequest{}); err != nil || len(list.GetSecrets()) != 1 || idOf(list.GetSecrets()[0].GetId()) != first || len(list.GetUsers()) != 2 {
 		t.Errorf("list during the rotation: %v, %v; want only the former version with two services", list, err)
 	}
 	w.endUpdate(b, updateCompleted)
@@ -105,14 +106,14 @@ func TestAFormerVersionAnswersByItsIDWhileARollbackNeedsIt(t *testing.T) {
 	second := w.rotate("two")
 	w.endUpdate(a, updateCompleted)
 	for ref, want := range map[string]id.ID{"key": second, second.String(): second, first.String(): first} {
-		if resp, err := w.GetSecret(w.ctx(), &controlv1.GetSecretRequest{Ref: ref}); err != nil || idOf(resp.GetSecret().GetId()) != want || resp.GetSecret().GetSpec().GetName() != "key" {
+		if resp, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: ref}); err != nil || idOf(resp.GetSecret().GetId()) != want || resp.GetSecret().GetSpec().GetName() != "key" {
 			t.Errorf("secret %s: %v, %v; want the version %s", ref, resp, err, want)
 		}
 	}
 	w.rotate("three")
 	w.endUpdate(a, updateCompleted)
-	_, err := w.GetSecret(w.ctx(), &controlv1.GetSecretRequest{Ref: first.String()})
-	w.wantRefusal(err, errdefs.IsNotFound, "not found", "ctl secret ls")
+	_, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: first.String()})
+	w.WantRefusal(err, errdefs.IsNotFound, "not found", "ctl secret ls")
 }
 
 func TestAFailedUpdateReturnsAllServicesToTheFormerVersion(t *testing.T) {
@@ -138,7 +139,7 @@ func TestAFailedUpdateReturnsAllServicesToTheFormerVersion(t *testing.T) {
 	if f := w.snapshot().File(second); f != nil {
 		t.Errorf("%v after the failed rotation, want it deleted", f)
 	}
-	resp, err := w.GetSecret(w.ctx(), &controlv1.GetSecretRequest{Ref: "key"})
+	resp, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: "key"})
 	if r := resp.GetSecret().GetRotation(); err != nil || r.GetState() != modelv1.FileRotationState_FILE_ROTATION_STATE_FAILED || r.GetMessage() != "service b: task 7 failed" || r.GetBy() != "user:uid:0" || r.GetEndedAt() == 0 {
 		t.Errorf("rotation %v, %v; want it failed with the reason", r, err)
 	}
@@ -153,7 +154,7 @@ func TestAFailedRotationKeepsOtherChanges(t *testing.T) {
 	a, b := w.serviceWith("a", withSecrets("key")), w.serviceWith("b", withSecrets("key"))
 	w.rotate("two")
 	w.endUpdate(a, updateCompleted)
-	if err := w.update("a", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir = "/srv" }); err != nil {
+	if err := w.Update("a", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Dir = "/srv" }); err != nil {
 		t.Fatal(err)
 	}
 	w.endUpdate(a, updateCompleted)
@@ -173,7 +174,7 @@ func TestAServiceThatWasRolledBackGetsTheNextVersion(t *testing.T) {
 	a := w.serviceWith("a", withSecrets("key"))
 	second := w.rotate("wrong")
 	w.endUpdate(a, updateCompleted)
-	if _, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "a", Rollback: true}); err != nil {
+	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "a", Rollback: true}); err != nil {
 		t.Fatal(err)
 	}
 	w.endUpdate(a, rollbackCompleted)
@@ -181,7 +182,7 @@ func TestAServiceThatWasRolledBackGetsTheNextVersion(t *testing.T) {
 	if _, err := w.removeSecret("key"); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "in use by service a") {
 		t.Errorf("removal while a service uses the first version: %v", err)
 	}
-	if resp, err := w.GetSecret(w.ctx(), &controlv1.GetSecretRequest{Ref: "key"}); err != nil || len(resp.GetUsers()) != 1 || resp.GetUsers()[0].GetNumber() != 1 {
+	if resp, err := w.GetSecret(w.Ctx(), &controlv1.GetSecretRequest{Ref: "key"}); err != nil || len(resp.GetUsers()) != 1 || resp.GetUsers()[0].GetNumber() != 1 {
 		t.Errorf("users %v, %v; want service a with version 1", resp.GetUsers(), err)
 	}
 	third := w.rotate("right")
@@ -193,11 +194,11 @@ func TestARotationChangesOnlyWhatItMust(t *testing.T) {
 	w := newFileWorld(t)
 	first := w.secret("key", "one")
 	other := w.serviceWith("other", withSecrets())
-	req := backup(nil)
+	req := swarmtest.Backup(nil)
 	req.Template = withSecrets("key")
-	job := w.create(req)
+	job := w.Create(req)
 	runs := len(w.snapshot().Service(job).GetJob().GetRuns())
-	if _, err := w.UpdateSecret(w.ctx(), &controlv1.UpdateSecretRequest{RequestId: newRequestID(), Ref: "key", Version: w.snapshot().File(first).GetMeta().GetVersion(),
+	if _, err := w.UpdateSecret(w.Ctx(), &controlv1.UpdateSecretRequest{RequestId: newRequestID(), Ref: "key", Version: w.snapshot().File(first).GetMeta().GetVersion(),
 		Spec: &modelv1.FileSpec{Labels: map[string]string{"tier": "web"}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -220,11 +221,11 @@ func TestRotationsThatCannotStart(t *testing.T) {
 	w.secret("key", "one")
 	a := w.serviceWith("a", withSecrets("key"))
 	try := func(ref, data string) error {
-		_, err := w.RotateSecret(w.ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: ref, Data: []byte(data)})
+		_, err := w.RotateSecret(w.Ctx(), &controlv1.RotateSecretRequest{RequestId: newRequestID(), Ref: ref, Data: []byte(data)})
 		return err
 	}
-	w.wantRefusal(try("keys", "two"), errdefs.IsNotFound, "secret keys not found", "ctl secret ls")
-	w.wantRefusal(try("key", ""), errdefs.IsInvalidArgument, "the data is empty", "")
+	w.WantRefusal(try("keys", "two"), errdefs.IsNotFound, "secret keys not found", "ctl secret ls")
+	w.WantRefusal(try("key", ""), errdefs.IsInvalidArgument, "the data is empty", "")
 	if err := try("key", strings.Repeat("hunter2", maxSecretBytes/7+1)); !errdefs.IsInvalidArgument(err) || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("too much data: %v", err)
 	}
@@ -232,5 +233,5 @@ func TestRotationsThatCannotStart(t *testing.T) {
 	tpl.Force = 1
 	w.replaceTemplate(a, tpl)
 	w.endUpdate(a, updatePaused)
-	w.wantRefusal(try("key", "two"), errdefs.IsFailedPrecondition, "the update of service a, which uses it, is paused", "ctl service rollback a")
+	w.WantRefusal(try("key", "two"), errdefs.IsFailedPrecondition, "the update of service a, which uses it, is paused", "ctl service rollback a")
 }

@@ -14,26 +14,26 @@ import (
 func TestASpellingIsStoredFromLevelThreeAndReplacesNoTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.raiseToLevelTwo()
-	w.create(web())
+	w.RaiseToLevelTwo()
+	w.Create(web())
 	step := func(sent, want string) {
 		t.Helper()
-		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.DockerSpelling = []byte(sent) }); err != nil {
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.DockerSpelling = []byte(sent) }); err != nil {
 			t.Fatal(err)
 		}
-		if v := w.view("web").GetService(); string(v.GetDockerSpelling()) != want || v.GetTarget() != 1 {
+		if v := w.View("web").GetService(); string(v.GetDockerSpelling()) != want || v.GetTarget() != 1 {
 			t.Errorf("after %q: spelling %q and revision %d, want %q and 1", sent, v.GetDockerSpelling(), v.GetTarget(), want)
 		}
 	}
 	step("one", "")
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 	step("two", "two")
 	step("", "two")
-	if got := discoveredService(w.view("web")).GetService().GetDockerSpelling(); len(got) > 0 {
+	if got := discoveredService(w.View("web")).GetService().GetDockerSpelling(); len(got) > 0 {
 		t.Errorf("the role discovery sees the spelling %q", got)
 	}
-	err := w.update("web", func(req *controlv1.UpdateServiceRequest) {
+	err := w.Update("web", func(req *controlv1.UpdateServiceRequest) {
 		req.DockerSpelling = make([]byte, clusterspec.MaxSpelling+1)
 	})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "at most 16384", "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "at most 16384", "")
 }

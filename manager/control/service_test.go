@@ -21,8 +21,8 @@ import (
 func TestAServiceIsStoredComplete(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.create(web())
-	v := w.view("web")
+	x := w.Create(web())
+	v := w.View("web")
 	policy := &modelv1.UpdateConfig{
 		Parallelism: 1, Monitor: int64(5 * time.Second),
 		FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
@@ -52,35 +52,35 @@ func TestAServiceIsStoredComplete(t *testing.T) {
 func TestAServiceNameIsUnique(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	_, err := w.CreateService(w.ctx(), web())
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "service web already exists", "another name")
+	w.Create(web())
+	_, err := w.CreateService(w.Ctx(), web())
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "service web already exists", "another name")
 }
 
 func TestTheNameOfAServiceIsFreeOnceItIsRemoved(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	old := w.create(web())
+	old := w.Create(web())
 	remove := func(ref string) {
 		t.Helper()
-		if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: ref}); err != nil {
+		if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: ref}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	remove("web")
-	if got := w.view("web").GetService(); idOf(got.GetId()) != old || !got.GetRemoving() {
+	if got := w.View("web").GetService(); idOf(got.GetId()) != old || !got.GetRemoving() {
 		t.Errorf("service web = %v, want the one that is being removed", got)
 	}
 	remove("web") // a second removal succeeds
-	made := w.create(web())
-	if got := idOf(w.view("web").GetService().GetId()); got != made {
+	made := w.Create(web())
+	if got := idOf(w.View("web").GetService().GetId()); got != made {
 		t.Errorf("service web = %v, want the new service %v", got, made)
 	}
-	if got := w.view(old.String()).GetService(); !got.GetRemoving() {
+	if got := w.View(old.String()).GetService(); !got.GetRemoving() {
 		t.Errorf("old service = %v, want it still being removed", got)
 	}
 	remove("web")
-	if got := w.view(made.String()).GetService(); !got.GetRemoving() {
+	if got := w.View(made.String()).GetService(); !got.GetRemoving() {
 		t.Errorf("new service = %v, want it being removed", got)
 	}
 }
@@ -92,7 +92,7 @@ func TestAServiceWithoutANameGetsARandomOne(t *testing.T) {
 	for range 50 {
 		req := web()
 		req.Spec.Name = ""
-		x := w.create(req)
+		x := w.Create(req)
 		name := w.snapshot().Service(x).GetSpec().GetName()
 		var f validationErrors
 		if f.name("name", name); len(f) > 0 || seen[name] {
@@ -116,17 +116,17 @@ func TestWarningForAShortRestartWindow(t *testing.T) {
 		req := web()
 		req.Spec.Name = ""
 		req.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: tt.attempts, Delay: int64(tt.delay), Window: int64(tt.window)}
-		made, err := w.CreateService(w.ctx(), req)
+		made, err := w.CreateService(w.Ctx(), req)
 		if err != nil || (len(made.GetWarnings()) == 1) != tt.warned {
 			t.Errorf("%+v: CreateService returned warnings %q, error %v", tt, made.GetWarnings(), err)
 			continue
 		}
-		v, err := w.GetService(w.ctx(), &controlv1.GetServiceRequest{Ref: idOf(made.GetId()).String()})
+		v, err := w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: idOf(made.GetId()).String()})
 		if err != nil {
 			t.Fatal(err)
 		}
 		have := v.GetService().GetService()
-		updated, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: have.GetSpec().GetName(), Version: have.GetMeta().GetVersion(), Spec: have.GetSpec()})
+		updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: have.GetSpec().GetName(), Version: have.GetMeta().GetVersion(), Spec: have.GetSpec()})
 		if err != nil || (len(updated.GetWarnings()) == 1) != tt.warned {
 			t.Errorf("%+v: UpdateService returned warnings %q, error %v", tt, updated.GetWarnings(), err)
 		}
@@ -138,7 +138,7 @@ func TestAHostnameMayHaveAnUnderscore(t *testing.T) {
 	w := newWorld(t, 1)
 	req := web()
 	req.Template.Container.Hostname = "my_app"
-	if _, err := w.CreateService(w.ctx(), req); err != nil {
+	if _, err := w.CreateService(w.Ctx(), req); err != nil {
 		t.Error(err)
 	}
 }
@@ -251,15 +251,15 @@ func TestOneErrorReportsAllFaultsOfAService(t *testing.T) {
 	} {
 		req := web()
 		tt.edit(req.GetSpec(), req.GetTemplate())
-		_, err := w.CreateService(w.ctx(), req)
+		_, err := w.CreateService(w.Ctx(), req)
 		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: got error %v, want %q", tt.name, err, tt.want)
 		}
 	}
 	req := web()
 	req.Spec.Name, req.Template = "a b", nil
-	_, err := w.CreateService(w.ctx(), req)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "; image: missing", "")
+	_, err := w.CreateService(w.Ctx(), req)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "; image: missing", "")
 	if len(w.snapshot().Service(num(0)).GetId()) != 0 || w.snapshot().CountTasks() != 0 {
 		t.Error("a refused request changed the state")
 	}
@@ -272,12 +272,12 @@ func TestAnUnchangedServiceUpdateWritesNothing(t *testing.T) {
 	req.Template.Container.CapAdd, req.Template.Container.CapDrop = []string{"net_admin"}, []string{"all"}
 	req.Template.Container.Env = []string{"A=1"}
 	req.Template.Limits = &modelv1.Limits{MemoryBytes: 64 << 20}
-	w.create(req)
+	w.Create(req)
 	before := w.snapshot().Index()
-	if err := w.update("web", func(*controlv1.UpdateServiceRequest) {}); err != nil || w.snapshot().Index() != before {
+	if err := w.Update("web", func(*controlv1.UpdateServiceRequest) {}); err != nil || w.snapshot().Index() != before {
 		t.Errorf("unchanged update: got error %v, index %d; want index %d", err, w.snapshot().Index(), before)
 	}
-	if got := w.view("web").GetTemplate().GetContainer(); got.GetCapAdd()[0] != "CAP_NET_ADMIN" || got.GetCapDrop()[0] != "ALL" {
+	if got := w.View("web").GetTemplate().GetContainer(); got.GetCapAdd()[0] != "CAP_NET_ADMIN" || got.GetCapDrop()[0] != "ALL" {
 		t.Errorf("capabilities = %v, want CAP_NET_ADMIN added and ALL dropped", got)
 	}
 }
@@ -285,20 +285,20 @@ func TestAnUnchangedServiceUpdateWritesNothing(t *testing.T) {
 func TestOnlyATemplateChangeCreatesARevision(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) {
+	w.Create(web())
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 		r.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 5}}
 		r.Template = nil
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if v := w.view("web"); v.GetDesired() != 5 || v.GetService().GetTarget() != 1 || v.GetService().GetUpdate() != nil {
+	if v := w.View("web"); v.GetDesired() != 5 || v.GetService().GetTarget() != 1 || v.GetService().GetUpdate() != nil {
 		t.Errorf("after scaling: service = %v, want 5 replicas of revision 1 and no update", v)
 	}
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:3.20" }); err != nil {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:3.20" }); err != nil {
 		t.Fatal(err)
 	}
-	v := w.view("web")
+	v := w.View("web")
 	svc := v.GetService()
 	if svc.GetTarget() != 2 || svc.GetPrevious() != 1 || svc.GetCurrent() != 1 || svc.GetLastRevision() != 2 ||
 		svc.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING {
@@ -307,31 +307,31 @@ func TestOnlyATemplateChangeCreatesARevision(t *testing.T) {
 	if v.GetTemplate().GetContainer().GetImage() != "docker.io/library/alpine:3.20" || v.GetPreviousTemplate().GetContainer().GetImage() != "docker.io/library/alpine:latest" {
 		t.Errorf("templates = %v and %v, want alpine:3.20 and alpine:latest", v.GetTemplate(), v.GetPreviousTemplate())
 	}
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }); err != nil || w.view("web").GetService().GetTarget() != 3 {
-		t.Errorf("forced update: got error %v, service %v; want revision 3 as the target", err, w.view("web").GetService())
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }); err != nil || w.View("web").GetService().GetTarget() != 3 {
+		t.Errorf("forced update: got error %v, service %v; want revision 3 as the target", err, w.View("web").GetService())
 	}
 }
 
 func TestAnUnchangedRequestResumesAPausedUpdate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.create(web())
+	x := w.Create(web())
 	pause := func() {
 		v := proto.CloneOf(w.snapshot().Service(x))
 		v.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED}
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 	}
 	pause()
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Labels = map[string]string{"a": "b"} }); err != nil {
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Labels = map[string]string{"a": "b"} }); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.view("web").GetService().GetUpdate().GetState(); got != modelv1.UpdateState_UPDATE_STATE_PAUSED {
+	if got := w.View("web").GetService().GetUpdate().GetState(); got != modelv1.UpdateState_UPDATE_STATE_PAUSED {
 		t.Errorf("update state after a label change = %v, want paused", got)
 	}
-	if err := w.update("web", func(*controlv1.UpdateServiceRequest) {}); err != nil {
+	if err := w.Update("web", func(*controlv1.UpdateServiceRequest) {}); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.view("web").GetService().GetUpdate().GetState(); got != modelv1.UpdateState_UPDATE_STATE_UPDATING {
+	if got := w.View("web").GetService().GetUpdate().GetState(); got != modelv1.UpdateState_UPDATE_STATE_UPDATING {
 		t.Errorf("update state after an unchanged request = %v, want updating", got)
 	}
 }
@@ -339,19 +339,19 @@ func TestAnUnchangedRequestResumesAPausedUpdate(t *testing.T) {
 func TestScalingRemovesTheResultOfAnEarlierUpdate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.create(web())
+	x := w.Create(web())
 	replicas := uint64(1)
 	scale := func(state modelv1.UpdateState) modelv1.UpdateState {
 		v := proto.CloneOf(w.snapshot().Service(x))
 		v.Update = &modelv1.UpdateStatus{State: state}
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
 		replicas++
-		if err := w.update("web", func(r *controlv1.UpdateServiceRequest) {
+		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 			r.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: replicas}}
 		}); err != nil {
 			t.Fatal(err)
 		}
-		return w.view("web").GetService().GetUpdate().GetState()
+		return w.View("web").GetService().GetUpdate().GetState()
 	}
 	for _, state := range []modelv1.UpdateState{modelv1.UpdateState_UPDATE_STATE_COMPLETED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED} {
 		if got := scale(state); got != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
@@ -366,19 +366,19 @@ func TestScalingRemovesTheResultOfAnEarlierUpdate(t *testing.T) {
 func TestARollbackGoesToThePreviousRevision(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
+	w.Create(web())
 	back := func() error {
-		_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true})
+		_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Rollback: true})
 		return err
 	}
-	w.wantRefusal(back(), errdefs.IsFailedPrecondition, "service web does not have a previous revision", "ctl service update web")
-	if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:2" }); err != nil {
+	w.WantRefusal(back(), errdefs.IsFailedPrecondition, "service web does not have a previous revision", "ctl service update web")
+	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "alpine:2" }); err != nil {
 		t.Fatal(err)
 	}
 	if err := back(); err != nil {
 		t.Fatal(err)
 	}
-	if v := w.view("web"); v.GetService().GetTarget() != 1 || v.GetService().GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+	if v := w.View("web"); v.GetService().GetTarget() != 1 || v.GetService().GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
 		t.Errorf("service = %v, want a rollback to revision 1", v.GetService())
 	}
 }
@@ -386,25 +386,25 @@ func TestARollbackGoesToThePreviousRevision(t *testing.T) {
 func TestErrorsOfServiceUpdates(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(web())
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Version-- }), errdefs.IsAborted, "update out of sequence: service web", "read it again")
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Version = 0 }), errdefs.IsInvalidArgument, "version", "")
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Name = "other" }), errdefs.IsNotImplemented, "renaming services is not supported", "")
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) {
+	w.Create(web())
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Version-- }), errdefs.IsAborted, "update out of sequence: service web", "read it again")
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Version = 0 }), errdefs.IsInvalidArgument, "version", "")
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Name = "other" }), errdefs.IsNotImplemented, "renaming services is not supported", "")
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 		r.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 	}), errdefs.IsNotImplemented, "service mode change is not allowed", "")
-	w.wantRefusal(w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "A" }), errdefs.IsInvalidArgument, "image", "")
+	w.WantRefusal(w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Image = "A" }), errdefs.IsInvalidArgument, "image", "")
 	for range 2 { // a second removal succeeds
-		if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"}); err != nil {
+		if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	w.wantRefusal(w.update("web", func(*controlv1.UpdateServiceRequest) {}), errdefs.IsFailedPrecondition, "is being removed", "")
-	if v := w.view("web"); !v.GetService().GetRemoving() || v.GetDesired() != 0 {
+	w.WantRefusal(w.Update("web", func(*controlv1.UpdateServiceRequest) {}), errdefs.IsFailedPrecondition, "is being removed", "")
+	if v := w.View("web"); !v.GetService().GetRemoving() || v.GetDesired() != 0 {
 		t.Errorf("service = %v, want it being removed with 0 replicas", v)
 	}
-	_, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "nothing"})
-	w.wantRefusal(err, errdefs.IsNotFound, "service nothing not found", "")
+	_, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "nothing"})
+	w.WantRefusal(err, errdefs.IsNotFound, "service nothing not found", "")
 }
 
 func TestServicesAreListedWithTheirRunningTasks(t *testing.T) {
@@ -413,20 +413,20 @@ func TestServicesAreListedWithTheirRunningTasks(t *testing.T) {
 	req := web()
 	req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 4}}
 	req.Spec.Labels = map[string]string{"tier": "front"}
-	x := w.create(req)
+	x := w.Create(req)
 	global := web()
 	global.Spec = &modelv1.ServiceSpec{Name: "agent", Mode: &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}}
-	g := w.create(global)
-	w.task(100, x, 1, 1, taskstate.Running)
-	w.task(101, x, 2, 2, taskstate.Running)
-	w.task(102, x, 3, 1, taskstate.Starting)
-	w.task(103, x, 4, 1, taskstate.Failed)
-	w.task(104, g, 0, 1, taskstate.Running)
-	w.markDown(2, 1)
-	if v := w.view("web"); v.GetRunning() != 1 || v.GetDesired() != 4 {
+	g := w.Create(global)
+	w.Task(100, x, 1, 1, taskstate.Running)
+	w.Task(101, x, 2, 2, taskstate.Running)
+	w.Task(102, x, 3, 1, taskstate.Starting)
+	w.Task(103, x, 4, 1, taskstate.Failed)
+	w.Task(104, g, 0, 1, taskstate.Running)
+	w.MarkDown(2, 1)
+	if v := w.View("web"); v.GetRunning() != 1 || v.GetDesired() != 4 {
 		t.Errorf("web: %d of %d tasks run, want 1 of 4", v.GetRunning(), v.GetDesired())
 	}
-	if v := w.view("agent"); v.GetRunning() != 1 || v.GetDesired() != 1 {
+	if v := w.View("agent"); v.GetRunning() != 1 || v.GetDesired() != 1 {
 		t.Errorf("agent: %d of %d tasks run, want 1 of 1", v.GetRunning(), v.GetDesired())
 	}
 	for _, tt := range []struct {
@@ -437,7 +437,7 @@ func TestServicesAreListedWithTheirRunningTasks(t *testing.T) {
 		{&controlv1.Filter{Labels: []string{"tier=front"}}, 1}, {&controlv1.Filter{Labels: []string{"tier=back"}}, 0},
 		{&controlv1.Filter{Ids: []string{g.String()[:20], x.String()[:20]}}, 2},
 	} {
-		resp, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{Filter: tt.filter})
+		resp, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{Filter: tt.filter})
 		if err != nil || len(resp.GetServices()) != tt.want {
 			t.Errorf("filter %v: got %d services, error %v; want %d", tt.filter, len(resp.GetServices()), err, tt.want)
 		}
@@ -447,7 +447,7 @@ func TestServicesAreListedWithTheirRunningTasks(t *testing.T) {
 func TestAllFaultsOfAServiceAreReportedTogether(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.create(web())
+	w.Create(web())
 	bad := func(tpl *modelv1.TaskTemplate) {
 		tpl.Secrets = []*modelv1.FileReference{{Name: "one"}, {Name: "two"}}
 		tpl.Configs = []*modelv1.FileReference{{Name: "three"}}
@@ -456,11 +456,11 @@ func TestAllFaultsOfAServiceAreReportedTogether(t *testing.T) {
 	req := web()
 	req.Spec.Name, req.Networks = "other", refs("missing")
 	bad(req.Template)
-	_, create := w.CreateService(w.ctx(), req)
-	update := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksAdd = refs("missing"); bad(r.Template) })
+	_, create := w.CreateService(w.Ctx(), req)
+	update := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.NetworksAdd = refs("missing"); bad(r.Template) })
 	for _, err := range []error{create, update} {
 		for _, want := range []string{"network missing not found", "secret one not found", "secret two not found", "config three not found", "stop signal"} {
-			w.wantRefusal(err, errdefs.IsNotFound, want, "")
+			w.WantRefusal(err, errdefs.IsNotFound, want, "")
 		}
 	}
 }

@@ -68,7 +68,7 @@ func (o *oneValue) Recv(m proto.Message) error {
 func TestEachReadyNodeIsAskedForItsHostAndSpeaksOnlyForItself(t *testing.T) {
 	t.Parallel()
 	world := newWorld(t, 2)
-	world.markDown(2, 1)
+	world.MarkDown(2, 1)
 	w := &statsWatcher{
 		request: &controlv1.WatchStatsRequest{Nodes: true, Interval: int64(time.Minute)},
 		values:  make(chan *controlv1.NodeStatsResponse), nodes: map[id.ID]*watchedNode{},
@@ -83,7 +83,7 @@ func TestEachReadyNodeIsAskedForItsHostAndSpeaksOnlyForItself(t *testing.T) {
 	if got := (<-w.values).GetNode(); len(w.nodes) != 1 || idOf(got.GetNode()) != num(1) || got.GetMemory() != 7 {
 		t.Errorf("got %v from %d nodes, want the value of dev01 only", got, len(w.nodes))
 	}
-	world.markDown(1, 1)
+	world.MarkDown(1, 1)
 	w.update(t.Context(), world.snapshot(), nil)
 	w.running.Wait() // the stream of a node that is down ends
 }

@@ -23,14 +23,14 @@ import (
 func TestATaskIsListedWithItsNodeAndUnknownTime(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	x := w.create(web())
-	w.task(100, x, 1, 2, taskstate.Running)
-	w.task(101, x, 2, 2, taskstate.Failed)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	x := w.Create(web())
+	w.Task(100, x, 1, 2, taskstate.Running)
+	w.Task(101, x, 2, 2, taskstate.Failed)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 		Node: num(2).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev02", Address: "192.0.2.2"},
 	}}})
-	w.markDown(2, 77)
-	resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{})
+	w.MarkDown(2, 77)
+	resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
 	if err != nil || len(resp.GetTasks()) != 2 || resp.GetNow() < w.snapshot().LogTime().UnixNano() {
 		t.Fatalf("ListTasks = %v, %v; want 2 tasks", resp, err)
 	}
@@ -49,15 +49,15 @@ func TestATaskIsListedWithItsNodeAndUnknownTime(t *testing.T) {
 func TestTasksAreFiltered(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	x := w.create(web())
+	x := w.Create(web())
 	other := web()
 	other.Spec.Name, other.Template.Container.Labels = "db", map[string]string{"tier": "data"}
-	y := w.create(other)
-	w.task(100, x, 1, 1, taskstate.Running)
-	w.task(101, x, 2, 2, taskstate.Running)
-	w.task(102, y, 1, 2, taskstate.Running)
-	w.task(103, y, 2, 2, taskstate.Failed) // its desired state stays RUNNING, but lists show SHUTDOWN
-	w.do(&logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: num(101).Bytes(), Desired: taskstate.Shutdown}}})
+	y := w.Create(other)
+	w.Task(100, x, 1, 1, taskstate.Running)
+	w.Task(101, x, 2, 2, taskstate.Running)
+	w.Task(102, y, 1, 2, taskstate.Running)
+	w.Task(103, y, 2, 2, taskstate.Failed) // its desired state stays RUNNING, but lists show SHUTDOWN
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Decide{Decide: &logv1.Decide{Task: num(101).Bytes(), Desired: taskstate.Shutdown}}})
 	for _, tt := range []struct {
 		name   string
 		filter *controlv1.Filter
@@ -74,7 +74,7 @@ func TestTasksAreFiltered(t *testing.T) {
 		{"id", &controlv1.Filter{Ids: []string{num(102).String()}}, []byte{102}},
 		{"label", &controlv1.Filter{Labels: []string{"tier"}}, []byte{102, 103}},
 	} {
-		resp, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: tt.filter})
+		resp, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: tt.filter})
 		var got []byte
 		for _, v := range resp.GetTasks() {
 			got = append(got, v.GetTask().GetId()[15])
@@ -83,8 +83,8 @@ func TestTasksAreFiltered(t *testing.T) {
 			t.Errorf("filter by %s: got tasks %v, error %v; want %v", tt.name, got, err, tt.want)
 		}
 	}
-	_, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Nodes: []string{"dev09"}}})
-	w.wantRefusal(err, errdefs.IsNotFound, "node dev09 not found", "")
+	_, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Nodes: []string{"dev09"}}})
+	w.WantRefusal(err, errdefs.IsNotFound, "node dev09 not found", "")
 }
 
 // stream is the server side of a watch. The test receives its messages from sent.
@@ -146,12 +146,12 @@ func TestWatchServiceSendsChangesOfTheService(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
-		x := w.create(web())
-		w.task(100, x, 1, 1, taskstate.Running)
+		x := w.Create(web())
+		w.Task(100, x, 1, 1, taskstate.Running)
 		other := web()
 		other.Spec.Name = "other"
-		y := w.create(other)
-		ctx, cancel := context.WithCancel(w.ctx())
+		y := w.Create(other)
+		ctx, cancel := context.WithCancel(w.Ctx())
 		s := &stream{ctx: ctx, sent: make(chan *controlv1.WatchServiceResponse)}
 		ended := make(chan error, 1)
 		go func() { ended <- w.WatchService(&controlv1.WatchServiceRequest{Ref: "web"}, s) }()
@@ -160,8 +160,8 @@ func TestWatchServiceSendsChangesOfTheService(t *testing.T) {
 		if !m.GetComplete() || len(m.GetTasks()) != 1 || m.GetService().GetRunning() != 1 || m.GetIndex() != w.snapshot().Index() {
 			t.Errorf("first message = %v, want the complete state with one task", m)
 		}
-		w.task(101, y, 1, 1, taskstate.Running) // of another service
-		w.node(9, worker)                       // without a task of web
+		w.Task(101, y, 1, 1, taskstate.Running) // of another service
+		w.Node(9, worker)                       // without a task of web
 		synctest.Wait()
 		select {
 		case m := <-s.sent:
@@ -169,10 +169,10 @@ func TestWatchServiceSendsChangesOfTheService(t *testing.T) {
 		default:
 		}
 		// Changes that occur while a message waits arrive together in the next one.
-		w.task(102, x, 2, 2, taskstate.Running)
+		w.Task(102, x, 2, 2, taskstate.Running)
 		synctest.Wait()
-		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindTask, Key: num(100).Bytes()}}})
-		w.markDown(2, 5)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindTask, Key: num(100).Bytes()}}})
+		w.MarkDown(2, 5)
 		first, second := <-s.sent, <-s.sent
 		if len(first.GetTasks()) != 1 || idOf(first.GetTasks()[0].GetTask().GetId()) != num(102) || first.GetComplete() || first.GetService() != nil {
 			t.Errorf("after a new task: got %v, want only this task", first)
@@ -180,13 +180,13 @@ func TestWatchServiceSendsChangesOfTheService(t *testing.T) {
 		if len(second.GetGone()) != 1 || idOf(second.GetGone()[0]) != num(100) || len(second.GetTasks()) != 1 || second.GetTasks()[0].GetUnknownSince() != 5 {
 			t.Errorf("after a deleted task and a lost node: got %v, want both tasks in one message", second)
 		}
-		if err := w.update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }); err != nil {
+		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }); err != nil {
 			t.Fatal(err)
 		}
 		if m := <-s.sent; m.GetService().GetService().GetTarget() != 2 || len(m.GetTasks()) != 0 {
 			t.Errorf("after a service update: got %v, want the service without tasks", m)
 		}
-		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindTask, Key: num(102).Bytes()}}},
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindTask, Key: num(102).Bytes()}}},
 			&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindService, Key: x.Bytes()}}})
 		if m := <-s.sent; !m.GetRemoved() {
 			t.Errorf("after the deletion of the service: got %v, want removed", m)

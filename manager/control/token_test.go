@@ -79,7 +79,7 @@ func (w *world) newPendingNode(n byte) (ref string) {
 	v := w.snapshot().Token(idOf(made.GetToken().GetId()))
 	used := &modelv1.JoinToken{Id: v.GetId(), SecretHash: v.GetSecretHash(), Role: v.GetRole(), Uses: v.GetUses(), ExpiresAt: v.GetExpiresAt(),
 		Used: []*modelv1.TokenUse{{Node: num(n).Bytes(), Hostname: "new", Verdict: modelv1.TokenVerdict_TOKEN_VERDICT_PENDING}}}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: used}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: used}},
 		&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: num(n).Bytes(), TokenHash: v.GetSecretHash(),
 			Membership: membershipPending, Spec: &modelv1.NodeSpec{Role: worker}, Role: worker}}})
 	return num(n).String()
@@ -167,7 +167,7 @@ func TestAManualTokenRotationRevokesTheOldTokenAtOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	c := w.snapshot().Cluster()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: c.GetId(), Spec: c.GetSpec(), Root: c.GetRoot(),
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: c.GetId(), Spec: c.GetSpec(), Root: c.GetRoot(),
 		WorkerToken: []byte("a"), PreviousWorkerToken: []byte("b"), ManagerToken: []byte("c"), PreviousManagerToken: []byte("d"), PreviousUntil: 1 << 62}}})
 	if _, err := w.RotateJoinToken(asRoot(t), &controlv1.RotateJoinTokenRequest{RequestId: bytes.Repeat([]byte{7}, 16), Role: worker}); err != nil {
 		t.Fatal(err)

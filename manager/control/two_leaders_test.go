@@ -23,19 +23,19 @@ func TestTwoLeadersGiveNoSubnetOrPortTwice(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		w := newNetworkWorld(t)
 		w.mustSet(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{"10.0.0.0/21"}, SubnetLength: 28})
-		other := w.create(web())
+		other := w.Create(web())
 		for range rapid.IntRange(1, 12).Draw(r, "steps") {
 			former, next := w.drawRequest(r), w.drawRequest(r)
 			accepted := false
-			w.log.Before = func([]byte) error {
-				w.log.Before = nil
+			w.Raft.Before = func([]byte) error {
+				w.Raft.Before = nil
 				accepted = next() == nil
 				return nil
 			}
 			if err := former(); err == nil && accepted {
 				both++
 			}
-			w.log.Before = nil
+			w.Raft.Before = nil
 			if fault := givenTwice(w.snapshot()); fault != "" {
 				r.Fatal(fault)
 			}
@@ -54,28 +54,28 @@ func (w *world) drawRequest(r *rapid.T) func() error {
 	port := rapid.SampledFrom([]string{"8080:80", "8081:80", "53:53/udp"}).Draw(r, "port")
 	switch rapid.IntRange(0, 9).Draw(r, "request") {
 	case 0, 1, 2:
-		return func() error { _, err := w.tryNetwork(network); return err }
+		return func() error { _, err := w.TryNetwork(network); return err }
 	case 3:
 		subnet := rapid.SampledFrom([]string{"10.0.1.0/24", "10.0.2.0/23", "10.0.3.16/28"}).Draw(r, "subnet")
-		return func() error { _, err := w.tryNetwork(network, subnet); return err }
+		return func() error { _, err := w.TryNetwork(network, subnet); return err }
 	case 4:
 		return func() error { return w.removeNetwork(network) }
 	case 5:
-		return func() error { return GrowNetworks(w.Context(), w.cfg.DB) }
+		return func() error { return GrowNetworks(w.Context(), w.DB) }
 	case 6:
-		return func() error { _, err := w.CreateService(w.ctx(), publishing(service, port, "80")); return err }
+		return func() error { _, err := w.CreateService(w.Ctx(), publishing(service, port, "80")); return err }
 	case 7:
-		return func() error { _, err := w.CreateService(w.ctx(), publishingOnHosts(service, port)); return err }
+		return func() error { _, err := w.CreateService(w.Ctx(), publishingOnHosts(service, port)); return err }
 	case 8:
 		return func() error {
 			if w.snapshot().ServiceByName(service) == nil {
 				return nil
 			}
-			return w.update(service, func(u *controlv1.UpdateServiceRequest) { u.Spec.Ports, u.Template.HostPorts = ports(port), nil })
+			return w.Update(service, func(u *controlv1.UpdateServiceRequest) { u.Spec.Ports, u.Template.HostPorts = ports(port), nil })
 		}
 	}
 	return func() error {
-		_, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: service})
+		_, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: service})
 		return err
 	}
 }
@@ -101,7 +101,7 @@ func (w *world) drawTasks(r *rapid.T, service id.ID) {
 func (w *world) deleteRemoved() {
 	for n := range w.snapshot().Networks() {
 		if n.GetRemoving() {
-			_ = w.log.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNetwork, Key: n.GetId()}}})
+			_ = w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNetwork, Key: n.GetId()}}})
 		}
 	}
 }

@@ -20,7 +20,7 @@ const (
 // wantWaitModes checks the wait modes for updates and rollbacks of a service.
 func (w *world) wantWaitModes(ref string, update, rollback modelv1.UpdateWait) {
 	w.Helper()
-	spec := w.view(ref).GetService().GetSpec()
+	spec := w.View(ref).GetService().GetSpec()
 	if got := spec.GetUpdate().GetWait(); got != update {
 		w.Errorf("updates of %s wait for %v, want %v", ref, got, update)
 	}
@@ -38,26 +38,26 @@ func named(name string, update *modelv1.UpdateConfig) *controlv1.CreateServiceRe
 func TestUpdatesOfNewServicesMonitorTasksByDefault(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(named("old", nil))
+	w.Create(named("old", nil))
 	w.wantWaitModes("old", unspecified, unspecified)
-	w.raiseToLevelTwo()
-	w.create(named("new", nil))
+	w.RaiseToLevelTwo()
+	w.Create(named("new", nil))
 	w.wantWaitModes("new", waitMonitored, waitRunning)
-	w.create(named("partly", &modelv1.UpdateConfig{Parallelism: 2}))
+	w.Create(named("partly", &modelv1.UpdateConfig{Parallelism: 2}))
 	w.wantWaitModes("partly", waitMonitored, waitRunning)
-	w.create(named("quick", &modelv1.UpdateConfig{Parallelism: 1, Wait: waitRunning}))
+	w.Create(named("quick", &modelv1.UpdateConfig{Parallelism: 1, Wait: waitRunning}))
 	w.wantWaitModes("quick", waitRunning, waitRunning)
 }
 
 func TestAnUpdateByAnOldClientKeepsTheWaitMode(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.create(named("old", nil))
-	w.raiseToLevelTwo()
-	w.create(named("new", nil))
+	w.Create(named("old", nil))
+	w.RaiseToLevelTwo()
+	w.Create(named("new", nil))
 	change := func(ref string, wait modelv1.UpdateWait) {
 		t.Helper()
-		if err := w.update(ref, func(req *controlv1.UpdateServiceRequest) {
+		if err := w.Update(ref, func(req *controlv1.UpdateServiceRequest) {
 			req.Spec = proto.CloneOf(req.GetSpec())
 			req.Spec.Labels = map[string]string{"wait": wait.String()}
 			req.Spec.Update.Wait, req.Spec.Rollback = wait, nil
@@ -78,10 +78,10 @@ func TestAnUpdateByAnOldClientKeepsTheWaitMode(t *testing.T) {
 func TestWaitModesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	_, err := w.CreateService(w.ctx(), named("early", &modelv1.UpdateConfig{Wait: waitMonitored}))
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "the wait mode of an update needs feature level 2", "--feature-level latest")
-	w.raiseToLevelTwo()
-	_, err = w.CreateService(w.ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
+	_, err := w.CreateService(w.Ctx(), named("early", &modelv1.UpdateConfig{Wait: waitMonitored}))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the wait mode of an update needs feature level 2", "--feature-level latest")
+	w.RaiseToLevelTwo()
+	_, err = w.CreateService(w.Ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "update wait: want running or monitored") {
 		t.Errorf("unknown wait mode: got error %v, want InvalidArgument", err)
 	}

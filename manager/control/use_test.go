@@ -40,8 +40,8 @@ func (copyFromClient) Send(*controlv1.CopyFromResponse) error { return nil }
 func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.raiseToLevelTwo()
-	w.task(21, w.create(web()), 1, 2, taskstate.Running)
+	w.RaiseToLevelTwo()
+	w.Task(21, w.Create(web()), 1, 2, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
 		t.Error("a stream to the node was opened")
 		return nil, rpc.Errorf(errdefs.ErrInternal, "must not be called")
@@ -57,9 +57,9 @@ func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 			return err
 		},
 		"copy from": func() error {
-			return w.CopyFrom(&controlv1.CopyFromRequest{Ref: "web.1", Path: "/etc"}, copyFromClient{copyClient{ctx: w.ctx()}})
+			return w.CopyFrom(&controlv1.CopyFromRequest{Ref: "web.1", Path: "/etc"}, copyFromClient{copyClient{ctx: w.Ctx()}})
 		},
-		"copy to": func() error { return w.CopyTo(copyClient{ctx: w.ctx()}) },
+		"copy to": func() error { return w.CopyTo(copyClient{ctx: w.Ctx()}) },
 	} {
 		before := asked
 		if err := use(); !errdefs.IsUnavailable(err) || asked != before+1 {
@@ -72,8 +72,8 @@ func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 func TestTheTrailDoesNotSayThatAUseSucceeded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.raiseToLevelTwo()
-	w.task(21, w.create(web()), 1, 2, taskstate.Running)
+	w.RaiseToLevelTwo()
+	w.Task(21, w.Create(web()), 1, 2, taskstate.Running)
 	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node is down")
 	}
@@ -81,7 +81,7 @@ func TestTheTrailDoesNotSayThatAUseSucceeded(t *testing.T) {
 	w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, v *logv1.AuditEvent) error { use = v; return nil }
 	for _, level := range []uint32{featurelevel.Second, featurelevel.Third} {
 		if level > w.snapshot().FeatureLevel() {
-			w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
 		}
 		if _, err := w.exec(&controlv1.ExecStart{Ref: "web.1", Command: []string{"sh"}}); err == nil {
 			t.Fatal("no error from a node that is down")

@@ -89,15 +89,15 @@ func TestAUserIsRecordedBeforeTheCertificateIsSigned(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	key, req := w.alice()
-	w.log.Before = func([]byte) error { return errdefs.ErrUnavailable }
-	if _, err := w.CreateUser(w.ctx(), req); !errdefs.IsUnavailable(err) {
+	w.Raft.Before = func([]byte) error { return errdefs.ErrUnavailable }
+	if _, err := w.CreateUser(w.Ctx(), req); !errdefs.IsUnavailable(err) {
 		t.Fatalf("CreateUser while the log is unavailable: got error %v, want Unavailable", err)
 	}
 	if n := w.cfg.Users.(*fakeUserCA).signed; n != 0 {
 		t.Fatalf("%d certificates were signed without a record, want 0", n)
 	}
-	w.log.Before = nil
-	first, err := w.CreateUser(w.ctx(), req)
+	w.Raft.Before = nil
+	first, err := w.CreateUser(w.Ctx(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,15 +110,15 @@ func TestAUserIsRecordedBeforeTheCertificateIsSigned(t *testing.T) {
 	// The client retries with the same request, and then with the same key in a new
 	// request.
 	for range 2 {
-		again, err := w.CreateUser(w.ctx(), req)
+		again, err := w.CreateUser(w.Ctx(), req)
 		if err != nil || w.person(again.GetIssued(), key) != who {
 			t.Errorf("retry: got %v, error %v; want the same certificate", again.GetIssued().GetUser(), err)
 		}
 		req.RequestId = newRequestID()
 	}
 	_, other := w.alice()
-	_, err = w.CreateUser(w.ctx(), other)
-	w.wantRefusal(err, errdefs.IsAlreadyExists, "user alice already exists", "ctl user renew alice")
+	_, err = w.CreateUser(w.Ctx(), other)
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "user alice already exists", "ctl user renew alice")
 }
 
 func TestAnInvalidUserIsRefused(t *testing.T) {
@@ -133,8 +133,8 @@ func TestAnInvalidUserIsRefused(t *testing.T) {
 	} {
 		bad := proto.CloneOf(req)
 		spoil(bad)
-		_, err := w.CreateUser(w.ctx(), bad)
-		w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+		_, err := w.CreateUser(w.Ctx(), bad)
+		w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 	}
 	if w.snapshot().CountUsers() != 0 {
 		t.Error("an invalid request created a user")
@@ -145,17 +145,17 @@ func TestAUserRenewsOnlyTheNewestCertificate(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	key, req := w.alice()
-	resp, err := w.CreateUser(w.ctx(), req)
+	resp, err := w.CreateUser(w.Ctx(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	who := w.person(resp.GetIssued(), key)
 	next, csr := w.newKeyAndCSR()
 	renew := &controlv1.RenewUserRequest{RequestId: newRequestID(), Csr: csr}
-	_, err = w.RenewUser(w.ctx(), renew)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "no certificate to renew", "ctl user renew USER")
+	_, err = w.RenewUser(w.Ctx(), renew)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "no certificate to renew", "ctl user renew USER")
 	_, err = w.RenewUser(as(w.Context(), who), renew)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "not renewed yet", "may be renewed from")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "not renewed yet", "may be renewed from")
 
 	w.age(who, time.Hour)
 	var got ca.UserIdentity
@@ -173,7 +173,7 @@ func TestAUserRenewsOnlyTheNewestCertificate(t *testing.T) {
 	}
 	_, csr = w.newKeyAndCSR()
 	_, err = w.RenewUser(as(w.Context(), who), &controlv1.RenewUserRequest{RequestId: newRequestID(), Csr: csr})
-	w.wantRefusal(err, errdefs.IsUnauthorized, "replaced by a newer one", "ctl user renew alice")
+	w.WantRefusal(err, errdefs.IsUnauthorized, "replaced by a newer one", "ctl user renew alice")
 }
 
 // age makes a user's certificate older.
@@ -181,20 +181,20 @@ func (w *world) age(who ca.UserIdentity, by time.Duration) {
 	w.Helper()
 	u := proto.CloneOf(w.snapshot().User(who.User))
 	u.Current.IssuedAt -= int64(by)
-	w.do(opPutUser(u))
+	w.Do(opPutUser(u))
 }
 
 func TestAReissuedCertificateReplacesThePreviousOne(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	key, req := w.alice()
-	resp, err := w.CreateUser(w.ctx(), req)
+	resp, err := w.CreateUser(w.Ctx(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	who := w.person(resp.GetIssued(), key)
 	next, csr := w.newKeyAndCSR()
-	again, err := w.ReissueUser(w.ctx(), &controlv1.ReissueUserRequest{RequestId: newRequestID(), Ref: "alice", Ttl: int64(time.Hour), Csr: csr})
+	again, err := w.ReissueUser(w.Ctx(), &controlv1.ReissueUserRequest{RequestId: newRequestID(), Ref: "alice", Ttl: int64(time.Hour), Csr: csr})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,41 +202,41 @@ func TestAReissuedCertificateReplacesThePreviousOne(t *testing.T) {
 	if got.Generation != 2 || u.GetPrevious() != nil || time.Duration(u.GetTtl()) != time.Hour {
 		t.Errorf("reissued certificate %+v, record %v; want generation 2 without a previous one", got, u)
 	}
-	_, err = w.ReissueUser(w.ctx(), &controlv1.ReissueUserRequest{RequestId: newRequestID(), Ref: "bob", Csr: csr})
-	w.wantRefusal(err, errdefs.IsNotFound, "user bob not found", "")
+	_, err = w.ReissueUser(w.Ctx(), &controlv1.ReissueUserRequest{RequestId: newRequestID(), Ref: "bob", Csr: csr})
+	w.WantRefusal(err, errdefs.IsNotFound, "user bob not found", "")
 }
 
 func TestUsersAreListedAndRemoved(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	_, req := w.alice()
-	if _, err := w.CreateUser(w.ctx(), req); err != nil {
+	if _, err := w.CreateUser(w.Ctx(), req); err != nil {
 		t.Fatal(err)
 	}
-	list, err := w.ListUsers(w.ctx(), &controlv1.ListUsersRequest{})
+	list, err := w.ListUsers(w.Ctx(), &controlv1.ListUsersRequest{})
 	if err != nil || len(list.GetUsers()) != 1 || list.GetNow() == 0 {
 		t.Fatalf("ListUsers = %v, %v; want one user", list, err)
 	}
-	one, err := w.GetUser(w.ctx(), &controlv1.GetUserRequest{Ref: idOf(list.GetUsers()[0].GetId()).Short()})
+	one, err := w.GetUser(w.Ctx(), &controlv1.GetUserRequest{Ref: idOf(list.GetUsers()[0].GetId()).Short()})
 	if err != nil || one.GetUser().GetName() != "alice" {
 		t.Fatalf("GetUser by id prefix = %v, %v; want alice", one, err)
 	}
 	remove := &controlv1.RemoveUserRequest{RequestId: newRequestID(), Ref: "alice"}
 	for range 2 {
-		if _, err := w.RemoveUser(w.ctx(), remove); err != nil {
+		if _, err := w.RemoveUser(w.Ctx(), remove); err != nil {
 			t.Fatal(err)
 		}
 	}
-	_, err = w.GetUser(w.ctx(), &controlv1.GetUserRequest{Ref: "alice"})
-	w.wantRefusal(err, errdefs.IsNotFound, "user alice not found", "")
-	if _, err := w.CreateUser(w.ctx(), req); err == nil { // the stored answer refers to the removed user
+	_, err = w.GetUser(w.Ctx(), &controlv1.GetUserRequest{Ref: "alice"})
+	w.WantRefusal(err, errdefs.IsNotFound, "user alice not found", "")
+	if _, err := w.CreateUser(w.Ctx(), req); err == nil { // the stored answer refers to the removed user
 		t.Error("the retry of CreateUser restored a removed user")
 	}
 	req.RequestId = newRequestID()
-	if _, err := w.CreateUser(w.ctx(), req); err != nil {
+	if _, err := w.CreateUser(w.Ctx(), req); err != nil {
 		t.Errorf("reuse of the name of a removed user: got error %v, want nil", err)
 	}
-	managers, err := w.ListManagers(w.ctx(), &controlv1.ListManagersRequest{})
+	managers, err := w.ListManagers(w.Ctx(), &controlv1.ListManagersRequest{})
 	if err != nil || managers.GetManagers().GetIndex() != w.snapshot().Index() || len(managers.GetRoots()) != 1 {
 		t.Errorf("ListManagers = %v, %v; want the current index and one root", managers, err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -17,16 +18,16 @@ import (
 // withAbsentData returns a swarm in which db ran on dev04 with an ordinary volume, and dev04 does not answer. dev03 has an
 // old copy.
 func withAbsentData(t *testing.T) searchWorld {
-	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
-	w.node(4, worker)
-	w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
+	w.Node(4, worker)
+	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	others := func(a modelv1.Availability) {
 		for _, name := range []string{"dev01", "dev02", "dev03"} {
-			w.setAvailability(name, a)
+			w.SetAvailability(name, a)
 		}
 	}
 	others(modelv1.Availability_AVAILABILITY_PAUSE)
-	w.create(plainService("data", 1))
+	w.Create(plainService("data", 1))
 	w.wantPlaces("dev04")
 	others(modelv1.Availability_AVAILABILITY_ACTIVE)
 	return w
@@ -35,17 +36,17 @@ func withAbsentData(t *testing.T) searchWorld {
 // pinAndLose adds the pin just before the managers give dev04 up.
 func (w searchWorld) pinAndLose() {
 	w.Helper()
-	if err := w.update("db", addPin); err != nil {
+	if err := w.Update("db", addPin); err != nil {
 		w.Fatal(err)
 	}
-	w.markDown(4, w.snapshot().Now().UnixNano())
+	w.MarkDown(4, w.snapshot().Now().UnixNano())
 	w.wantPlaces("pending")
 }
 
 func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 	for name, meanwhile := range map[string]func(searchWorld){
 		"the node is not removed": func(w searchWorld) {
-			if _, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04"}); !errdefs.IsFailedPrecondition(err) {
+			if _, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev04"}); !errdefs.IsFailedPrecondition(err) {
 				w.Errorf("node rm: got %v, want a refusal", err)
 			}
 		},
@@ -54,9 +55,9 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 				w.Errorf("volume create: got %v, want a refusal", err)
 			}
 		},
-		"another service pins the name": func(w searchWorld) { w.create(pinnedService("backup", "data")) },
-		"it is scaled down and up":      func(w searchWorld) { w.scale(0); w.pass(time.Minute); w.scale(1) },
-		"a day passes":                  func(w searchWorld) { w.pass(25 * time.Hour); w.node(5, worker) },
+		"another service pins the name": func(w searchWorld) { w.Create(pinnedService("backup", "data")) },
+		"it is scaled down and up":      func(w searchWorld) { w.scale(0); w.Pass(time.Minute); w.scale(1) },
+		"a day passes":                  func(w searchWorld) { w.Pass(25 * time.Hour); w.Node(5, worker) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -64,8 +65,8 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 				w.pinAndLose()
 				meanwhile(w)
 				w.wantPlaces("pending")
-				w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
-				w.pass(time.Minute)
+				w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+				w.Pass(time.Minute)
 				w.wantPlaces("dev04*")
 			})
 		})
@@ -78,7 +79,7 @@ func TestAPinThatWaitsGoesToItsHostAfterItHasJoinedAgain(t *testing.T) {
 		w.pinAndLose()
 		w.nodes[5] = []*modelv1.NodeVolume{{Name: "data"}}
 		w.joinAs(5, "dev04", id.ID{})
-		if got, want := w.formatAnswer("db"), "ctl volume create --opt pin=true --node dev04 data"; !strings.Contains(got, want) {
+		if got, want := w.FormatAnswer("db"), "ctl volume create --opt pin=true --node dev04 data"; !strings.Contains(got, want) {
 			t.Errorf("the explanation lacks %q:\n%s", want, got)
 		}
 		if err := w.removeVolume("dev04/data"); err == nil {
@@ -93,26 +94,26 @@ func TestAPinThatWaitsGoesToItsHostAfterItHasJoinedAgain(t *testing.T) {
 func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) {
 	for name, pin := range map[string]func(searchWorld) error{
 		"other constraints, and an old copy elsewhere": func(w searchWorld) error {
-			return w.update("db", func(req *controlv1.UpdateServiceRequest) {
+			return w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 				addPin(req)
 				req.Template.Placement.Constraints = []string{"node.hostname!=dev01"}
 			})
 		},
 		"volume create": func(w searchWorld) error { return w.createPin(self) },
 		"another service": func(w searchWorld) error {
-			_, err := w.CreateService(w.ctx(), pinnedService("backup", "data"))
+			_, err := w.CreateService(w.Ctx(), pinnedService("backup", "data"))
 			return err
 		},
 		"no task, and a host that has left": func(w searchWorld) error {
 			w.nodes[3] = nil
 			w.scale(0)
-			w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
-			return w.update("db", addPin)
+			w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
+			return w.Update("db", addPin)
 		},
 		"no task, and no other copy": func(w searchWorld) error {
 			w.nodes[3] = nil
 			w.scale(0)
-			return w.update("db", addPin)
+			return w.Update("db", addPin)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -130,7 +131,7 @@ func TestAMoveFromANodeThatIsDownLeavesNoMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.pin("data")
-		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.snapshot().Now().UnixNano())
 		if err := w.moveData(); !errdefs.IsFailedPrecondition(err) || w.snapshot().VolumeByName("data").GetMoved() {
 			t.Errorf("got %v and the pin %v, want a refusal before the move begins", err, w.snapshot().VolumeByName("data"))
 		}
@@ -140,8 +141,8 @@ func TestAMoveFromANodeThatIsDownLeavesNoMark(t *testing.T) {
 func TestANewPinWarnsOfAHostThatHasLeft(t *testing.T) {
 	t.Parallel()
 	w := newSearchWorld(t, nil)
-	w.observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
-	resp, err := w.CreateService(w.ctx(), pinnedService("db", "data"))
+	w.Observe(3, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING})
+	resp, err := w.CreateService(w.Ctx(), pinnedService("db", "data"))
 	if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, "node dev03 has left the swarm") {
 		t.Errorf("got the warnings %q, %v; want one that names dev03", got, err)
 	}
@@ -149,7 +150,7 @@ func TestANewPinWarnsOfAHostThatHasLeft(t *testing.T) {
 
 func TestTheDataOfAPinExistsBeforeItsFirstTask(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
 	for _, used := range []bool{false, true} {
 		if exists, _ := w.nodeHasData(t.Context(), &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: used}); exists == used {
 			t.Errorf("used: %v: got %v for data without an id", used, exists)

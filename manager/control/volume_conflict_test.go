@@ -43,8 +43,8 @@ func TestAConstraintAgainstAPinCausesAWarning(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w, _ := pinnedWorld(t)
-			w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
-			w.pin(91, "db-2", 1, false)
+			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+			w.PutVolume(91, "db-2", 1, false)
 			check := func(what string, warnings []string, err error, volume string) {
 				t.Helper()
 				got := strings.Join(warnings, "\n")
@@ -62,16 +62,16 @@ func TestAConstraintAgainstAPinCausesAWarning(t *testing.T) {
 			if tt.follows {
 				req.Template.Container.Mounts[0].VolumeOptions = nil
 			}
-			created, err := w.CreateService(w.ctx(), req)
+			created, err := w.CreateService(w.Ctx(), req)
 			check("create", created.GetWarnings(), err, tt.volume)
 			for _, step := range []struct {
 				constraints []string
 				volume      string
 			}{{nil, ""}, {[]string{tt.constraint}, tt.volume}} {
-				v := w.view("web")
+				v := w.View("web")
 				next := proto.CloneOf(v.GetTemplate())
 				next.Placement = &modelv1.Placement{Constraints: step.constraints}
-				updated, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{
+				updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 					RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), Template: next,
 				})
 				check("update", updated.GetWarnings(), err, step.volume)
@@ -102,12 +102,12 @@ func TestExplainNamesTheWayToAPinnedVolume(t *testing.T) {
 				if tt.hasData {
 					d := proto.CloneOf(w.snapshot().Node(num(1)).GetDescription())
 					d.Volumes = map[string][]byte{"db": num(90).Bytes()}
-					w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
+					w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
 				}
-				w.create(constrainedWeb("db", tt.constraints...))
-				w.settle(nil)
+				w.Create(constrainedWeb("db", tt.constraints...))
+				w.Settle(nil)
 				for _, line := range tt.evidence {
-					w.wantCommand(tt.command, line)
+					w.WantCommand(tt.command, line)
 				}
 			})
 		})
@@ -127,21 +127,21 @@ func TestOnlyANewPinOffersTheNodeAnID(t *testing.T) {
 		return nil
 	}
 	create := func() error {
-		_, err := w.CreateVolume(w.ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev01", Options: map[string]string{"pin": "true"}})
+		_, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev01", Options: map[string]string{"pin": "true"}})
 		return err
 	}
 	if err := create(); err != nil || len(offered) > 0 {
 		t.Errorf("a repeated creation: %v, with the id %x; want none", err, offered)
 	}
 	onNode.Id = nil // the directory of the volume is missing
-	w.wantRefusal(create(), errdefs.IsAlreadyExists, "volume db is pinned to node dev01, with other data", "")
+	w.WantRefusal(create(), errdefs.IsAlreadyExists, "volume db is pinned to node dev01, with other data", "")
 }
 
 func TestTheRemovalOfAVolumeSuggestsToWaitForASilentNode(t *testing.T) {
 	t.Parallel()
 	w, nodes := pinnedWorld(t)
 	delete(nodes, 1)
-	_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
+	_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
 	if hint := rpc.HintOf(err); !strings.Contains(hint, "try again when node dev01 answers") || strings.Contains(hint, "unpin") {
 		t.Errorf("%v, hint %q; want to wait for the node", err, hint)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/store"
@@ -23,9 +24,9 @@ import (
 // runBeforePin starts the service db on dev03 and then pins its volume there, so its task has no pinned volume.
 func (w pinWorld) runBeforePin() {
 	w.Helper()
-	others := func(a modelv1.Availability) { w.setAvailability("dev01", a); w.setAvailability("dev02", a) }
+	others := func(a modelv1.Availability) { w.SetAvailability("dev01", a); w.SetAvailability("dev02", a) }
 	others(modelv1.Availability_AVAILABILITY_PAUSE)
-	w.create(plainService("data", 1))
+	w.Create(plainService("data", 1))
 	w.wantPlaces("dev03")
 	others(modelv1.Availability_AVAILABILITY_ACTIVE)
 	w.pin("data")
@@ -36,7 +37,7 @@ func (w pinWorld) reportData(n byte) {
 	w.Helper()
 	d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
 	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.snapshot().VolumeByName("data").GetId()}
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }
 
 // moveData moves the volume data to dev02.
@@ -45,9 +46,9 @@ func (w pinWorld) moveData() error {
 		if progress, ok := resp.(*dispatchv1.ReceiveVolumeResponse); ok {
 			progress.Done = true
 		}
-		return w.nodes.call(ctx, node, kind, req, resp)
+		return w.nodes.Call(ctx, node, kind, req, resp)
 	}
-	_, err := w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"})
+	_, err := w.MoveVolume(w.Ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"})
 	if err == nil {
 		w.reportData(2)
 	}
@@ -57,12 +58,12 @@ func (w pinWorld) moveData() error {
 // rejectTasks replaces the task of db with more rejected ones than the history has room for.
 func (w pinWorld) rejectTasks() {
 	w.Helper()
-	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
+	if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
 		w.Fatal(err)
 	}
 	for range 3 * reap.DefaultHistory {
-		w.settle(ends(taskstate.Rejected, "no such image"))
-		w.pass(10 * time.Minute)
+		w.Settle(swarmtest.Ends(taskstate.Rejected, "no such image"))
+		w.Pass(10 * time.Minute)
 	}
 }
 
@@ -72,11 +73,11 @@ func TestAMoveLeavesNoServiceBehindThatRanBeforeThePin(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
 		w.runBeforePin()
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 		w.wantPlaces("pending")
 		err := w.moveData()
 		w.wantPlaces("pending")
-		w.wantRefusal(err, errdefs.IsFailedPrecondition, "service db has used it since before its pin", "ctl service scale db=0")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "service db has used it since before its pin", "ctl service scale db=0")
 		w.scale(0)
 		if err := w.moveData(); err != nil {
 			t.Fatal(err)
@@ -92,9 +93,9 @@ func TestAServiceThatRanBeforeThePinFollowsItsHostToANewNode(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
 		w.runBeforePin()
-		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.snapshot().Now().UnixNano())
 		w.wantPlaces("pending")
-		w.node(4, modelv1.Role_ROLE_WORKER)
+		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.reportData(4)
 		w.wantPlaces("dev04*")
 	})
@@ -105,7 +106,7 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 	for name, run := range map[string]func(pinWorld){
 		"own data": func(w pinWorld) {
 			w.upgrade()
-			w.create(plainService("data", 1, "node.hostname==dev01"))
+			w.Create(plainService("data", 1, "node.hostname==dev01"))
 			w.wantPlaces("dev01")
 			w.pin("data")
 			w.rejectTasks()
@@ -113,7 +114,7 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 			w.wantPlaces("dev01")
 		},
 		"data that an update pins": func(w pinWorld) {
-			w.create(plainService("data", 1, "node.hostname==dev02"))
+			w.Create(plainService("data", 1, "node.hostname==dev02"))
 			w.wantPlaces("dev02")
 			w.rejectTasks()
 			w.change(func(req *controlv1.UpdateServiceRequest) { req.Template = pinnedService("db", "data").GetTemplate() })
@@ -125,8 +126,8 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newPinWorld(t)
 				run(w)
-				w.pass(time.Hour)
-				w.settle(nil)
+				w.Pass(time.Hour)
+				w.Settle(nil)
 				kept := 0
 				for range w.snapshot().Tasks() {
 					kept++
@@ -145,15 +146,15 @@ func TestAServiceWaitsForAVolumeWhoseNodeWasRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.pin("data")
-		w.create(plainService("data", 1))
+		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
-		if _, err := w.reportCompromised("dev03", true); err != nil {
+		if _, err := w.ReportCompromised("dev03", true); err != nil {
 			t.Fatal(err)
 		}
-		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindMember, Key: store.MemberKey(3)}}})
-		w.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNode, Key: num(3).Bytes()}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindMember, Key: store.MemberKey(3)}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNode, Key: num(3).Bytes()}}})
 		w.wantPlaces("pending")
-		if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+		if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
 			t.Fatal(err)
 		}
 		w.wantPlaces("dev01")

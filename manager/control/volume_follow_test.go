@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -19,32 +20,32 @@ import (
 // A pinWorld is a swarm of three ready nodes at level 2 with the reconcile loop. It needs synctest.
 type pinWorld struct {
 	*world
-	nodes nodeVolumesFake
+	nodes swarmtest.NodeVolumes
 }
 
 func newPinWorld(t *testing.T) pinWorld {
-	nodes := nodeVolumesFake{1: nil, 2: nil, 3: nil}
+	nodes := swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil}
 	w := pinWorld{volumeWorld(t, nodes), nodes}
 	for n := range byte(3) {
-		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	}
 	return w
 }
 
 func (w pinWorld) upgrade() {
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 }
 
 // pin creates a pinned volume on dev03, which is the scheduler's last choice, and returns the warnings.
 func (w pinWorld) pin(name string) []string {
 	w.Helper()
-	resp, err := w.CreateVolume(w.ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: name, Node: "dev03", Options: map[string]string{"pin": "true"}})
+	resp, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: name, Node: "dev03", Options: map[string]string{"pin": "true"}})
 	if err != nil {
 		w.Fatal(err)
 	}
 	d := proto.CloneOf(w.snapshot().Node(num(3)).GetDescription())
 	d.Volumes = map[string][]byte{name: resp.GetVolume().GetVolume().GetId()}
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(3).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(3).Bytes(), Description: d}}})
 	return resp.GetWarnings()
 }
 
@@ -60,10 +61,10 @@ func plainService(source string, replicas uint64, constraints ...string) *contro
 // change updates the service db and waits for its tasks.
 func (w pinWorld) change(edit func(*controlv1.UpdateServiceRequest)) {
 	w.Helper()
-	if err := w.update("db", edit); err != nil {
+	if err := w.Update("db", edit); err != nil {
 		w.Fatal(err)
 	}
-	w.settle(nil)
+	w.Settle(nil)
 }
 
 func (w pinWorld) scale(replicas uint64) {
@@ -80,9 +81,9 @@ func (w pinWorld) restart() {
 // one that waits is "pending".
 func (w pinWorld) wantPlaces(want string) {
 	w.Helper()
-	w.settle(nil)
+	w.Settle(nil)
 	var got []string
-	for t := range w.snapshot().TasksByService(idOf(w.view("db").GetService().GetId())) {
+	for t := range w.snapshot().TasksByService(idOf(w.View("db").GetService().GetId())) {
 		switch {
 		case t.Desired > taskstate.Complete:
 		case t.Node.IsZero():
@@ -99,7 +100,7 @@ func (w pinWorld) wantPlaces(want string) {
 // wantFinding checks that explain has a finding for the service db.
 func (w pinWorld) wantFinding(cause, command string) {
 	w.Helper()
-	resp, err := w.Explain(w.ctx(), &controlv1.ExplainRequest{Ref: "db"})
+	resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "db"})
 	if err != nil || !slices.ContainsFunc(resp.GetFindings(), func(f *controlv1.Finding) bool {
 		return strings.Contains(f.GetCause(), cause) && f.GetCommand() == command
 	}) {
@@ -108,7 +109,7 @@ func (w pinWorld) wantFinding(cause, command string) {
 }
 
 func (w pinWorld) removeVolume(name string) error {
-	_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: name})
+	_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: name})
 	return err
 }
 
@@ -117,17 +118,17 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 	for name, run := range map[string]func(pinWorld){
 		"a new service, also before level 3": func(w pinWorld) {
 			w.pin("data")
-			w.create(plainService("data", 1))
+			w.Create(plainService("data", 1))
 			w.wantPlaces("dev03*")
 			w.change(func(*controlv1.UpdateServiceRequest) {})
-			if got := w.view("db").GetService().GetTarget(); got != 1 {
+			if got := w.View("db").GetService().GetTarget(); got != 1 {
 				w.Errorf("revision %d after an update without a change, want 1", got)
 			}
 		},
 		"more replicas": func(w pinWorld) {
 			w.upgrade()
 			w.pin("data")
-			w.create(plainService("data", 2))
+			w.Create(plainService("data", 2))
 			w.wantPlaces("dev03* dev03*")
 		},
 		"a job": func(w pinWorld) {
@@ -135,20 +136,20 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 			w.pin("data")
 			req := plainService("data", 1)
 			req.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
-			w.create(req)
+			w.Create(req)
 			w.wantPlaces("dev03*")
 		},
 		"a mount that an update adds": func(w pinWorld) {
 			w.upgrade()
 			w.pin("data")
-			w.create(plainService("other", 1))
+			w.Create(plainService("other", 1))
 			w.wantPlaces("dev01")
 			w.change(func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].Source = "data" })
 			w.wantPlaces("dev03*")
 		},
 		"a mount that a rollback restores": func(w pinWorld) {
 			w.upgrade()
-			w.create(plainService("data", 0))
+			w.Create(plainService("data", 0))
 			w.change(func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil })
 			w.scale(1)
 			w.wantPlaces("dev01")
@@ -158,30 +159,30 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 		},
 		"the pin comes before the first task": func(w pinWorld) {
 			w.upgrade()
-			w.create(plainService("data", 0))
+			w.Create(plainService("data", 0))
 			w.pin("data")
-			w.wantRefusal(w.removeVolume("data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+			w.WantRefusal(w.removeVolume("data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
 			w.scale(1)
 			w.wantPlaces("dev03*")
 		},
 		"the pin takes over the data of a running task": func(w pinWorld) {
-			w.create(plainService("data", 1))
+			w.Create(plainService("data", 1))
 			w.wantPlaces("dev01")
-			w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
-			w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
+			w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
+			w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
 			w.wantPlaces("dev03")
-			w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_ACTIVE)
+			w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_ACTIVE)
 			if warnings := w.pin("data"); len(warnings) > 0 {
 				w.Errorf("warnings %q, want none", warnings)
 			}
 			w.wantPlaces("dev03")
-			w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+			w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 			w.wantPlaces("pending")
 			w.wantFinding("volume data is on dev03, which is drained", "ctl node update --availability active dev03")
 		},
 		"the slot of a new replica": func(w pinWorld) {
 			w.upgrade()
-			w.create(plainService("data-{{.Task.Slot}}", 1))
+			w.Create(plainService("data-{{.Task.Slot}}", 1))
 			w.wantPlaces("dev01")
 			w.pin("data-2")
 			w.scale(2)
@@ -190,11 +191,11 @@ func TestAServiceFollowsThePinOfAVolumeThatItNames(t *testing.T) {
 		"constraints that exclude the node, until the pin ends": func(w pinWorld) {
 			w.upgrade()
 			w.pin("data")
-			w.create(plainService("data", 1, "node.hostname==dev02"))
+			w.Create(plainService("data", 1, "node.hostname==dev02"))
 			w.wantPlaces("pending")
 			w.restart()
 			w.wantPlaces("pending")
-			if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+			if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
 				w.Fatal(err)
 			}
 			w.wantPlaces("dev02")
@@ -212,7 +213,7 @@ func TestAServiceWithItsOwnDataIsNotMovedToAPinnedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
-		w.create(plainService("data", 1))
+		w.Create(plainService("data", 1))
 		w.wantPlaces("dev01")
 		if got := w.pin("data"); len(got) != 1 || !strings.Contains(got[0], "service db keeps its own volume data on node dev01") {
 			t.Errorf("warnings %q, want one that names the service", got)
@@ -232,7 +233,7 @@ func TestARollbackReturnsAServiceToItsOwnData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
-		w.create(plainService("data", 1, "node.hostname==dev02"))
+		w.Create(plainService("data", 1, "node.hostname==dev02"))
 		w.wantPlaces("dev02")
 		w.pin("data")
 		w.change(func(req *controlv1.UpdateServiceRequest) { req.Template = pinnedService("db", "data").GetTemplate() })
@@ -249,7 +250,7 @@ func TestServicesFromBeforeTheUpgradeStartBesideAPinnedVolume(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
 			w.pin("data")
-			w.create(plainService("data", 0, constraints...))
+			w.Create(plainService("data", 0, constraints...))
 			w.upgrade()
 			w.restart()
 			w.scale(uint64(len(strings.Fields(want))))
@@ -270,12 +271,12 @@ func TestAGlobalServiceCannotGetAPinnedVolume(t *testing.T) {
 			w.pin("data")
 			req := plainService("data", 0)
 			req.Spec = spec
-			_, err := w.CreateService(w.ctx(), req)
-			w.wantRefusal(err, errdefs.IsFailedPrecondition, refusal, "use the mode replicated")
+			_, err := w.CreateService(w.Ctx(), req)
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, refusal, "use the mode replicated")
 			req.RequestId, req.Template.Container.Mounts[0].Source = newRequestID(), "later"
-			w.create(req)
-			err = w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].Source = "data" })
-			w.wantRefusal(err, errdefs.IsFailedPrecondition, refusal, "use the mode replicated")
+			w.Create(req)
+			err = w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts[0].Source = "data" })
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, refusal, "use the mode replicated")
 			w.pin("later")
 			w.restart() // it had the mount before the pin
 			w.wantFinding("db: it has its own volume later", "ctl volume ls")
@@ -291,8 +292,8 @@ func TestExplainNamesTheNodeThatTheRemovalOfAVolumeWaitsFor(t *testing.T) {
 			w.pin("data")
 			v := proto.CloneOf(w.snapshot().VolumeByName("data"))
 			v.Removing = true
-			w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
-			w.create(req)
+			w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
+			w.Create(req)
 			w.wantPlaces("pending")
 			w.wantFinding("volume data is being removed", "ctl explain dev03")
 		})
@@ -305,10 +306,10 @@ func TestAPinnedVolumeListsAServiceThatUsesItWithoutThePin(t *testing.T) {
 		w := newPinWorld(t)
 		req := plainService("data", 0)
 		req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-		w.task(91, w.create(req), 0, 3, taskstate.Running)
+		w.Task(91, w.Create(req), 0, 3, taskstate.Running)
 		w.pin("data")
 		w.nodes[3][0].Tasks = [][]byte{num(91).Bytes()}
-		resp, err := w.GetVolume(w.ctx(), &controlv1.GetVolumeRequest{Ref: "data"})
+		resp, err := w.GetVolume(w.Ctx(), &controlv1.GetVolumeRequest{Ref: "data"})
 		if err != nil || !slices.Equal(resp.GetVolume().GetServices(), []string{"db"}) {
 			t.Errorf("%v, %v; want the service db", resp, err)
 		}
@@ -320,13 +321,13 @@ func TestTheVolumeOfARemovedServiceCanBeRemovedWhenItsTasksHaveEnded(t *testing.
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.pin("data")
-		w.create(pinnedService("db", "data"))
+		w.Create(pinnedService("db", "data"))
 		w.wantPlaces("dev03*")
-		if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+		if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 			t.Fatal(err)
 		}
-		w.wantRefusal(w.removeVolume("data"), errdefs.IsFailedPrecondition, "whose last tasks with it have not ended yet", "try again when they have stopped")
-		w.settle(nil)
+		w.WantRefusal(w.removeVolume("data"), errdefs.IsFailedPrecondition, "whose last tasks with it have not ended yet", "try again when they have stopped")
+		w.Settle(nil)
 		if err := w.removeVolume("data"); err != nil {
 			t.Error(err)
 		}

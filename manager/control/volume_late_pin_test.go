@@ -28,12 +28,12 @@ func TestAPinThatIsRepeatedAfterARestoreGetsItsData(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newSearchWorld(t, nil)
 				w.upgrade()
-				w.create(plainService("data", 1))
+				w.Create(plainService("data", 1))
 				w.wantPlaces("dev01")
-				w.restore()
+				w.Restore()
 				delete(w.nodes, tt.node)
 				w.rejoin(id.ID{}, tt.others...)
-				refusal := w.update("db", addPin)
+				refusal := w.Update("db", addPin)
 				w.nodes[tt.node] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
 				w.rejoin(num(90), tt.node)
 				if refusal != nil {
@@ -50,7 +50,7 @@ func TestAPinThatIsAddedAgainGetsTheDataOfTheEarlierOne(t *testing.T) {
 		w := newSearchWorld(t, nil)
 		w.upgrade()
 		w.pin("data")
-		w.create(plainService("data", 1, "node.hostname==dev03"))
+		w.Create(plainService("data", 1, "node.hostname==dev03"))
 		w.wantPlaces("dev03*")
 		w.unpin()
 		w.change(addPin)
@@ -64,22 +64,22 @@ func TestAPinThatIsAddedAgainGetsTheDataOfTheEarlierOne(t *testing.T) {
 func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.node(4, worker)
-		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-		w.create(plainService("data", 1, "node.hostname==dev04"))
+		w.Node(4, worker)
+		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
-		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING, LostSince: w.snapshot().Now().UnixNano()})
+		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING, LostSince: w.snapshot().Now().UnixNano()})
 		w.wantPlaces("pending")
-		refusal := w.update("db", pinInsteadOfConstraint)
+		refusal := w.Update("db", pinInsteadOfConstraint)
 		w.wantPlaces("pending")
 		w.nodes[5] = []*modelv1.NodeVolume{{Name: "data"}}
 		w.joinAs(5, "dev04", id.ID{})
 		if refusal != nil {
 			w.change(pinInsteadOfConstraint)
 		}
-		_, _ = w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(4).String()})
-		w.pass(time.Minute)
-		w.settle(nil)
+		_, _ = w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(4).String()})
+		w.Pass(time.Minute)
+		w.Settle(nil)
 		if v := w.snapshot().VolumeByName("data"); idOf(v.GetNode()) != num(5) {
 			t.Errorf("the volume is pinned to %s, want dev04, which has the data", volumeNode(w.snapshot(), v))
 		}
@@ -89,19 +89,19 @@ func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 func TestTheCheckOfAStackRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.node(4, worker)
-		w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-		w.create(plainService("data", 1, "node.hostname==dev04"))
+		w.Node(4, worker)
+		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
-		old := w.view("db")
+		old := w.View("db")
 		next := proto.CloneOf(old)
 		pinInsteadOfConstraint(&controlv1.UpdateServiceRequest{Template: next.GetTemplate()})
-		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		check := CheckNewPins(old, next, []*controlv1.ServiceView{old}, list.GetVolumes(), list.GetWarnings())
-		if update := w.update("db", pinInsteadOfConstraint); check == nil || update == nil {
+		if update := w.Update("db", pinInsteadOfConstraint); check == nil || update == nil {
 			t.Errorf("check: %v, update: %v; want two refusals", check, update)
 		}
 	})

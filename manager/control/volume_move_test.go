@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -22,7 +23,7 @@ import (
 // service sql uses it.
 type moveWorld struct {
 	*world
-	nodes nodeVolumesFake
+	nodes swarmtest.NodeVolumes
 	// sendErr and receiveErr are the answers of the nodes to further requests.
 	sendErr, receiveErr error
 	// requests is the number of requests until the copy is complete.
@@ -34,17 +35,17 @@ type moveWorld struct {
 
 func newMoveWorld(t *testing.T) *moveWorld {
 	t.Helper()
-	w := &moveWorld{nodes: nodeVolumesFake{1: {{Name: "db", Id: num(90).Bytes(), Tasks: [][]byte{num(91).Bytes()}}}, 2: nil, 3: nil}, requests: 1, beside: func() {}}
+	w := &moveWorld{nodes: swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes(), Tasks: [][]byte{num(91).Bytes()}}}, 2: nil, 3: nil}, requests: 1, beside: func() {}}
 	w.world = volumeWorld(t, w.nodes)
 	w.cfg.CallNode = w.call
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
 			Hostname: "dev01", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
-	created, err := w.CreateService(w.ctx(), pinnedService("sql", "db"))
+	created, err := w.CreateService(w.Ctx(), pinnedService("sql", "db"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 		Id: num(91).Bytes(), Service: created.GetId(), Revision: 1, Slot: 1, Node: num(1).Bytes(), Desired: taskstate.Running}}})
 	w.report(taskstate.Shutdown)
 	return w
@@ -52,7 +53,7 @@ func newMoveWorld(t *testing.T) *moveWorld {
 
 func (w *moveWorld) report(state modelv1.TaskState) {
 	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(91).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(91).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
 }
 
 func (w *moveWorld) call(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
@@ -71,7 +72,7 @@ func (w *moveWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Stream
 			w.Errorf("node %s removes copy %x of %v", node, req.GetCopy(), all)
 		}
 	}
-	return w.nodes.call(ctx, node, kind, req, resp)
+	return w.nodes.Call(ctx, node, kind, req, resp)
 }
 
 func (w *moveWorld) receive(node id.ID, req *dispatchv1.ReceiveVolumeRequest, resp *dispatchv1.ReceiveVolumeResponse) error {
@@ -97,16 +98,16 @@ func (w *moveWorld) endMove(until int64) {
 	w.Helper()
 	v := proto.CloneOf(w.snapshot().VolumeByName("db"))
 	v.Move.Until = until
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
 }
 
 func (w *moveWorld) removeFrom(node string) error {
-	_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: node + "/db"})
+	_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: node + "/db"})
 	return err
 }
 
 func (w *moveWorld) move(request []byte, to string) (*controlv1.MoveVolumeResponse, error) {
-	return w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: request, Ref: "db", Node: to})
+	return w.MoveVolume(w.Ctx(), &controlv1.MoveVolumeRequest{RequestId: request, Ref: "db", Node: to})
 }
 
 // wantAt fails the test unless the volume is pinned to a node, no command moves it, and only this node has
@@ -132,7 +133,7 @@ func TestAMoveEndsWithTheVolumeOnTheOtherNode(t *testing.T) {
 	for i := range 3 {
 		if i > 0 {
 			_, err := w.move(newRequestID(), "dev03")
-			w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "wait for the other command")
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "wait for the other command")
 		}
 		if resp, err := w.move(request, "dev02"); err != nil || resp.GetDone() != (i == 2) || len(resp.GetWarnings()) > 0 {
 			t.Fatalf("request %d: %v, %v", i, resp, err)
@@ -146,7 +147,7 @@ func TestAMoveEndsWithTheVolumeOnTheOtherNode(t *testing.T) {
 		t.Errorf("a repeated request: %v, %v, want done", resp, err)
 	}
 	_, err := w.move(newRequestID(), "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is already on node dev02", "")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is already on node dev02", "")
 }
 
 func TestAFailedMoveChangesNothing(t *testing.T) {
@@ -162,7 +163,7 @@ func TestAFailedMoveChangesNothing(t *testing.T) {
 		w := newMoveWorld(t)
 		w.receiveErr, w.beside = full, func() { w.sendErr = tt.sendErr }
 		_, err := w.move(newRequestID(), "dev02")
-		w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.want, "the volume is unchanged on node dev01")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.want, "the volume is unchanged on node dev01")
 		w.wantAt(1)
 		if w.sending {
 			t.Error("the old node still keeps others from the volume")
@@ -196,7 +197,7 @@ func TestAMoveContinuesAfterAnElection(t *testing.T) {
 	w.receiveErr = silent
 	w.endMove(1) // the node stays silent
 	_, err := w.move(request, "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 has not answered in time", "")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "node dev02 has not answered in time", "")
 	w.wantAt(1)
 }
 
@@ -226,9 +227,9 @@ func TestNoCopyIsRemovedDuringAMove(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.nodes[2] = []*modelv1.NodeVolume{{Name: "db", Id: num(90).Bytes(), Copy: w.moves[0]}}
-	w.wantRefusal(w.removeFrom("dev02"), errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "")
+	w.WantRefusal(w.removeFrom("dev02"), errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "")
 	w.removeService("sql")
-	w.wantRefusal(w.removeFrom("dev01"), errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "")
+	w.WantRefusal(w.removeFrom("dev01"), errdefs.IsFailedPrecondition, "volume db is being moved to node dev02", "")
 	w.endMove(1) // the command was lost
 	w.sending = false
 	if err := w.removeFrom("dev02"); err != nil {
@@ -240,7 +241,7 @@ func TestNoCopyIsRemovedDuringAMove(t *testing.T) {
 // removeService removes a service whose tasks have ended.
 func (w *moveWorld) removeService(name string) {
 	w.Helper()
-	if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: name}); err != nil {
+	if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: name}); err != nil {
 		w.Fatal(err)
 	}
 }
@@ -252,11 +253,11 @@ func TestAnInterruptedMoveStartsAgain(t *testing.T) {
 	interrupt := func() { // as the store does when it gives the volume to a task after the end of the move
 		v := proto.CloneOf(w.snapshot().VolumeByName("db"))
 		v.Move = nil
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
 	}
 	w.beside = interrupt
 	_, err := w.move(newRequestID(), "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "the move of volume db was interrupted", "ctl volume rm dev02/db")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the move of volume db was interrupted", "ctl volume rm dev02/db")
 	w.sending = false
 	if err := w.removeFrom("dev02"); err != nil {
 		t.Fatal(err)
@@ -288,7 +289,7 @@ func TestOnlyAnUnusedPinnedVolumeMoves(t *testing.T) {
 		{"db", "", "a node must be named", ""},
 		{"db", "dev01", "volume db is already on node dev01", ""},
 	} {
-		_, err := w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: tt.volume, Node: tt.to})
+		_, err := w.MoveVolume(w.Ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: tt.volume, Node: tt.to})
 		if err == nil || !strings.Contains(err.Error(), tt.want) || !strings.Contains(rpc.HintOf(err), tt.hint) {
 			t.Errorf("move %s to %q: %v (%s), want %q", tt.volume, tt.to, err, rpc.HintOf(err), tt.want)
 		}
@@ -297,24 +298,24 @@ func TestOnlyAnUnusedPinnedVolumeMoves(t *testing.T) {
 	// A service without the pin uses the same directory.
 	other := pinnedService("backup", "db")
 	other.Template.Container.Mounts[0].VolumeOptions = nil
-	created, err := w.CreateService(w.ctx(), other)
+	created, err := w.CreateService(w.Ctx(), other)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.task(92, idOf(created.GetId()), 1, 1, taskstate.Running)
+	w.Task(92, idOf(created.GetId()), 1, 1, taskstate.Running)
 	w.nodes[1][0].Tasks = append(w.nodes[1][0].Tasks, num(92).Bytes())
 	_, err = w.move(newRequestID(), "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale backup=0")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale backup=0")
 	w.wantAt(1)
 }
 
 func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 	t.Parallel()
 	w, request := newMoveWorld(t), newRequestID()
-	w.task(92, idOf(w.view("sql").GetService().GetId()), 1, 1, taskstate.Running)
+	w.Task(92, idOf(w.View("sql").GetService().GetId()), 1, 1, taskstate.Running)
 	_, err := w.move(request, "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale sql=0")
-	if err := w.update("sql", func(req *controlv1.UpdateServiceRequest) {
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale sql=0")
+	if err := w.Update("sql", func(req *controlv1.UpdateServiceRequest) {
 		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{}}
 	}); err != nil {
 		t.Fatal(err)
@@ -324,10 +325,10 @@ func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 		t.Fatalf("while the task stops: %v, %v, want to wait for %s", resp, err, want)
 	}
 	w.wantAt(1)
-	w.markDown(1, 1)
+	w.MarkDown(1, 1)
 	_, err = w.move(request, "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "its node dev01 is down", "")
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}},
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "its node dev01 is down", "")
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}},
 		&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(92).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Shutdown}}}})
 	if resp, err := w.move(request, "dev02"); err != nil || !resp.GetDone() {
 		t.Fatalf("after the task has stopped: %v, %v, want done", resp, err)
@@ -338,9 +339,9 @@ func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 func TestAMoveOntoAnOldCopyNamesItsRemoval(t *testing.T) {
 	t.Parallel()
 	w := newMoveWorld(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: "dev02", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(80).Bytes()}}}}})
 	w.receiveErr = rpc.Errorf(errdefs.ErrAborted, "the node already has another volume db")
 	_, err := w.move(newRequestID(), "dev02")
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "already has another volume db", "ctl volume rm dev02/db")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "already has another volume db", "ctl volume rm dev02/db")
 }

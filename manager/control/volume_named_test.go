@@ -17,7 +17,7 @@ import (
 // wantUsers checks the volumes in the list, each as NODE/NAME[SERVICES].
 func (w pinWorld) wantUsers(want ...string) {
 	w.Helper()
-	resp, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+	resp, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 	var got []string
 	for _, v := range resp.GetVolumes() {
 		got = append(got, fmt.Sprint(v.GetNodeName(), "/", v.GetVolume().GetName(), v.GetServices()))
@@ -47,7 +47,7 @@ func TestAServiceWithoutTasksIsListedWithTheVolumesThatItNames(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
-			w.create(plainService(source, 0))
+			w.Create(plainService(source, 0))
 			var want []string
 			for _, name := range []string{"d30-3", "d30-4", "data", "data12", "data2", "datax", "db-data"} {
 				w.nodes[1] = append(w.nodes[1], &modelv1.NodeVolume{Name: name})
@@ -66,7 +66,7 @@ func TestTheOldCopyOfAVolumeThatIsPinnedElsewhereCanBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
-		w.create(pinnedDB())
+		w.Create(pinnedDB())
 		w.wantPlaces("dev01*")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.snapshot().VolumeByName("data").GetId(), Tasks: w.tasksOn(1)}}
 		w.unpin()
@@ -87,16 +87,16 @@ func TestTheOldCopyOfAnOrdinaryVolumeCanBeRemovedOnceItsSlotRunsElsewhere(t *tes
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
-		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_PAUSE)
-		w.create(plainService("data", 1))
+		w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_PAUSE)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_PAUSE)
+		w.Create(plainService("data", 1))
 		w.wantPlaces("dev01")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Tasks: w.tasksOn(1)}}
-		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
-		w.setAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.WantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "in use by service db", "--mount-rm")
+		w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_DRAIN)
 		w.wantPlaces("pending")
-		w.wantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "a later task on node dev01 gets its data", "ctl service ps db")
-		w.setAvailability("dev02", modelv1.Availability_AVAILABILITY_ACTIVE)
+		w.WantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "a later task on node dev01 gets its data", "ctl service ps db")
+		w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_ACTIVE)
 		w.wantPlaces("dev02")
 		w.wantUsers("dev01/data[db]")
 		if err := w.removeVolume("dev01/data"); err != nil {
@@ -112,7 +112,7 @@ func TestAGlobalServiceIsListedWithTheVolumeOfItsSlotOnEachNode(t *testing.T) {
 		w := newPinWorld(t)
 		req := plainService("data-{{.Task.Slot}}", 0, "node.hostname==none")
 		req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-		w.create(req)
+		w.Create(req)
 		name := "data-" + num(2).String()
 		w.nodes[2] = []*modelv1.NodeVolume{{Name: name}}
 		w.wantUsers("dev02/" + name + "[db]")
@@ -128,13 +128,13 @@ func pinnedDB() *controlv1.CreateServiceRequest {
 func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(searchWorld){
-		"a mount with the option": func(w searchWorld) { w.create(pinnedDB()) },
+		"a mount with the option": func(w searchWorld) { w.Create(pinnedDB()) },
 		"a mount that has followed a pin": func(w searchWorld) {
 			if err := w.createPin("dev01"); err != nil {
 				w.Fatal(err)
 			}
 			w.reportVolumes(1)
-			w.create(plainService("data", 1))
+			w.Create(plainService("data", 1))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -17,11 +18,11 @@ import (
 func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newRejoinWorld(t, true)
-		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.snapshot().Now().UnixNano())
 		w.joinAs(4, "dev03", num(90))
-		w.pass(time.Minute)
+		w.Pass(time.Minute)
 		w.wantPlaces("pending")
-		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,10 +40,10 @@ func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 // dev02 has joined again while it had the volume, which then moved to dev01. Now it moves back.
 func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 	w := newMoveWorld(t)
-	w.node(4, worker)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
+	w.Node(4, worker)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: "dev02", FeatureLevel: 2, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
-	w.markDown(4, 1)
+	w.MarkDown(4, 1)
 	resp, err := w.move(newRequestID(), "dev02")
 	if err != nil || !resp.GetDone() {
 		t.Fatal(resp, err)
@@ -50,7 +51,7 @@ func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 	w.wantAt(2)
 	for _, text := range resp.GetWarnings() {
 		if _, ref, ok := strings.Cut(text, "ctl volume rm "); ok {
-			if got, _ := w.GetVolume(w.ctx(), &controlv1.GetVolumeRequest{Ref: ref}); got.GetVolume().GetPinned() {
+			if got, _ := w.GetVolume(w.Ctx(), &controlv1.GetVolumeRequest{Ref: ref}); got.GetVolume().GetPinned() {
 				t.Errorf("the warning %q names the only copy", text)
 			}
 		}
@@ -59,10 +60,10 @@ func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 
 func TestAPinThatFoundDataIsNotCalledUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
+		w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
 		req := pinnedService("db", "data")
 		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev02"}}
-		resp, err := w.CreateService(w.ctx(), req)
+		resp, err := w.CreateService(w.Ctx(), req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,12 +81,12 @@ func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
 			w := newPinWorld(t)
 			w.upgrade()
 			w.runBeforePin()
-			w.markDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.snapshot().Now().UnixNano())
 			w.wantPlaces("pending")
 			w.nodes[4] = slices.Clone(w.nodes[3])
 			delete(w.nodes, 3)
-			w.node(4, worker)
-			w.setAvailability("dev04", modelv1.Availability_AVAILABILITY_DRAIN)
+			w.Node(4, worker)
+			w.SetAvailability("dev04", modelv1.Availability_AVAILABILITY_DRAIN)
 			w.reportData(4)
 			w.wantPlaces("pending")
 			if scale {
@@ -110,21 +111,21 @@ func TestAMoveAgainstAConstraintLetsTheServiceWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
-		w.create(plainService("data", 1, "node.hostname==dev03"))
+		w.Create(plainService("data", 1, "node.hostname==dev03"))
 		w.wantPlaces("dev03")
 		w.pin("data")
 		for task := range w.snapshot().Tasks() {
-			w.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: task.ID.Bytes(), Node: task.Node.Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: task.ID.Bytes(), Node: task.Node.Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
 		}
-		w.settle(nil)
-		w.pass(time.Minute)
+		w.Settle(nil)
+		w.Pass(time.Minute)
 		w.wantPlaces("dev03*")
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 		w.wantPlaces("pending")
 		if err := w.moveData(); err != nil {
 			t.Fatal(err)
 		}
-		w.setAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
+		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
 		w.wantPlaces("pending")
 	})
 }
@@ -135,7 +136,7 @@ func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T
 		w := newSearchWorld(t, nil)
 		w.upgrade()
 		w.runBeforePin()
-		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.snapshot().Now().UnixNano())
 		w.wantPlaces("pending")
 		w.scale(0)
 		w.unpin()

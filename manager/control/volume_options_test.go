@@ -6,6 +6,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -23,8 +24,8 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 	}
 	req := web()
 	req.Template.Container.Mounts = directory("/srv/one")
-	w.create(req)
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+	w.Create(req)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 	for _, tt := range []struct {
 		name     string
 		change   func(*modelv1.ContainerSpec)
@@ -36,7 +37,7 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 		{"no change", func(*modelv1.ContainerSpec) {}, 3, true},
 		{"another image", func(c *modelv1.ContainerSpec) { c.Image = "alpine:3" }, 4, true},
 	} {
-		if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { tt.change(req.GetTemplate().GetContainer()) }); err != nil {
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { tt.change(req.GetTemplate().GetContainer()) }); err != nil {
 			t.Fatal(err)
 		}
 		v := w.snapshot().ServiceByName("web")
@@ -44,7 +45,7 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 		if v.GetTarget() != tt.revision || checked != tt.checked {
 			t.Errorf("%s: revision %d, checked %v; want %d, %v", tt.name, v.GetTarget(), checked, tt.revision, tt.checked)
 		}
-		if w.view("web").GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions() {
+		if w.View("web").GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions() {
 			t.Errorf("%s: clients see check_options", tt.name)
 		}
 	}
@@ -67,15 +68,15 @@ func TestAnUpdateIsRefusedIfTheDataOfItsVolumeHasOtherOptions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := volumeWorld(t, nodeVolumesFake{1: {{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: tt.unused, Tasks: [][]byte{num(91).Bytes()}}}})
+			w := volumeWorld(t, swarmtest.NodeVolumes{1: {{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: tt.unused, Tasks: [][]byte{num(91).Bytes()}}}})
 			req := pinnedService("db", "data")
 			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
-			w.task(91, w.create(req), 1, 1, taskstate.Running)
-			err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+			w.Task(91, w.Create(req), 1, 1, taskstate.Running)
+			err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 				req.Template.Container.Image, req.Template.Container.Mounts[0].VolumeOptions = "alpine:2", directory(tt.next)
 			})
 			if tt.refusal != "" {
-				w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
+				w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
 			} else if err != nil {
 				t.Error(err)
 			}
@@ -99,22 +100,22 @@ func TestARollbackIsRefusedIfTheNodeWouldRejectItsVolumeOptions(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			onNode := &modelv1.NodeVolume{Name: "data", Path: "/volumes/data", Options: directory(tt.onNode), Unused: true, Tasks: [][]byte{num(91).Bytes()}}
-			w := volumeWorld(t, nodeVolumesFake{1: {onNode}})
+			w := volumeWorld(t, swarmtest.NodeVolumes{1: {onNode}})
 			if tt.checked {
-				w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+				w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
 			}
 			req := pinnedService("db", "data")
 			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
-			w.task(91, w.create(req), 1, 1, taskstate.Running)
-			if err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+			w.Task(91, w.Create(req), 1, 1, taskstate.Running)
+			if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 				req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/two")
 			}); err != nil {
 				t.Fatal(err)
 			}
 			onNode.Unused = false
-			_, err := w.UpdateService(w.ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "db", Rollback: true})
+			_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "db", Rollback: true})
 			if tt.refusal != "" {
-				w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
+				w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
 			} else if err != nil {
 				t.Error(err)
 			}

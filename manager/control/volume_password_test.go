@@ -23,7 +23,7 @@ func share(target, options string) *modelv1.Mount {
 func shareWorld(t *testing.T) *world {
 	w, req := volumeWorld(t, nil), web()
 	req.Template.Container.Mounts = []*modelv1.Mount{share("/data", "username=bee,password=hunter2,ro")}
-	w.create(req)
+	w.Create(req)
 	return w
 }
 
@@ -41,21 +41,21 @@ func (w *world) shareOptions() string {
 func TestAnswersContainNoPasswordsOfVolumes(t *testing.T) {
 	t.Parallel()
 	w := shareWorld(t)
-	if err := w.update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
+	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Image = "alpine:2" }); err != nil {
 		t.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(w.ctx())
+	ctx, stop := context.WithCancel(w.Ctx())
 	watch := &stream{ctx: ctx, sent: make(chan *controlv1.WatchServiceResponse)}
 	ended := make(chan error, 1)
 	go func() { ended <- w.WatchService(&controlv1.WatchServiceRequest{Ref: "web"}, watch) }()
 	watched := <-watch.sent
 	stop()
 	<-ended
-	list, err := w.ListServices(w.ctx(), &controlv1.ListServicesRequest{})
+	list, err := w.ListServices(w.Ctx(), &controlv1.ListServicesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, answer := range []proto.Message{w.view("web"), list, watched} {
+	for _, answer := range []proto.Message{w.View("web"), list, watched} {
 		text := fmt.Sprint(answer)
 		if strings.Contains(text, "hunter2") || strings.Count(text, "username=bee,password=(hidden),ro") != 2 {
 			t.Errorf("got %v, want both templates with the options of the volume and without the password", answer)
@@ -87,13 +87,13 @@ func TestAnUpdateKeepsTheHiddenPasswordOfAVolume(t *testing.T) {
 		{"unchanged with two passwords", func(*controlv1.UpdateServiceRequest) {}, 5, "/srv username=bee,password=hunter2,ro; /new username=bee,password=honey,ro"},
 		{"no mount", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil }, 6, ""},
 		{"the mount of the previous template", func(req *controlv1.UpdateServiceRequest) {
-			req.Template = w.view("web").GetPreviousTemplate()
+			req.Template = w.View("web").GetPreviousTemplate()
 		}, 7, "/srv username=bee,password=hunter2,ro; /new username=bee,password=honey,ro"},
 	} {
-		if err := w.update("web", tt.change); err != nil {
+		if err := w.Update("web", tt.change); err != nil {
 			t.Fatalf("%s: %v", tt.name, err)
 		}
-		if got, revision := w.shareOptions(), w.view("web").GetService().GetTarget(); got != tt.want || revision != tt.revision {
+		if got, revision := w.shareOptions(), w.View("web").GetService().GetTarget(); got != tt.want || revision != tt.revision {
 			t.Errorf("%s: options %q in revision %d, want %q in %d", tt.name, got, revision, tt.want, tt.revision)
 		}
 		w.completeUpdate(t)
@@ -105,13 +105,13 @@ func TestAHiddenPasswordGoesToNoOtherServer(t *testing.T) {
 	w := shareWorld(t)
 	const want = "mount at /data: volume option o: the password is missing: replace (hidden) by the password"
 	for key, value := range map[string]string{"device": "//other.test/share", "o": "username=bee,password=(hidden),ip=192.0.2.7"} {
-		err := w.update("web", func(req *controlv1.UpdateServiceRequest) {
+		err := w.Update("web", func(req *controlv1.UpdateServiceRequest) {
 			req.Template.Container.Mounts[0].VolumeOptions[key] = value
 		})
-		w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+		w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 	}
 	copied := web()
-	copied.Spec.Name, copied.Template = "copy", w.view("web").GetTemplate()
-	_, err := w.CreateService(w.ctx(), copied)
-	w.wantRefusal(err, errdefs.IsInvalidArgument, want, "")
+	copied.Spec.Name, copied.Template = "copy", w.View("web").GetTemplate()
+	_, err := w.CreateService(w.Ctx(), copied)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, want, "")
 }

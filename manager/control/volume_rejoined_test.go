@@ -20,8 +20,8 @@ import (
 // joinAs adds the ready node n with a host name. It lists the pinned volume data with the id x.
 func (w *world) joinAs(n byte, host string, x id.ID) {
 	w.Helper()
-	w.node(n, worker)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: &modelv1.NodeDescription{
+	w.Node(n, worker)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: host, FeatureLevel: featurelevel.Second, WireguardKey: []byte{n}, History: w.snapshot().Cluster().GetHistory(), Volumes: map[string][]byte{"data": x.Bytes()},
 	}}}})
 }
@@ -29,9 +29,9 @@ func (w *world) joinAs(n byte, host string, x id.ID) {
 // newRejoinWorld returns a swarm in which dev03 has the pinned volume data with the id 90. Its host answers as node 4.
 func newRejoinWorld(t *testing.T, moved bool) pinWorld {
 	w := newPinWorld(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: true, Moved: moved}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: true, Moved: moved}}})
 	w.rejoin(num(90), 3)
-	w.create(pinnedService("db", "data"))
+	w.Create(pinnedService("db", "data"))
 	w.wantPlaces("dev03*")
 	delete(w.nodes, 3)
 	w.nodes[4] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
@@ -40,7 +40,7 @@ func newRejoinWorld(t *testing.T, moved bool) pinWorld {
 			created.Volume = w.nodes[4][0]
 			return nil
 		}
-		return w.nodes.call(ctx, node, kind, req, resp)
+		return w.nodes.Call(ctx, node, kind, req, resp)
 	}
 	return w
 }
@@ -71,17 +71,17 @@ func TestAfterARestoreTwoRecordsOfOneHostAreOneCopy(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				w := newRejoinWorld(t, tt.moved)
-				w.restore()
+				w.Restore()
 				w.joinAs(4, tt.host, num(tt.data))
 				if tt.third {
 					w.rejoin(num(90), 2)
 				}
 				w.rejoin(id.ID{}, 1, 2)
 				if tt.down {
-					w.markDown(3, w.snapshot().Now().UnixNano())
-					w.pass(time.Minute)
+					w.MarkDown(3, w.snapshot().Now().UnixNano())
+					w.Pass(time.Minute)
 				}
-				if err := w.KeepVolumes(w.ctx()); err != nil {
+				if err := w.KeepVolumes(w.Ctx()); err != nil {
 					t.Fatal(err)
 				}
 				w.wantPinOn(tt.node)
@@ -97,16 +97,16 @@ func TestAMovedVolumeReturnsToItsHostByName(t *testing.T) {
 	for _, unpin := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newRejoinWorld(t, true)
-			w.markDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.snapshot().Now().UnixNano())
 			w.joinAs(4, "dev03", num(90))
-			w.pass(time.Minute)
+			w.Pass(time.Minute)
 			w.wantPlaces("pending")
 			w.wantFinding("volume data is on dev03, which is down", command)
-			_, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(3).String()})
-			w.wantRefusal(err, errdefs.IsFailedPrecondition, "has the data of volume data", command)
+			_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(3).String()})
+			w.WantRefusal(err, errdefs.IsFailedPrecondition, "has the data of volume data", command)
 			if unpin {
 				w.scale(0)
-				if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+				if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -125,15 +125,15 @@ func TestANameMeansTheOnlyNodeThatCanAnswer(t *testing.T) {
 	w := newMoveWorld(t)
 	w.joinAs(4, "dev02", num(80))
 	_, err := w.move(newRequestID(), "dev02")
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "node dev02 is ambiguous", "")
-	w.markDown(4, 1)
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "node dev02 is ambiguous", "")
+	w.MarkDown(4, 1)
 	if resp, err := w.move(newRequestID(), "dev02"); err != nil || !resp.GetDone() {
 		t.Fatalf("move: %v, %v, want done", resp, err)
 	}
-	if resp, err := w.GetVolume(w.ctx(), &controlv1.GetVolumeRequest{Ref: "dev02/db"}); err != nil || idOf(resp.GetVolume().GetNode()) != num(2) {
+	if resp, err := w.GetVolume(w.Ctx(), &controlv1.GetVolumeRequest{Ref: "dev02/db"}); err != nil || idOf(resp.GetVolume().GetNode()) != num(2) {
 		t.Errorf("dev02/db: %v, %v, want the volume of node 2", resp, err)
 	}
-	if resp, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: []string{"dev02"}}}); err != nil || len(resp.GetVolumes()) != 1 {
+	if resp, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: []string{"dev02"}}}); err != nil || len(resp.GetVolumes()) != 1 {
 		t.Errorf("the volumes of dev02: %v, %v, want one", resp, err)
 	}
 }

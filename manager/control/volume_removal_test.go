@@ -8,28 +8,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // pinnedWorld returns a swarm with ready nodes, of which dev01 has the data of the volume db.
-func pinnedWorld(t *testing.T) (*world, nodeVolumesFake) {
+func pinnedWorld(t *testing.T) (*world, swarmtest.NodeVolumes) {
 	t.Helper()
-	nodes := nodeVolumesFake{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
+	nodes := swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
 	w := volumeWorld(t, nodes)
 	for n := range byte(3) {
-		w.observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	}
-	w.pin(90, "db", 1, false)
+	w.PutVolume(90, "db", 1, false)
 	return w, nodes
-}
-
-// pin stores the volume with the id num(x) on node n.
-func (w *world) pin(x byte, name string, n byte, removing bool) {
-	w.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(x).Bytes(), Name: name, Node: num(n).Bytes(), Used: true, Removing: removing}}})
 }
 
 func (w *world) endVolumeRemovals() {
@@ -57,21 +51,21 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, nodes := pinnedWorld(t)
-		w.pin(90, "db", 1, true)
-		w.pin(91, "deleted", 2, true)
-		w.pin(92, "silent", 3, true)
+		w.PutVolume(90, "db", 1, true)
+		w.PutVolume(91, "deleted", 2, true)
+		w.PutVolume(92, "silent", 3, true)
 		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if node == num(3) {
 				<-ctx.Done()
 				return ctx.Err()
 			}
-			return nodes.call(ctx, node, kind, req, resp)
+			return nodes.Call(ctx, node, kind, req, resp)
 		}
 		w.endVolumeRemovals() // the requests may still run
 		w.wantVolume("db", "removing")
 		w.wantVolume("deleted", "removing")
 
-		w.pass(2 * removalTime)
+		w.Pass(2 * removalTime)
 		w.endVolumeRemovals()
 		w.wantVolume("db", "usable")
 		w.wantVolume("deleted", "gone")
@@ -80,7 +74,7 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 			t.Error("the leader has deleted the data of db")
 		}
 
-		w.cfg.CallNode = nodes.call
+		w.cfg.CallNode = nodes.Call
 		w.endVolumeRemovals()
 		w.wantVolume("silent", "gone")
 	})
@@ -90,12 +84,12 @@ func TestTheLeaderKeepsAVolumeThatWasPinnedAgainWhileItAsked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := pinnedWorld(t)
-		w.pin(90, "db", 1, true)
+		w.PutVolume(90, "db", 1, true)
 		w.cfg.CallNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
-			w.pin(90, "db", 1, false)
+			w.PutVolume(90, "db", 1, false)
 			return nil
 		}
-		w.pass(2 * removalTime)
+		w.Pass(2 * removalTime)
 		w.endVolumeRemovals()
 		w.wantVolume("db", "usable")
 	})
@@ -107,13 +101,13 @@ func TestASlowRemovalEndsThePin(t *testing.T) {
 		w, nodes := pinnedWorld(t)
 		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if kind == dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME {
-				w.pass(2 * removalTime)
+				w.Pass(2 * removalTime)
 				w.endVolumeRemovals()
 				w.wantVolume("db", "usable")
 			}
-			return nodes.call(ctx, node, kind, req, resp)
+			return nodes.Call(ctx, node, kind, req, resp)
 		}
-		if _, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+		if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 			t.Error(err)
 		}
 		w.wantVolume("db", "gone")

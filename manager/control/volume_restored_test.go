@@ -9,17 +9,18 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// restore begins a new history with the current state, which is that of the backup.
-func (w pinWorld) restore() {
+// Restore begins a new history with the current state, which is that of the backup.
+func (w pinWorld) Restore() {
 	w.Helper()
 	for _, history := range []string{"former", "restored"} {
 		c := proto.CloneOf(w.snapshot().Cluster())
 		c.History = []byte(history)
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	}
 }
 
@@ -32,7 +33,7 @@ func (w pinWorld) rejoin(x id.ID, nodes ...byte) {
 		if !x.IsZero() {
 			d.Volumes = map[string][]byte{"data": x.Bytes()}
 		}
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d,
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d,
 			Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}})
 	}
 }
@@ -42,25 +43,25 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 	var none id.ID
 	for name, run := range map[string]func(pinWorld){
 		"a service in the network of its host waits for the nodes": func(w pinWorld) {
-			w.restore()
-			w.create(plainService("data", 1))
+			w.Restore()
+			w.Create(plainService("data", 1))
 			w.rejoin(none, 1, 2)
 			w.wantPlaces("pending")
 			w.rejoin(num(90), 3)
 			w.wantPlaces("dev03*")
 		},
 		"it does not wait for a lost node": func(w pinWorld) {
-			w.restore()
-			w.create(plainService("data", 1))
+			w.Restore()
+			w.Create(plainService("data", 1))
 			w.rejoin(none, 1, 2)
-			w.markDown(3, w.snapshot().Now().UnixNano())
-			w.pass(clusterspec.DefaultLease + time.Second)
+			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.Pass(clusterspec.DefaultLease + time.Second)
 			w.wantPlaces("dev01")
 		},
 		"the volume was pinned and moved": func(w pinWorld) {
-			w.create(plainService("data", 1))
+			w.Create(plainService("data", 1))
 			w.wantPlaces("dev01")
-			w.restore()
+			w.Restore()
 			w.rejoin(none, 1, 2)
 			w.rejoin(num(90), 3)
 			w.restart()
@@ -68,18 +69,18 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 		},
 		"the volume was moved, and the task is older than the pin": func(w pinWorld) {
 			w.runBeforePin()
-			w.restore()
+			w.Restore()
 			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 2)
 			w.rejoin(none, 1, 3)
 			w.restart()
 			w.wantPlaces("dev02*")
 		},
 		"a task that has started before the node returned keeps its new data": func(w pinWorld) {
-			w.create(plainService("data", 0))
-			w.restore()
+			w.Create(plainService("data", 0))
+			w.Restore()
 			w.rejoin(none, 1, 2)
-			w.markDown(3, w.snapshot().Now().UnixNano())
-			w.pass(time.Minute)
+			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.Pass(time.Minute)
 			w.scale(1)
 			w.rejoin(num(90), 3)
 			w.wantPlaces("dev01")
@@ -91,10 +92,10 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 			w.wantPlaces("dev03*")
 		},
 		"the backup has the pin, and the service has its own data": func(w pinWorld) {
-			w.create(plainService("data", 1))
+			w.Create(plainService("data", 1))
 			w.wantPlaces("dev01")
 			w.pin("data")
-			w.restore()
+			w.Restore()
 			w.rejoin(none, 1, 2)
 			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
 			w.restart()
@@ -116,15 +117,15 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 func TestAfterARestoreAnOperatorChoosesBetweenTheOldPinAndANewOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data", Id: num(90).Bytes()}}})
+		w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data", Id: num(90).Bytes()}}})
 		w.upgrade()
 		w.rejoin(id.ID{}, 1, 2)
 		w.pin("data")
-		w.restore()
+		w.Restore()
 		w.rejoin(id.ID{}, 1)
 		w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
 		w.rejoin(num(90), 2)
-		w.create(pinnedService("db", "data"))
+		w.Create(pinnedService("db", "data"))
 		w.wantPlaces("pending")
 		if err := w.createPin("dev02"); err != nil {
 			t.Fatal(err)

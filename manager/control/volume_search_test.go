@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -25,7 +26,7 @@ type searchWorld struct {
 	calls *atomic.Int32
 }
 
-func newSearchWorld(t *testing.T, data nodeVolumesFake) searchWorld {
+func newSearchWorld(t *testing.T, data swarmtest.NodeVolumes) searchWorld {
 	w := searchWorld{newPinWorld(t), &atomic.Int32{}}
 	for n, volumes := range data {
 		for _, v := range volumes {
@@ -41,7 +42,7 @@ func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Strea
 	create, _ := req.(*dispatchv1.CreateVolumeRequest)
 	i := slices.IndexFunc(w.nodes[node[15]], func(v *modelv1.NodeVolume) bool { return v.GetName() == create.GetName() })
 	if i < 0 {
-		return w.nodes.call(ctx, node, kind, req, resp)
+		return w.nodes.Call(ctx, node, kind, req, resp)
 	}
 	v := w.nodes[node[15]][i]
 	if len(v.GetId()) == 0 {
@@ -53,7 +54,7 @@ func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Strea
 		d.Volumes = make(map[string][]byte)
 	}
 	d.Volumes[v.GetName()] = v.GetId()
-	return w.log.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Description: d}}})
+	return w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Description: d}}})
 }
 
 // wantPin checks the node of a pinned volume, and that the node has the id beside its data. "" means no pin.
@@ -79,8 +80,8 @@ func addPin(req *controlv1.UpdateServiceRequest) {
 func TestAPinForAServiceWithoutTasksGoesToTheData(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
-		w.create(plainService("data", 0))
+		w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
+		w.Create(plainService("data", 0))
 		w.change(addPin)
 		w.wantPin("data", "dev03")
 		w.scale(1)
@@ -90,15 +91,15 @@ func TestAPinForAServiceWithoutTasksGoesToTheData(t *testing.T) {
 
 func TestEachNewSlotGetsItsData(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "db-1"}, {Name: "db-2"}}, 2: {{Name: "db-3"}}})
-	w.create(plainService("{{.Service.Name}}-{{.Task.Slot}}", 2))
-	if err := w.update("db", addPin); err != nil {
+	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "db-1"}, {Name: "db-2"}}, 2: {{Name: "db-3"}}})
+	w.Create(plainService("{{.Service.Name}}-{{.Task.Slot}}", 2))
+	if err := w.Update("db", addPin); err != nil {
 		t.Fatal(err)
 	}
 	w.wantPin("db-1", "dev03")
 	w.wantPin("db-2", "dev03")
 	w.wantPin("db-3", "")
-	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 * maxSearchedNames }); err != nil {
+	if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 * maxSearchedNames }); err != nil {
 		t.Fatal(err)
 	}
 	w.wantPin("db-3", "dev02")
@@ -109,23 +110,23 @@ func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
 	t.Parallel()
 	data, unused := []*modelv1.NodeVolume{{Name: "data"}}, []*modelv1.NodeVolume{{Name: "data", Unused: true}}
 	for name, tt := range map[string]struct {
-		data                   nodeVolumesFake
+		data                   swarmtest.NodeVolumes
 		down                   byte
 		node, warning, refusal string
 	}{
-		"one node":      {data: nodeVolumesFake{2: data}, node: "dev02", warning: "volume data is now pinned to node dev02"},
-		"one is unused": {data: nodeVolumesFake{1: unused, 3: data}, node: "dev03", warning: "pinned to node dev03"},
-		"pinned before": {data: nodeVolumesFake{2: {{Name: "data", Id: num(90).Bytes()}}}, node: "dev02", warning: "pinned to node dev02"},
-		"one is down":   {data: nodeVolumesFake{2: data}, down: 3, node: "dev02", warning: "may have data of volume data, which is pinned without that data: node dev03 is down"},
-		"two nodes":     {data: nodeVolumesFake{1: data, 3: data}, refusal: "2 nodes have data with this name: dev01, dev03"},
+		"one node":      {data: swarmtest.NodeVolumes{2: data}, node: "dev02", warning: "volume data is now pinned to node dev02"},
+		"one is unused": {data: swarmtest.NodeVolumes{1: unused, 3: data}, node: "dev03", warning: "pinned to node dev03"},
+		"pinned before": {data: swarmtest.NodeVolumes{2: {{Name: "data", Id: num(90).Bytes()}}}, node: "dev02", warning: "pinned to node dev02"},
+		"one is down":   {data: swarmtest.NodeVolumes{2: data}, down: 3, node: "dev02", warning: "may have data of volume data, which is pinned without that data: node dev03 is down"},
+		"two nodes":     {data: swarmtest.NodeVolumes{1: data, 3: data}, refusal: "2 nodes have data with this name: dev01, dev03"},
 	} {
 		service, volume := pinnedService("db", "data"), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: self, Options: map[string]string{"pin": "true"}}
 		for kind, send := range map[string]func(searchWorld) (interface{ GetWarnings() []string }, error){
 			"service": func(w searchWorld) (interface{ GetWarnings() []string }, error) {
-				return w.CreateService(w.ctx(), service)
+				return w.CreateService(w.Ctx(), service)
 			},
 			"volume": func(w searchWorld) (interface{ GetWarnings() []string }, error) {
-				return w.CreateVolume(w.ctx(), volume)
+				return w.CreateVolume(w.Ctx(), volume)
 			},
 		} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
@@ -134,7 +135,7 @@ func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
 				resp, err := send(w)
 				w.wantPin("data", tt.node)
 				if tt.refusal != "" {
-					w.wantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume create --opt pin=true --node NODE data")
+					w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume create --opt pin=true --node NODE data")
 					return
 				}
 				if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, tt.warning) {
@@ -150,12 +151,12 @@ func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
 
 func TestARefusedRequestPinsNothing(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "db-1"}, {Name: "db-2"}}, 3: {{Name: "db-2"}}})
-	w.create(web())
+	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "db-1"}, {Name: "db-2"}}, 3: {{Name: "db-2"}}})
+	w.Create(web())
 	ambiguous := plainService("db-{{.Task.Slot}}", 2)
 	ambiguous.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
 	for _, req := range []*controlv1.CreateServiceRequest{ambiguous, pinnedService("web", "db-1")} {
-		if _, err := w.CreateService(w.ctx(), req); err == nil {
+		if _, err := w.CreateService(w.Ctx(), req); err == nil {
 			t.Errorf("service %s was created, want an error", req.GetSpec().GetName())
 		}
 		w.wantPin("db-1", "")
@@ -167,17 +168,17 @@ func TestARefusedRequestPinsNothing(t *testing.T) {
 
 func TestOnlyANewPinWithoutATaskAsksTheNodes(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data"}}, 3: {{Name: "data"}}})
-	w.task(91, w.create(plainService("data", 1)), 1, 2, taskstate.Running)
+	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}})
+	w.Task(91, w.Create(plainService("data", 1)), 1, 2, taskstate.Running)
 	// If the slot is removed, so is the record of its task.
-	err := w.update("db", func(req *controlv1.UpdateServiceRequest) { addPin(req); req.Spec.GetReplicated().Replicas = 0 })
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
+	err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { addPin(req); req.Spec.GetReplicated().Replicas = 0 })
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev02, dev03", "--node NODE data")
 	w.pin("other")
 	w.calls.Store(0)
-	w.create(web())
-	w.create(pinnedService("other", "other"))
+	w.Create(web())
+	w.Create(pinnedService("other", "other"))
 	for _, edit := range []func(*controlv1.UpdateServiceRequest){addPin, func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }} {
-		if err := w.update("db", edit); err != nil {
+		if err := w.Update("db", edit); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -188,15 +189,15 @@ func TestOnlyANewPinWithoutATaskAsksTheNodes(t *testing.T) {
 
 func TestScalingUpDoesNotUndoAnUnpin(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{3: {{Name: "data"}}})
-	w.create(plainService("data", 0))
-	if err := w.update("db", addPin); err != nil {
+	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
+	w.Create(plainService("data", 0))
+	if err := w.Update("db", addPin); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
+	if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 1 }); err != nil {
+	if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 1 }); err != nil {
 		t.Fatal(err)
 	}
 	w.wantPin("data", "")
@@ -204,7 +205,7 @@ func TestScalingUpDoesNotUndoAnUnpin(t *testing.T) {
 
 // createPin pins the volume data to a node.
 func (w pinWorld) createPin(node string) error {
-	_, err := w.CreateVolume(w.ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: node, Options: map[string]string{"pin": "true"}})
+	_, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: node, Options: map[string]string{"pin": "true"}})
 	return err
 }
 
@@ -213,21 +214,21 @@ func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 	t.Parallel()
 	for name, pin := range map[string]func(searchWorld) error{
 		"another service": func(w searchWorld) error {
-			w.task(91, w.create(plainService("data", 1)), 1, 3, taskstate.Running)
+			w.Task(91, w.Create(plainService("data", 1)), 1, 3, taskstate.Running)
 			backup := plainService("data", 1)
 			backup.Spec.Name = "backup"
-			w.task(92, w.create(backup), 1, 2, taskstate.Running)
-			return w.update("backup", addPin)
+			w.Task(92, w.Create(backup), 1, 2, taskstate.Running)
+			return w.Update("backup", addPin)
 		},
 		"another replica": func(w searchWorld) error {
-			db := w.create(plainService("data", 2))
-			w.task(91, db, 1, 3, taskstate.Running)
-			w.task(92, db, 2, 2, taskstate.Running)
-			return w.update("db", addPin)
+			db := w.Create(plainService("data", 2))
+			w.Task(91, db, 1, 3, taskstate.Running)
+			w.Task(92, db, 2, 2, taskstate.Running)
+			return w.Update("db", addPin)
 		},
 		"a constraint that leads back to the data": func(w searchWorld) error {
-			w.task(92, w.create(plainService("data", 1)), 1, 2, taskstate.Running)
-			return w.update("db", func(req *controlv1.UpdateServiceRequest) {
+			w.Task(92, w.Create(plainService("data", 1)), 1, 2, taskstate.Running)
+			return w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 				addPin(req)
 				req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev03"}}
 			})
@@ -235,8 +236,8 @@ func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newSearchWorld(t, nodeVolumesFake{2: {{Name: "data"}}, 3: {{Name: "data"}}})
-			w.wantRefusal(pin(w), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev02, dev03", "--node NODE data")
+			w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}})
+			w.WantRefusal(pin(w), errdefs.IsFailedPrecondition, "2 nodes have data with this name: dev02, dev03", "--node NODE data")
 		})
 	}
 }
@@ -244,15 +245,15 @@ func TestTheLastTaskDoesNotChooseTheDataOfOthers(t *testing.T) {
 // TestANewPinGoesToAVolumeThatAnOperatorHasCreatedForADisk: only that volume has the options that lead to the data.
 func TestANewPinGoesToAVolumeThatAnOperatorHasCreatedForADisk(t *testing.T) {
 	t.Parallel()
-	disk := nodeVolumesFake{3: {{Name: "data", Unused: true, Options: map[string]string{"type": "ext4", "device": "/dev/sdb"}}}}
+	disk := swarmtest.NodeVolumes{3: {{Name: "data", Unused: true, Options: map[string]string{"type": "ext4", "device": "/dev/sdb"}}}}
 	w := newSearchWorld(t, disk)
-	w.create(pinnedService("db", "data"))
+	w.Create(pinnedService("db", "data"))
 	w.wantPin("data", "dev03")
 
 	// A mount with options of its own does not need it. It can be left from a task with a wrong device.
 	w, req := newSearchWorld(t, disk), pinnedService("db", "data")
 	req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true", "type": "ext4", "device": "/dev/sdc"}
-	w.create(req)
+	w.Create(req)
 	w.wantPin("data", "")
 }
 
@@ -261,8 +262,8 @@ func TestAVolumeCanBeCreatedForAPinThatNoTaskHasUsed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.create(pinnedService("db", "data"))
-		w.settle(ends(taskstate.Rejected, "no such image"))
+		w.Create(pinnedService("db", "data"))
+		w.Settle(swarmtest.Ends(taskstate.Rejected, "no such image"))
 		if err := w.createPin("dev01"); err != nil {
 			t.Error(err)
 		}
@@ -281,5 +282,5 @@ func (w searchWorld) reportVolumes(n byte) {
 	for _, v := range w.nodes[n] {
 		d.Volumes[v.GetName()] = v.GetId()
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }

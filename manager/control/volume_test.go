@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -21,40 +22,15 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// nodeVolumesFake has the volumes of each node, by the number of the node. A missing node does not answer.
-type nodeVolumesFake map[byte][]*modelv1.NodeVolume
-
-func (f nodeVolumesFake) call(_ context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
-	all, up := f[node[15]]
-	if !up {
-		return rpc.Errorf(errdefs.ErrFailedPrecondition, "node dev%02d is down: no heartbeat", node[15])
-	}
-	switch req := req.(type) {
-	case *dispatchv1.ListVolumesRequest:
-		for _, v := range all {
-			if len(req.GetNames()) == 0 || slices.Contains(req.GetNames(), v.GetName()) {
-				resp.(*dispatchv1.ListVolumesResponse).Volumes = append(resp.(*dispatchv1.ListVolumesResponse).Volumes, v)
-			}
-		}
-	case *dispatchv1.CreateVolumeRequest:
-		v := &modelv1.NodeVolume{Name: req.GetName(), Id: req.GetId()}
-		f[node[15]] = append(all, v)
-		resp.(*dispatchv1.CreateVolumeResponse).Volume = v
-	case *dispatchv1.RemoveVolumeRequest:
-		f[node[15]] = slices.DeleteFunc(all, func(v *modelv1.NodeVolume) bool { return v.GetName() == req.GetName() })
-	}
-	return nil
-}
-
 // volumeWorld returns a swarm of three nodes at level 2, whose agents are fake.
-func volumeWorld(t *testing.T, volumes nodeVolumesFake) *world {
+func volumeWorld(t *testing.T, volumes swarmtest.NodeVolumes) *world {
 	w := newWorld(t, 3)
-	w.do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	for n := range byte(3) {
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
 			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+n), FeatureLevel: featurelevel.Second}}}})
 	}
-	w.cfg.CallNode = volumes.call
+	w.cfg.CallNode = volumes.Call
 	return w
 }
 
@@ -75,14 +51,14 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 		"db-{{.Task.Slot}}":    "",
 		"{{.Service.Name}}-db": "",
 	} {
-		_, err := w.CreateService(w.ctx(), pinnedService("", source))
+		_, err := w.CreateService(w.Ctx(), pinnedService("", source))
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("source %q: %v, want %q", source, err, want)
 		}
 	}
 	labelled := pinnedService("", "db")
 	labelled.Template.Container.Mounts[0].VolumeLabels = map[string]string{"node": "{{.Node.ID}}"}
-	if _, err := w.CreateService(w.ctx(), labelled); err == nil || !strings.Contains(err.Error(), "the labels of a pinned volume can contain .Service and .Task.Slot: unknown placeholder .Node.ID") {
+	if _, err := w.CreateService(w.Ctx(), labelled); err == nil || !strings.Contains(err.Error(), "the labels of a pinned volume can contain .Service and .Task.Slot: unknown placeholder .Node.ID") {
 		t.Errorf("a label with the id of the node: %v", err)
 	}
 	for _, spec := range []*modelv1.ServiceSpec{
@@ -91,7 +67,7 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 	} {
 		global := pinnedService("", "db")
 		global.Spec = spec
-		if _, err := w.CreateService(w.ctx(), global); err == nil || !strings.Contains(err.Error(), "a global service cannot have a pinned volume") {
+		if _, err := w.CreateService(w.Ctx(), global); err == nil || !strings.Contains(err.Error(), "a global service cannot have a pinned volume") {
 			t.Errorf("%T with a pinned volume: %v", spec.GetMode(), err)
 		}
 	}
@@ -100,12 +76,12 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 func TestVolumesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.cfg.CallNode = nodeVolumesFake{1: nil}.call
-	_, err := w.CreateService(w.ctx(), pinnedService("db", "db"))
+	w.cfg.CallNode = swarmtest.NodeVolumes{1: nil}.Call
+	_, err := w.CreateService(w.Ctx(), pinnedService("db", "db"))
 	if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
 		t.Errorf("a service with a volume at level 1: %v", err)
 	}
-	_, err = w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+	_, err = w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 	if err == nil || !strings.Contains(err.Error(), "volumes need feature level 2") || rpc.HintOf(err) != rpc.FeatureLevelHint {
 		t.Errorf("a list of volumes at level 1: %v, hint %q", err, rpc.HintOf(err))
 	}
@@ -114,36 +90,36 @@ func TestVolumesNeedFeatureLevelTwo(t *testing.T) {
 // TestThePinnedVolumeOfADownNode checks what users see of it, and what they can do.
 func TestThePinnedVolumeOfADownNode(t *testing.T) {
 	t.Parallel()
-	w := volumeWorld(t, nodeVolumesFake{1: {{Name: "logs"}}, 3: nil})
-	created, err := w.CreateService(w.ctx(), pinnedService("db", "db"))
+	w := volumeWorld(t, swarmtest.NodeVolumes{1: {{Name: "logs"}}, 3: nil})
+	created, err := w.CreateService(w.Ctx(), pinnedService("db", "db"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(2).Bytes(), Used: true}}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(2).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{Id: num(91).Bytes(), Service: created.GetId(), Revision: 1, Slot: 1,
 			Desired: taskstate.Running, Reason: "volume db is on dev02, which is down"}}})
-	w.markDown(2, now(w.snapshot())-int64(3*time.Minute))
-	tasks, err := w.ListTasks(w.ctx(), &controlv1.ListTasksRequest{})
+	w.MarkDown(2, now(w.snapshot())-int64(3*time.Minute))
+	tasks, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
 	if err != nil || len(tasks.GetTasks()) != 1 || tasks.GetTasks()[0].GetTask().GetReason() != "volume db is on dev02, which is down for 3 minutes" {
 		t.Errorf("tasks %v, %v, want the reason with the duration", tasks, err)
 	}
-	list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+	list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 	if err != nil || len(list.GetVolumes()) != 2 || len(list.GetWarnings()) != 1 {
 		t.Fatalf("volumes %v, %v, want one that a node has and one that it does not offer", list, err)
 	}
 	if v := list.GetVolumes()[1]; v.GetVolume().GetName() != "db" || !v.GetPinned() || v.GetNodeName() != "dev02" || !slices.Equal(v.GetServices(), []string{"db"}) || !strings.Contains(v.GetFault(), "is down") {
 		t.Errorf("pinned volume %v, want it on dev02, in use by db", v)
 	}
-	if _, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil || !strings.Contains(rpc.HintOf(err), "ctl volume unpin db") {
+	if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil || !strings.Contains(rpc.HintOf(err), "ctl volume unpin db") {
 		t.Errorf("the removal of a volume on a down node: %v", err)
 	}
 	demoted := proto.CloneOf(w.snapshot().Node(num(2)))
 	demoted.Role, demoted.Spec.Role = modelv1.Role_ROLE_WORKER, modelv1.Role_ROLE_WORKER
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: demoted}})
-	if _, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev02", Force: true}); err == nil || !strings.Contains(err.Error(), "node dev02 has the data of volume db") {
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: demoted}})
+	if _, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev02", Force: true}); err == nil || !strings.Contains(err.Error(), "node dev02 has the data of volume db") {
 		t.Errorf("the removal of the node: %v", err)
 	}
-	resp, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"})
+	resp, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"})
 	if err != nil || len(resp.GetWarnings()) != 1 || w.snapshot().VolumeByName("db") != nil {
 		t.Errorf("unpin: %v, %v, want a warning and no pin", resp, err)
 	}
@@ -152,10 +128,10 @@ func TestThePinnedVolumeOfADownNode(t *testing.T) {
 // TestANodeThatHasLeftGivesNoWarning: its host can be a member again, as another node.
 func TestANodeThatHasLeftGivesNoWarning(t *testing.T) {
 	t.Parallel()
-	w := volumeWorld(t, nodeVolumesFake{1: {{Name: "logs"}}, 3: nil})
+	w := volumeWorld(t, swarmtest.NodeVolumes{1: {{Name: "logs"}}, 3: nil})
 	for farewell, warnings := range map[modelv1.Farewell]int{modelv1.Farewell_FAREWELL_UNSPECIFIED: 1, modelv1.Farewell_FAREWELL_LEAVING: 0} {
-		w.observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: farewell})
-		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: farewell})
+		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 		if err != nil || len(list.GetVolumes()) != 1 || len(list.GetWarnings()) != warnings {
 			t.Errorf("%v: %v, %v, want one volume and %d warnings", farewell, list, err, warnings)
 		}
@@ -164,17 +140,17 @@ func TestANodeThatHasLeftGivesNoWarning(t *testing.T) {
 
 func TestAVolumeIsRemovedOnlyWithoutUsers(t *testing.T) {
 	t.Parallel()
-	nodes := nodeVolumesFake{1: {{Name: "data", Tasks: [][]byte{num(91).Bytes()}}}, 2: {{Name: "data"}}, 3: nil}
+	nodes := swarmtest.NodeVolumes{1: {{Name: "data", Tasks: [][]byte{num(91).Bytes()}}}, 2: {{Name: "data"}}, 3: nil}
 	w := volumeWorld(t, nodes)
 	service := pinnedService("web", "data")
 	service.Template.Container.Mounts[0].VolumeOptions = nil
-	created, err := w.CreateService(w.ctx(), service)
+	created, err := w.CreateService(w.Ctx(), service)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.task(91, idOf(created.GetId()), 1, 1, taskstate.Running)
+	w.Task(91, idOf(created.GetId()), 1, 1, taskstate.Running)
 	remove := func(ref string) string {
-		_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: ref})
+		_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: ref})
 		if err == nil {
 			return ""
 		}
@@ -206,14 +182,14 @@ func TestAServiceWithoutTasksKeepsItsPinnedVolume(t *testing.T) {
 		{Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{}}},
 		{Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}},
 	} {
-		w := volumeWorld(t, nodeVolumesFake{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil})
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
+		w := volumeWorld(t, swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
 		service := pinnedService("sql", "db")
 		service.Spec.Mode = spec.GetMode()
-		if _, err := w.CreateService(w.ctx(), service); err != nil {
+		if _, err := w.CreateService(w.Ctx(), service); err != nil {
 			t.Fatal(err)
 		}
-		_, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
+		_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"})
 		if err == nil || !strings.Contains(err.Error(), "volume db is in use by service sql") {
 			t.Errorf("%T without tasks: the removal of its volume: %v, want refused", spec.GetMode(), err)
 		}
@@ -222,18 +198,18 @@ func TestAServiceWithoutTasksKeepsItsPinnedVolume(t *testing.T) {
 
 func TestCreateAndRemoveAPinnedVolume(t *testing.T) {
 	t.Parallel()
-	nodes := nodeVolumesFake{1: nil, 2: nil, 3: nil}
+	nodes := swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil}
 	w := volumeWorld(t, nodes)
 	create := &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev02", Options: map[string]string{"pin": "true"}}
-	resp, err := w.CreateVolume(w.ctx(), create)
+	resp, err := w.CreateVolume(w.Ctx(), create)
 	if err != nil || !resp.GetVolume().GetPinned() || resp.GetVolume().GetNodeName() != "dev02" {
 		t.Fatalf("created %v, %v, want a volume that is pinned to dev02", resp, err)
 	}
 	elsewhere := &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev03"}
-	if _, err := w.CreateVolume(w.ctx(), elsewhere); !errdefs.IsAlreadyExists(err) {
+	if _, err := w.CreateVolume(w.Ctx(), elsewhere); !errdefs.IsAlreadyExists(err) {
 		t.Errorf("a volume with the name on another node: %v", err)
 	}
-	if _, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil || len(nodes[2]) > 0 || w.snapshot().VolumeByName("db") != nil {
+	if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil || len(nodes[2]) > 0 || w.snapshot().VolumeByName("db") != nil {
 		t.Errorf("rm: %v, the node has %v, want neither data nor pin", err, nodes[2])
 	}
 }
@@ -246,9 +222,9 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 		kind     error
 		removing bool
 	}{{"the node refuses", errdefs.ErrFailedPrecondition, false}, {"the answer is lost", errdefs.ErrUnavailable, true}} {
-		nodes := nodeVolumesFake{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
+		nodes := swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
 		w := volumeWorld(t, nodes)
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
 		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			switch req.(type) {
 			case *dispatchv1.RemoveVolumeRequest:
@@ -257,16 +233,16 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 				resp.(*dispatchv1.CreateVolumeResponse).Volume = nodes[1][0]
 				return nil
 			}
-			return nodes.call(ctx, node, kind, req, resp)
+			return nodes.Call(ctx, node, kind, req, resp)
 		}
-		if _, err := w.RemoveVolume(w.ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil {
+		if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil {
 			t.Errorf("%s: the removal succeeded, want an error", tt.name)
 		}
 		if got := w.snapshot().VolumeByName("db").GetRemoving(); got != tt.removing {
 			t.Errorf("%s: the volume is being removed: %v, want %v", tt.name, got, tt.removing)
 		}
 		create := &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev01", Options: map[string]string{"pin": "true"}}
-		if _, err := w.CreateVolume(w.ctx(), create); err != nil || w.snapshot().VolumeByName("db").GetRemoving() {
+		if _, err := w.CreateVolume(w.Ctx(), create); err != nil || w.snapshot().VolumeByName("db").GetRemoving() {
 			t.Errorf("%s: after another pin: %v, the volume is %v, want it usable", tt.name, err, w.snapshot().VolumeByName("db"))
 		}
 	}
@@ -279,15 +255,15 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 		node string
 		want byte // id of the data on the node; an earlier move can have left a copy with the same id
 	}{{"dev01", 81}, {"dev02", 82}, {"dev02", 81}} {
-		w := volumeWorld(t, nodeVolumesFake{1: nil, 2: nil, 3: nil})
+		w := volumeWorld(t, swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil})
 		w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 			resp.(*dispatchv1.CreateVolumeResponse).Volume = &modelv1.NodeVolume{Name: "db", Id: num(tt.want).Bytes()}
 			return nil
 		}
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{
 			Id: num(81).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true, Found: true, AlsoOn: [][]byte{num(2).Bytes()}}}})
 		choose := func(node string) error {
-			_, err := w.CreateVolume(w.ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: node, Options: map[string]string{"pin": "true"}})
+			_, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: node, Options: map[string]string{"pin": "true"}})
 			return err
 		}
 		if err := choose("dev03"); !errdefs.IsAlreadyExists(err) {
@@ -305,18 +281,18 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 // TestToUnpinAVolumeGivesUpItsDataAfterARestoreToo: services that are older than the restore would otherwise wait for it.
 func TestToUnpinAVolumeGivesUpItsDataAfterARestoreToo(t *testing.T) {
 	t.Parallel()
-	w := volumeWorld(t, nodeVolumesFake{1: nil})
-	w.create(pinnedService("old", "db"))
-	w.create(pinnedService("other", "log"))
-	w.restore()
-	w.create(pinnedService("new", "db"))
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(2).Bytes(), Used: true}}})
-	if _, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+	w := volumeWorld(t, swarmtest.NodeVolumes{1: nil})
+	w.Create(pinnedService("old", "db"))
+	w.Create(pinnedService("other", "log"))
+	w.Restore()
+	w.Create(pinnedService("new", "db"))
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(2).Bytes(), Used: true}}})
+	if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 		t.Fatal(err)
 	}
 	restored := w.snapshot().Cluster().GetHistoryIndex()
 	for name, want := range map[string]map[string]uint64{"old": {"db": restored}, "other": nil, "new": nil} {
-		if got := w.view(name).GetService().GetReleasedVolumes(); !maps.Equal(got, want) {
+		if got := w.View(name).GetService().GetReleasedVolumes(); !maps.Equal(got, want) {
 			t.Errorf("service %s can start with empty volumes %v, want %v", name, got, want)
 		}
 	}

@@ -16,21 +16,21 @@ func TestARepeatedPinDoesNotTakeTheVolumeOfAReplacementAfterARestore(t *testing.
 		w := withAbsentData(t)
 		w.nodes[3] = nil
 		w.upgrade()
-		w.restore()
+		w.Restore()
 		w.rejoin(id.ID{}, 1, 2, 3)
-		w.markDown(4, w.snapshot().Now().UnixNano())
-		w.pass(time.Minute)
+		w.MarkDown(4, w.snapshot().Now().UnixNano())
+		w.Pass(time.Minute)
 		w.wantPlaces("dev01")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data"}}
-		refusal := w.update("db", addPin)
-		w.settle(nil)
+		refusal := w.Update("db", addPin)
+		w.Settle(nil)
 		w.nodes[4] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
 		w.rejoin(num(90), 4)
 		if refusal != nil {
 			w.change(addPin)
 		}
 		if w.wantPlaces("dev04*"); t.Failed() {
-			t.Log(w.formatAnswer("db"))
+			t.Log(w.FormatAnswer("db"))
 		}
 	})
 }
@@ -41,16 +41,16 @@ func withUnmarkedData(t *testing.T) searchWorld {
 	w.pinAndLose()
 	w.scale(0)
 	w.nodes[3], w.nodes[4] = nil, []*modelv1.NodeVolume{{Name: "data"}}
-	w.observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
-	w.pass(time.Minute)
-	w.settle(nil)
+	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+	w.Pass(time.Minute)
+	w.Settle(nil)
 	return w
 }
 
 func TestAPinThatNoTaskHasUsedCanBeMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := withUnmarkedData(t)
-		if _, err := w.MoveVolume(w.ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"}); err != nil {
+		if _, err := w.MoveVolume(w.Ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -59,14 +59,14 @@ func TestAPinThatNoTaskHasUsedCanBeMoved(t *testing.T) {
 func TestAPinThatNoTaskHasUsedIsOneVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := withUnmarkedData(t)
-		list, err := w.ListVolumes(w.ctx(), &controlv1.ListVolumesRequest{})
+		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
 		if got := list.GetVolumes(); err != nil || len(got) != 1 || !got[0].GetPinned() {
 			t.Errorf("got %v, %v; want one pinned volume", got, err)
 		}
-		if _, err := w.RemoveService(w.ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
+		if _, err := w.RemoveService(w.Ctx(), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 			t.Fatal(err)
 		}
-		w.settle(nil)
+		w.Settle(nil)
 		if err := w.removeVolume("data"); err != nil || w.snapshot().VolumeByName("data") != nil {
 			t.Errorf("volume rm: %v, and the pin is %v", err, w.snapshot().VolumeByName("data"))
 		}

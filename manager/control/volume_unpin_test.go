@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -14,7 +15,7 @@ import (
 // unpin ends the pin of the volume data, and returns the warnings.
 func (w pinWorld) unpin() string {
 	w.Helper()
-	resp, err := w.UnpinVolume(w.ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"})
+	resp, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "data"})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -28,12 +29,12 @@ func TestUnpinNamesTheServicesThatGetNoNewPin(t *testing.T) {
 		w := newSearchWorld(t, nil)
 		w.upgrade()
 		w.pin("data")
-		w.create(plainService("data", 1))
+		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
-		w.create(pinnedService("pinning", "data"))
+		w.Create(pinnedService("pinning", "data"))
 		other := plainService("other", 1)
 		other.Spec.Name = "other"
-		w.create(other)
+		w.Create(other)
 		got := w.unpin()
 		for _, want := range []string{"volume data: without the option pin, service db will not pin the next volume", "ctl volume create --opt pin=true --node NODE data"} {
 			if !strings.Contains(got, want) {
@@ -49,9 +50,9 @@ func TestAServiceWithoutTheOptionFollowsTheNewPinAfterTheLossOfItsNode(t *testin
 		w := newSearchWorld(t, nil)
 		w.upgrade()
 		w.pin("data")
-		w.create(plainService("data", 1))
+		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
-		w.markDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.snapshot().Now().UnixNano())
 		w.scale(0)
 		w.unpin()
 		if err := w.createPin("dev02"); err != nil {
@@ -70,9 +71,9 @@ func TestTheHintForAnUnusedPinAgainstAConstraintWorks(t *testing.T) {
 		w := newSearchWorld(t, nil)
 		req := plainService("data", 1)
 		req.Template.Container.Mounts[0].VolumeOptions = map[string]string{"pin": "true"}
-		x := w.create(req)
-		w.settle(ends(taskstate.Rejected, "no such image"))
-		if err := w.update("db", func(req *controlv1.UpdateServiceRequest) {
+		x := w.Create(req)
+		w.Settle(swarmtest.Ends(taskstate.Rejected, "no such image"))
+		if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
 			req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev02"}}
 		}); err != nil {
 			t.Fatal(err)
@@ -89,10 +90,10 @@ func TestTheHintForAnUnusedPinAgainstAConstraintWorks(t *testing.T) {
 // TestTheHintForAnUnusedPinKeepsOlderData: the update that added the pin had a wrong image.
 func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
 	t.Parallel()
-	w := newSearchWorld(t, nodeVolumesFake{1: {{Name: "data"}}})
-	x := w.create(plainService("data", 1))
-	w.task(91, x, 1, 1, taskstate.Running)
-	if err := w.update("db", addPin); err != nil {
+	w := newSearchWorld(t, swarmtest.NodeVolumes{1: {{Name: "data"}}})
+	x := w.Create(plainService("data", 1))
+	w.Task(91, x, 1, 1, taskstate.Running)
+	if err := w.Update("db", addPin); err != nil {
 		t.Fatal(err)
 	}
 	const want = "ctl volume create --opt pin=true --node dev01 data, then ctl service scale db=0, then ctl volume move --to NODE data"

@@ -77,7 +77,7 @@ func (w *world) addNotes(action string, times int) {
 	for range times {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: action}}})
 	}
-	w.do(ops...)
+	w.Do(ops...)
 }
 
 func TestWatchEventsSendsAllEventsOfAnIndex(t *testing.T) {
@@ -89,7 +89,7 @@ func TestWatchEventsSendsAllEventsOfAnIndex(t *testing.T) {
 		t.Errorf("first message = %q, want the start position %q", got, want)
 	}
 	w.addNotes("leader", 300)
-	w.node(2, worker)
+	w.Node(2, worker)
 	first, second := next(), next()
 	if !strings.HasSuffix(first, " open") || strings.Count(first, "leader") != maxEventsPerMessage ||
 		strings.HasSuffix(second, " open") || strings.Count(second, "leader") != 300-maxEventsPerMessage {
@@ -139,7 +139,7 @@ func TestWatchEventsEndsWithoutQuorumContact(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		lost := errors.New("no manager is reachable")
-		w.contactErr.Store(&lost)
+		w.Group.ContactErr.Store(&lost)
 		if got := next(); got != "end" {
 			t.Errorf("next message = %q, want the end", got)
 		}
@@ -176,7 +176,7 @@ func TestAWatchOfNewEventsIsNotResetByTheFirstSnapshot(t *testing.T) {
 		if err := other.snapshot().Encode(&b); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.cfg.DB.Store().Restore(&b); err != nil {
+		if err := w.Store.Restore(&b); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -231,7 +231,7 @@ func TestOnlyAdminsGetEventsOfUsersAndTokens(t *testing.T) {
 	} {
 		w := newWorld(t, 1)
 		head := w.snapshot().Index()
-		w.do(&logv1.Operation{Op: &logv1.Operation_PutUser{PutUser: &modelv1.User{Id: num(30).Bytes(), Name: "alice"}}},
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutUser{PutUser: &modelv1.User{Id: num(30).Bytes(), Name: "alice"}}},
 			&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: &modelv1.JoinToken{Id: num(31).Bytes(), SecretHash: []byte("h"), Uses: 1}}},
 			&logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: "leader"}}})
 		next, end := w.watchEventsAs(tt.who, &controlv1.WatchEventsRequest{After: &head})
@@ -258,10 +258,10 @@ func TestOnlyAdminsSeeWhoMadeAChange(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	before := w.snapshot().Index()
-	w.cfg.DB.Attribute(func(context.Context) *logv1.Initiator {
+	w.DB.Attribute(func(context.Context) *logv1.Initiator {
 		return &logv1.Initiator{Who: "user:alice", Did: "CreateService"}
 	})
-	w.create(web())
+	w.Create(web())
 	for _, c := range []struct {
 		role modelv1.UserRole
 		want string

@@ -16,10 +16,10 @@ import (
 // upgrade raises the swarm and its nodes to feature level 2.
 func (w *world) upgrade(nodes ...byte) {
 	w.Helper()
-	w.raiseToLevelTwo()
+	w.RaiseToLevelTwo()
 	for _, n := range nodes {
 		d := w.snapshot().Node(num(n)).GetDescription()
-		w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 			Node: num(n).Bytes(), Description: &modelv1.NodeDescription{Hostname: d.GetHostname(), FeatureLevel: 2},
 		}}})
 	}
@@ -32,32 +32,32 @@ func (w *world) witness(ref string, replace bool) (*controlv1.UpdateNodeResponse
 func TestAWitnessNeedsFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
+	w.Node(3, worker)
 	_, err := w.witness("dev03", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2, and the swarm is at level 1", rpc.FeatureLevelHint)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2, and the swarm is at level 1", rpc.FeatureLevelHint)
 	spec := &modelv1.ClusterSpec{Witness: modelv1.WitnessMode_WITNESS_MODE_AUTO}
-	_, err = w.UpdateCluster(w.ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2", rpc.FeatureLevelHint)
-	w.raiseToLevelTwo()
+	_, err = w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: spec})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "a witness needs feature level 2", rpc.FeatureLevelHint)
+	w.RaiseToLevelTwo()
 	_, err = w.witness("dev03", false)
-	w.wantRefusal(err, errdefs.IsUnavailable, "it has not reported its version since it joined", "try again in a moment")
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.WantRefusal(err, errdefs.IsUnavailable, "it has not reported its version since it joined", "try again in a moment")
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 		Node: num(3).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev03", Version: "0.1.0", FeatureLevel: 1},
 	}}})
 	_, err = w.witness("dev03", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "it runs version 0.1.0, which does not support it", "install the version of the managers")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "it runs version 0.1.0, which does not support it", "install the version of the managers")
 }
 
 func TestASwarmHasOneWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
-	w.node(4, worker)
+	w.Node(3, worker)
+	w.Node(4, worker)
 	w.upgrade(3, 4)
 	_, err := w.witness("dev02", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "dev02 is a manager, which votes already", "ctl node demote dev02")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev02 is a manager, which votes already", "ctl node demote dev02")
 	_, err = w.updateNode(&controlv1.UpdateNodeRequest{Ref: "dev03", Witness: new(true), Role: manager.Enum()})
-	w.wantRefusal(err, errdefs.IsInvalidArgument, "a manager cannot be the witness", "")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, "a manager cannot be the witness", "")
 	if resp, err := w.witness("dev03", false); err != nil || resp.GetUnchanged() {
 		t.Fatalf("first witness = %v, %v", resp, err)
 	}
@@ -65,7 +65,7 @@ func TestASwarmHasOneWitness(t *testing.T) {
 		t.Errorf("the same witness again = %v, %v; want it unchanged", resp, err)
 	}
 	_, err = w.witness("dev04", false)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "dev03 is the witness already; one is enough", "ctl node promote --witness dev04 --replace")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev03 is the witness already; one is enough", "ctl node promote --witness dev04 --replace")
 	if _, err := w.witness("dev04", true); err != nil {
 		t.Fatal(err)
 	}
@@ -77,27 +77,27 @@ func TestASwarmHasOneWitness(t *testing.T) {
 func TestADemotionEndsTheWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
-	w.node(3, worker)
+	w.Node(3, worker)
 	w.upgrade(3)
 	if _, err := w.witness("dev03", false); err != nil {
 		t.Fatal(err)
 	}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{
 		RaftId: 3, Node: num(3).Bytes(), Address: "dev03:2377", Voter: true, Kind: modelv1.MemberKind_MEMBER_KIND_WITNESS,
 	}}})
-	if resp, err := w.GetNode(w.ctx(), &controlv1.GetNodeRequest{Ref: "dev03"}); err != nil || !resp.GetNode().GetManager().GetWitness() {
+	if resp, err := w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: "dev03"}); err != nil || !resp.GetNode().GetManager().GetWitness() {
 		t.Errorf("node = %v, %v; want the witness", resp, err)
 	}
-	if resp, err := w.GetCluster(w.ctx(), nil); err != nil || resp.GetWitness() != "dev03" || len(resp.GetManagerAddresses()) != 2 {
+	if resp, err := w.GetCluster(w.Ctx(), nil); err != nil || resp.GetWitness() != "dev03" || len(resp.GetManagerAddresses()) != 2 {
 		t.Errorf("cluster = %v, %v; want the witness dev03 and two manager addresses", resp, err)
 	}
-	_, err := w.RemoveNode(w.ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev03", Force: true})
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "dev03 is the witness", "ctl node demote dev03")
+	_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev03", Force: true})
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "dev03 is the witness", "ctl node demote dev03")
 	demote := &controlv1.UpdateNodeRequest{Ref: "dev03", Role: worker.Enum()}
-	w.quorumErr = errors.New("of the 2 voters that would remain, 1 can be reached and 2 are needed for a quorum")
+	w.Group.QuorumErr = errors.New("of the 2 voters that would remain, 1 can be reached and 2 are needed for a quorum")
 	_, err = w.updateNode(demote)
-	w.wantRefusal(err, errdefs.IsFailedPrecondition, "witness dev03 cannot be removed", "restart the other manager")
-	w.quorumErr = nil
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "witness dev03 cannot be removed", "restart the other manager")
+	w.Group.QuorumErr = nil
 	if resp, err := w.updateNode(demote); err != nil || resp.GetUnchanged() || resp.GetNode().GetNode().GetSpec().GetWitness() {
 		t.Errorf("demotion = %v, %v; want a worker that is not to be the witness", resp, err)
 	}
@@ -107,7 +107,7 @@ func TestAnEvenNumberOfManagersGetsTheAdviceToAddAWitness(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	for n := byte(2); n <= 5; n++ {
-		w.node(n, worker)
+		w.Node(n, worker)
 	}
 	w.upgrade(2, 3, 4, 5)
 	promote := func(ref string) string {
