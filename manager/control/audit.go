@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -74,7 +75,7 @@ func (s *Server) awaitAudit(ctx context.Context, w *store.Watch, tick <-chan tim
 func checkReadAudit(msg *controlv1.ReadAuditRequest) error {
 	f := msg.GetFilter()
 	var fs validationErrors
-	fs.check(len(f.GetWho())+len(f.GetObjects())+len(f.GetDid())+len(f.GetResults()) <= maxFilter, "filter: at most %d values", maxFilter)
+	fs.check(len(f.GetWho())+len(f.GetObjects())+len(f.GetDid())+len(f.GetResults()) <= lookup.MaxValues, "filter: at most %d values", lookup.MaxValues)
 	fs.check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
 	fs.check(msg.GetTail() <= maxTail, "tail %d: at most %d", msg.GetTail(), maxTail)
 	for _, r := range f.GetResults() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -34,7 +35,7 @@ func (s *Server) rescheduleBackups(snap *store.Snapshot, c *modelv1.Cluster, at 
 		return nil
 	}
 	if has := snap.FeatureLevel(); has < featurelevel.Third {
-		return refuseLevel("scheduled backups need", featurelevel.Third, has)
+		return request.RefuseLevel("scheduled backups need", featurelevel.Third, has)
 	}
 	if c.GetFips() && schedule.GetEvery() != 0 {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "schedule backups: the swarm requires FIPS 140-3 mode, for which age keys (X25519) are not approved"),

@@ -9,6 +9,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -29,7 +32,7 @@ const (
 func (s *Server) BalanceServices(ctx context.Context, msg *controlv1.BalanceServicesRequest) (resp *controlv1.BalanceServicesResponse, err error) {
 	snap := s.snapshot()
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return nil, refuseLevel("balancing services needs", featurelevel.Second, has)
+		return nil, request.RefuseLevel("balancing services needs", featurelevel.Second, has)
 	}
 	if msg.GetDryRun() {
 		return planBalance(snap, msg)
@@ -44,11 +47,11 @@ func (s *Server) BalanceServices(ctx context.Context, msg *controlv1.BalanceServ
 	switch {
 	case err != nil:
 		return nil, err
-	case a.repeated:
+	case a.Repeated:
 		resp = movesInProgress(s.snapshot())
 	}
 	if len(resp.GetMoves()) > 0 {
-		resp.Version = a.index
+		resp.Version = a.Index
 	}
 	return resp, nil
 }
@@ -103,11 +106,11 @@ func movedServices(snap *store.Snapshot, moves []*controlv1.TaskMoveView) (servi
 // balancedServices returns the services that a request names. If it names none, these are all that can
 // have several tasks on a node, without the exclusive ones, whose slots have no task during a move.
 func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, err error) {
-	if err := checkRefs("balance", refs); err != nil {
+	if err := lookup.CheckRefs("balance", refs); err != nil {
 		return nil, err
 	}
 	for _, ref := range refs {
-		x, err := idOrError(service(snap, ref))
+		x, err := idOrError(lookup.Service(snap, ref))
 		if err != nil {
 			return nil, err
 		}
@@ -173,7 +176,7 @@ func (c taskCounter) moveView(t *store.Task, to id.ID) *controlv1.TaskMoveView {
 	view := &controlv1.TaskMoveView{
 		FromTasks: from[t.Service], ToTasks: there[t.Service],
 		Service: t.Service.Bytes(), ServiceName: snap.Service(t.Service).GetSpec().GetName(), Task: t.ID.Bytes(), Slot: t.Slot,
-		From: t.Node.Bytes(), FromName: taskNodeName(snap.Node(t.Node), t.Node), To: to.Bytes(), ToName: taskNodeName(snap.Node(to), to),
+		From: t.Node.Bytes(), FromName: display.NodeNameOf(snap, t.Node), To: to.Bytes(), ToName: display.NodeNameOf(snap, to),
 	}
 	if view.FromTasks < view.ToTasks+2 && len(snap.Revision(t.Service, t.Revision).GetTemplate().GetPlacement().GetSpread()) == 0 {
 		view.FromTasks, view.ToTasks, view.ByNode = from[id.ID{}], there[id.ID{}], true

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -142,7 +143,7 @@ func (b *autoBalancer) observe(snap *store.Snapshot) {
 		if since := n.GetStatus().GetLostSince(); since != 0 && time.Unix(0, since).After(b.lostAt) {
 			b.lostAt = time.Unix(0, since)
 		}
-		if !isReady(n) {
+		if !lookup.IsReady(n) {
 			continue
 		}
 		if ready[x] = b.readySince[x]; ready[x].IsZero() {

@@ -1,20 +1,6 @@
 package control
 
-import (
-	"time"
-
-	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/store"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
-
-// logTimeAhead returns how far log time is ahead of this manager's clock in nanoseconds, or 0 if the difference is small.
-func logTimeAhead(snap *store.Snapshot) int64 {
-	if ahead := time.Until(snap.Now()); ahead > rpc.ClockTolerance {
-		return int64(ahead)
-	}
-	return 0
-}
+import modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 
 // stateSince returns the log time from which lists count the age of a state, or 0 if that is the time of its commit. A
 // state from before a jump of log time would look older by the size of the jump, so the agent's clock counts for it.

@@ -13,6 +13,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
@@ -35,13 +37,13 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 	if err != nil {
 		return nil, err
 	}
-	resp := &controlv1.GetClusterResponse{Cluster: publicCluster(c), LogTimeAhead: logTimeAhead(snap)}
+	resp := &controlv1.GetClusterResponse{Cluster: publicCluster(c), LogTimeAhead: display.LogTimeAhead(snap)}
 	for n := range snap.Nodes() {
 		resp.Nodes++
 		if n.GetRole() == modelv1.Role_ROLE_MANAGER {
 			resp.Managers++
 		}
-		if membership(n) == membershipPending {
+		if display.Membership(n) == membershipPending {
 			resp.PendingNodes++
 		}
 	}
@@ -52,7 +54,7 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 	}
 	for m := range snap.Members() {
 		if store.IsWitness(m) {
-			resp.Witness = nodeName(snap.Node(idOf(m.GetNode())))
+			resp.Witness = display.NodeName(snap.Node(idOf(m.GetNode())))
 			continue
 		}
 		resp.ManagerAddresses = append(resp.ManagerAddresses, m.GetAddress())
@@ -84,13 +86,13 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 			return err
 		}
 		if has := tx.FeatureLevel(); msg.GetSpec().GetAutoBalance() && has < featurelevel.Second {
-			return refuseLevel("automatic balancing needs", featurelevel.Second, has)
+			return request.RefuseLevel("automatic balancing needs", featurelevel.Second, has)
 		}
 		if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetSpec().GetWitness() != c.GetSpec().GetWitness() {
-			return refuseLevel("a witness needs", featurelevel.Second, has)
+			return request.RefuseLevel("a witness needs", featurelevel.Second, has)
 		}
 		if has := tx.FeatureLevel(); msg.GetSpec().GetExclusiveGrace() != 0 && has < featurelevel.Second {
-			return refuseLevel("the exclusive grace period needs", featurelevel.Second, has)
+			return request.RefuseLevel("the exclusive grace period needs", featurelevel.Second, has)
 		}
 		c = proto.CloneOf(c)
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {

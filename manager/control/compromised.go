@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -44,7 +45,7 @@ func (s *Server) CondemnNode(ctx context.Context, msg *controlv1.CondemnNodeRequ
 // compromisedNode returns the id of the node to which ref refers. It also finds compromised
 // nodes that are already removed, by their name or id.
 func (s *Server) compromisedNode(ctx context.Context, snap *store.Snapshot, ref string) (id.ID, error) {
-	x, err := idOrError(s.node(ctx, snap, ref))
+	x, err := idOrError(lookup.Node(ctx, snap, s.cfg.Self, ref))
 	if !errdefs.IsNotFound(err) {
 		return x, err
 	}
@@ -68,7 +69,7 @@ func (s *Server) startRecovery(tx *store.Tx, x id.ID, msg *controlv1.CondemnNode
 	out := c.GetCondemnation().GetStep() > modelv1.CondemnationStep_CONDEMNATION_STEP_OUT
 	switch {
 	case n == nil && !joined:
-		return false, nil, notFound("node", msg.GetRef())
+		return false, nil, lookup.NotFound("node", msg.GetRef())
 	case n == nil:
 	case out && msg.GetRemove():
 		// The entry in the cluster comes first: it allows to delete a node with pinned volumes.

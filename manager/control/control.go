@@ -27,11 +27,11 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -88,9 +88,8 @@ type Config struct {
 	// OpenNode opens a stream to the agent of a node, which ends with ctx. Nil disables the
 	// methods that need it.
 	OpenNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (NodeStream, error)
-	// RecordUse records in the audit trail that a caller uses the objects in use. It returns when the
-	// record is there. Nil disables the methods that need it.
-	RecordUse func(ctx context.Context, caller rpc.Caller, use *logv1.AuditEvent) error
+	// RecordUse writes to the audit trail. Nil disables the methods that need it.
+	RecordUse request.UseRecorder
 	// CheckRecipients returns an error unless backups can be encrypted for the keys. If nil, only their form is checked.
 	CheckRecipients func(keys []string) error
 }
@@ -130,4 +129,24 @@ func idOf(b []byte) id.ID {
 		return id.ID{}
 	}
 	return x
+}
+
+// change makes the change that msg requests, see [request.Change].
+func (s *Server) change(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, error) {
+	return request.Change(ctx, s.cfg.DB, msg, prepare, fn)
+}
+
+// idOrError returns the id of an object that a lookup returned, or the error of the
+// lookup.
+func idOrError[T interface{ GetId() []byte }](found T, err error) (id.ID, error) {
+	if err != nil {
+		return id.ID{}, err
+	}
+	return idOf(found.GetId()), nil
+}
+
+// callerName returns the name of the caller for the records of a change.
+func callerName(ctx context.Context) string {
+	caller, _ := rpc.FromContext(ctx)
+	return caller.Key()
 }

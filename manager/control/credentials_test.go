@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -23,7 +24,7 @@ func registryAuth(registry, password string) *modelv1.RegistryAuth {
 // auths returns the registries and passwords of a service, in stored order.
 func (w *world) auths(ref string) string {
 	w.Helper()
-	v, err := service(w.snapshot(), ref)
+	v, err := lookup.Service(w.snapshot(), ref)
 	if err != nil {
 		w.Fatal(err)
 	}

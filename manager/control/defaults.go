@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -55,7 +56,7 @@ func defaultsWarnings(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateSer
 // send none, and the swarm keeps its own.
 func withContainerDefaults(snap *store.Snapshot, spec *modelv1.ClusterSpec) (*modelv1.ClusterSpec, error) {
 	if has := snap.FeatureLevel(); spec.GetContainerDefaults() != 0 && has < featurelevel.Third {
-		return nil, refuseLevel("a choice of container defaults needs", featurelevel.Third, has)
+		return nil, request.RefuseLevel("a choice of container defaults needs", featurelevel.Third, has)
 	}
 	spec = proto.CloneOf(spec)
 	spec.ContainerDefaults = cmp.Or(spec.GetContainerDefaults(), snap.Cluster().GetSpec().GetContainerDefaults())

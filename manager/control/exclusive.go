@@ -2,14 +2,14 @@ package control
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/exclusive"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,7 +31,7 @@ func (f *validationErrors) exclusive(s *modelv1.ServiceSpec) {
 // older nodes get none of its tasks.
 func checkExclusiveLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	if spec.GetExclusive() && level < featurelevel.Second {
-		return refuseLevel("exclusive services need", featurelevel.Second, level)
+		return request.RefuseLevel("exclusive services need", featurelevel.Second, level)
 	}
 	return nil
 }
@@ -58,25 +58,6 @@ func exclusiveWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec) []string
 		clusterspec.Lease(snap.Cluster().GetSpec()), loss, spec.GetName(), remedy)}
 }
 
-// successorDue returns when the tasks of exclusive services that a lost node had get successors: "in 4 seconds". A
-// leader that has begun since the loss takes longer.
-func successorDue(snap *store.Snapshot, n *modelv1.Node) string {
-	left := time.Unix(0, n.GetStatus().GetLostSince()).Add(exclusive.Wait(snap.Cluster(), n)).Sub(snap.Now())
-	if left < time.Second {
-		return "in a moment"
-	}
-	return "in " + formatDuration(left)
-}
-
-// heldReason returns why the slot of an exclusive task has no successor although its node is down, or "".
-func heldReason(snap *store.Snapshot, t *store.Task) string {
-	n := snap.Node(t.Node)
-	if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN || !snap.MayRun(t) {
-		return ""
-	}
-	return fmt.Sprintf("node %s is down; %s is exclusive: successor %s", nodeName(n), snap.Service(t.Service).GetSpec().GetName(), successorDue(snap, n))
-}
-
 // checkNoExclusiveTask returns an error if a container of an exclusive service may run on a node that is to be removed.
 func checkNoExclusiveTask(snap *store.Snapshot, n *modelv1.Node, ref string) error {
 	for t := range snap.TasksByNode(idOf(n.GetId())) {
@@ -85,7 +66,7 @@ func checkNoExclusiveTask(snap *store.Snapshot, n *modelv1.Node, ref string) err
 		}
 		hint := "move its tasks first: ctl node update --availability drain " + ref
 		if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {
-			hint = "try again " + successorDue(snap, n) + ": its containers end by themselves"
+			hint = "try again " + display.SuccessorDue(snap, n) + ": its containers end by themselves"
 		}
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s cannot be removed yet: the container of task %s.%d may still run there, and the service is exclusive",
 			ref, snap.Service(t.Service).GetSpec().GetName(), t.Slot), hint)

@@ -10,6 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -61,7 +64,7 @@ func checkExec(start *controlv1.ExecStart) error {
 // checkUse returns an error if users cannot look into the containers of this cluster.
 func (s *Server) checkUse(snap *store.Snapshot) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return refuseLevel("exec, cp, top and stats need", featurelevel.Second, has)
+		return request.RefuseLevel("exec, cp, top and stats need", featurelevel.Second, has)
 	}
 	if s.cfg.OpenNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
@@ -76,14 +79,14 @@ func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req p
 	if err := s.checkUse(snap); err != nil {
 		return nil, err
 	}
-	t, err := runningTask(snap, *ref)
+	t, err := lookup.RunningTask(snap, *ref)
 	if err != nil {
 		return nil, err
 	}
 	*ref = t.ID.String()
-	err = s.recordUse(ctx, snap,
-		&logv1.AuditObject{Kind: "task", Id: t.ID.Bytes(), Name: shortTaskName(snap, t), Became: use},
-		&logv1.AuditObject{Kind: "node", Id: t.Node.Bytes(), Name: taskNodeName(snap.Node(t.Node), t.Node)})
+	err = s.cfg.RecordUse.Record(ctx, snap,
+		&logv1.AuditObject{Kind: "task", Id: t.ID.Bytes(), Name: display.TaskName(snap, t), Became: use},
+		&logv1.AuditObject{Kind: "node", Id: t.Node.Bytes(), Name: display.NodeNameOf(snap, t.Node)})
 	if err != nil {
 		return nil, err
 	}

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -27,7 +28,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		return nil, err
 	}
 	e := &explainer{snap: snap, preview: reconcile.NewPreview(snap)}
-	resp := &controlv1.ExplainResponse{LogTimeAhead: logTimeAhead(snap)}
+	resp := &controlv1.ExplainResponse{LogTimeAhead: display.LogTimeAhead(snap)}
 	switch {
 	case v != nil:
 		resp.Object = "service " + v.GetSpec().GetName()
@@ -36,14 +37,14 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		e.service(v, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
-		resp.Object = "task " + shortTaskName(snap, t)
-		s.askNodes(ctx, e, []*controlv1.TaskView{taskView(snap, t)}, nodesWithNetworks(snap, []*store.Task{t}))
+		resp.Object = "task " + display.TaskName(snap, t)
+		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, nodesWithNetworks(snap, []*store.Task{t}))
 		e.task(t)
 		s.explainCommits(ctx, e)
 	default:
-		resp.Object = "node " + nodeName(n)
+		resp.Object = "node " + display.NodeName(n)
 		manager := s.nodeView(snap, n).GetManager()
-		if isReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
+		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
 			s.askNodes(ctx, e, nil, []id.ID{idOf(n.GetId())})
 		}
 		e.node(n, manager)
@@ -66,15 +67,15 @@ func (s *Server) explained(ctx context.Context, snap *store.Snapshot, ref string
 	if ref == "" {
 		return nil, nil, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a service, task or node must be named")
 	}
-	v, serviceErr := service(snap, ref)
-	n, nodeErr := s.node(ctx, snap, ref)
+	v, serviceErr := lookup.Service(snap, ref)
+	n, nodeErr := lookup.Node(ctx, snap, s.cfg.Self, ref)
 	if serviceErr == nil && (nodeErr != nil || v.GetSpec().GetName() == ref) { // the id of a service can begin with the name of a node
 		return v, nil, nil, nil
 	}
 	if nodeErr == nil {
 		return nil, nil, n, nil
 	}
-	found := tasksNamed(snap, ref)
+	found := lookup.TasksNamed(snap, ref)
 	switch isID := !strings.Contains(ref, "."); {
 	case !errdefs.IsNotFound(serviceErr):
 		return nil, nil, nil, serviceErr // ambiguous
@@ -84,7 +85,7 @@ func (s *Server) explained(ctx context.Context, snap *store.Snapshot, ref string
 		return nil, nil, nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "no service, task or node %.100q found", ref),
 			`"ctl service ls" and "ctl node ls" list them, and "ctl service ps SERVICE" the tasks`)
 	case isID && len(found) > 1:
-		return nil, nil, nil, ambiguous("task", ref, found, describeTask(snap))
+		return nil, nil, nil, lookup.Ambiguous(snap, "task", ref, found)
 	}
 	return nil, slices.MaxFunc(found, func(a, b *store.Task) int { return cmp.Compare(a.CreatedIndex, b.CreatedIndex) }), nil, nil
 }
@@ -99,15 +100,11 @@ func nodesWithNetworks(snap *store.Snapshot, tasks []*store.Task) (nodes []id.ID
 		if len(nodes) == maxCheckedNodes {
 			break
 		}
-		if !t.Terminal() && len(t.Attachments) > 0 && !slices.Contains(nodes, t.Node) && isReady(snap.Node(t.Node)) {
+		if !t.Terminal() && len(t.Attachments) > 0 && !slices.Contains(nodes, t.Node) && lookup.IsReady(snap.Node(t.Node)) {
 			nodes = append(nodes, t.Node)
 		}
 	}
 	return nodes
-}
-
-func isReady(n *modelv1.Node) bool {
-	return n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
 }
 
 // networkFaults returns what nodes find wrong with their container networks, as "network check" shows it, and
@@ -165,10 +162,10 @@ type finding struct {
 
 // add adds a finding. Empty evidence is left out. The texts can contain lines that users or nodes wrote.
 func (e *explainer) add(r rank, cause, command string, evidence ...string) {
-	f := &controlv1.Finding{Cause: rpc.OneLine(cause, maxFaultText), Command: command}
+	f := &controlv1.Finding{Cause: rpc.OneLine(cause, display.MaxText), Command: command}
 	for _, text := range evidence {
 		if text != "" {
-			f.Evidence = append(f.Evidence, rpc.OneLine(text, maxFaultText))
+			f.Evidence = append(f.Evidence, rpc.OneLine(text, display.MaxText))
 		}
 	}
 	e.found = append(e.found, finding{r, 1, f})
@@ -190,7 +187,7 @@ func (e *explainer) sorted() []*controlv1.Finding {
 }
 
 // nodeName returns the name of a node, also of one that was removed.
-func (e *explainer) nodeName(x id.ID) string { return taskNodeName(e.snap.Node(x), x) }
+func (e *explainer) nodeName(x id.ID) string { return display.NodeNameOf(e.snap, x) }
 
 // nodeRef returns the name of a node for a command. It returns the beginning of the id if another node has
 // the name, as after a host has joined again, or a service.
@@ -214,11 +211,7 @@ func (e *explainer) nodeRef(x id.ID) string {
 
 // duration formats the time since at, in Unix nanoseconds of log time: "3 minutes".
 func (e *explainer) duration(at int64) string {
-	return formatDuration(time.Duration(now(e.snap) - at))
-}
-
-func formatDuration(d time.Duration) string {
-	return strings.ToLower(units.HumanDuration(max(0, d)))
+	return display.Duration(time.Duration(now(e.snap) - at))
 }
 
 // formatTime formats a log time in UTC.

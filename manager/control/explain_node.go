@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -23,8 +24,8 @@ const daemonLog = "journalctl -u skep -n 50"
 // manager, nil for a worker.
 func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	x := idOf(n.GetId())
-	name, ref := nodeName(n), e.nodeRef(x)
-	if membership(n) == membershipPending {
+	name, ref := display.NodeName(n), e.nodeRef(x)
+	if display.Membership(n) == membershipPending {
 		e.add(rankStopped, name+": it waits for an operator", "ctl node accept "+ref, n.GetWait().GetReason())
 		if n.GetMembership() == membershipPending {
 			return
@@ -68,7 +69,7 @@ func whoChanged(ref string) string {
 
 // certificate adds that the managers do not accept the certificate of a node.
 func (e *explainer) certificate(n *modelv1.Node) {
-	name, current := nodeName(n), n.GetCurrent()
+	name, current := display.NodeName(n), n.GetCurrent()
 	switch {
 	case current == nil, n.GetWait() != nil: // it waits for an operator
 	case current.GetGeneration() <= n.GetRevoked():
@@ -84,7 +85,7 @@ func (e *explainer) withoutTasks(n *modelv1.Node) {
 	if len(e.found) > 0 || hasReplica(e.snap.TasksByNode(idOf(n.GetId()))) || !hasReplica(e.snap.Tasks()) {
 		return
 	}
-	e.add(rankNoted, nodeName(n)+": it has no tasks, because those that run stay where they are", "ctl service balance --dry-run")
+	e.add(rankNoted, display.NodeName(n)+": it has no tasks, because those that run stay where they are", "ctl service balance --dry-run")
 }
 
 // hasReplica reports whether one of the tasks should run.
@@ -99,7 +100,7 @@ func hasReplica(tasks iter.Seq[*store.Task]) bool {
 
 // contact adds that the managers have lost contact with a node, or that its host shuts down.
 func (e *explainer) contact(n *modelv1.Node) {
-	name, status := nodeName(n), n.GetStatus()
+	name, status := display.NodeName(n), n.GetStatus()
 	evidence := []string{status.GetMessage(), onMachine}
 	if at := status.GetObservedAddress(); at != "" {
 		if host, _, err := net.SplitHostPort(at); err == nil { // the port was that of a connection
@@ -130,12 +131,12 @@ func (e *explainer) leaseLeft(status *modelv1.NodeStatus) string {
 		lease = max(lease, clusterspec.RestartLease)
 	}
 	left := time.Unix(0, status.GetLostSince()).Add(lease).Sub(e.snap.Now())
-	return fmt.Sprintf("if it does not return, the managers replace its tasks in %s", formatDuration(left))
+	return fmt.Sprintf("if it does not return, the managers replace its tasks in %s", display.Duration(left))
 }
 
 // conditions adds the conditions that keep new tasks from a node.
 func (e *explainer) conditions(n *modelv1.Node) {
-	name := nodeName(n)
+	name := display.NodeName(n)
 	for _, c := range n.GetStatus().GetConditions() {
 		text, _ := schedule.ConditionText(c.GetType())
 		command := daemonLog
@@ -152,7 +153,7 @@ func (e *explainer) conditions(n *modelv1.Node) {
 
 // manager adds the faults of a node as a manager.
 func (e *explainer) manager(n *modelv1.Node, m *controlv1.ManagerStatus) {
-	name, ref := nodeName(n), e.nodeRef(idOf(n.GetId()))
+	name, ref := display.NodeName(n), e.nodeRef(idOf(n.GetId()))
 	if m.GetReachability() == controlv1.ManagerStatus_REACHABILITY_UNREACHABLE {
 		since := ""
 		if at := m.GetUnreachableSince(); at != 0 {

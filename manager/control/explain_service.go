@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -70,8 +71,8 @@ func (e *explainer) service(v *modelv1.Service, tasks []*store.Task) {
 
 // places returns "web.1 on dev01" for each of the first tasks.
 func (e *explainer) places(tasks []*store.Task) (lines []string) {
-	for _, t := range tasks[:min(len(tasks), maxListedNames)] {
-		lines = append(lines, fmt.Sprintf("%s on %s", shortTaskName(e.snap, t), e.nodeName(t.Node)))
+	for _, t := range tasks[:min(len(tasks), display.MaxNames)] {
+		lines = append(lines, fmt.Sprintf("%s on %s", display.TaskName(e.snap, t), e.nodeName(t.Node)))
 	}
 	return lines
 }
@@ -100,7 +101,7 @@ func (e *explainer) tasks(tasks []*store.Task) {
 		if r.complete != nil {
 			r.complete(&r)
 		}
-		e.add(r.rank, listNames(e.snap, all)+": "+r.text, r.command, r.evidence...)
+		e.add(r.rank, display.TaskNames(e.snap, all)+": "+r.text, r.command, r.evidence...)
 		e.found[len(e.found)-1].concern(e, all)
 	}
 }
@@ -113,7 +114,7 @@ func (f *finding) concern(e *explainer, tasks []*store.Task) {
 	f.tasks = len(tasks)
 	for _, t := range tasks[:min(len(tasks), maxFindingTasks)] {
 		f.Tasks = append(f.Tasks, t.ID.Bytes())
-		if at := nextTaskAt(e.snap, t, func() *reconcile.Preview { return e.preview }); at != 0 && (f.GetUntil() == 0 || at < f.GetUntil()) {
+		if at := display.NextTaskAt(e.snap, t, func() *reconcile.Preview { return e.preview }); at != 0 && (f.GetUntil() == 0 || at < f.GetUntil()) {
 			f.Until = at
 		}
 	}
@@ -161,7 +162,7 @@ func (e *explainer) progress(v *modelv1.Service, tasks []*store.Task) (lines []s
 		lines = append(lines, fmt.Sprintf("it replaces at most %d at the same time", n))
 	}
 	if next := e.preview.NextStep(idOf(v.GetId())); !next.IsZero() {
-		lines = append(lines, "the next step is in "+formatDuration(next.Sub(e.snap.Now())))
+		lines = append(lines, "the next step is in "+display.Duration(next.Sub(e.snap.Now())))
 	}
 	return lines
 }
@@ -182,7 +183,7 @@ func (e *explainer) pausedUpdate(v *modelv1.Service) {
 		}
 	}
 	if failed != nil {
-		evidence = append([]string{fmt.Sprintf("%s on %s: %s", shortTaskName(e.snap, failed), e.nodeName(failed.Node), errorText(failed))}, evidence...)
+		evidence = append([]string{fmt.Sprintf("%s on %s: %s", display.TaskName(e.snap, failed), e.nodeName(failed.Node), errorText(failed))}, evidence...)
 		command = e.errorCommand(failed)
 	}
 	e.add(rankStopped, name+": "+v.GetUpdate().GetMessage(), command, evidence...)

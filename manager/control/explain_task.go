@@ -10,6 +10,7 @@ import (
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
@@ -45,13 +46,13 @@ func (e *explainer) task(t *store.Task) {
 		}
 	}
 	text := cmp.Or(t.Reason, t.Status().GetError(), "it was replaced or is not needed any more")
-	e.add(rankNoted, shortTaskName(e.snap, t)+": "+text, "ctl service ps --no-trunc "+shortServiceName(e.snap, t), next)
+	e.add(rankNoted, display.TaskName(e.snap, t)+": "+text, "ctl service ps --no-trunc "+shortServiceName(e.snap, t), next)
 }
 
 // started adds why a running task has replaced another one.
 func (e *explainer) started(t *store.Task) {
 	if before, why, command := e.replaced(t); before != nil {
-		e.add(rankNoted, fmt.Sprintf("%s: it started %s ago in place of another task: %s", shortTaskName(e.snap, t), e.duration(t.CreatedAt), why), command,
+		e.add(rankNoted, fmt.Sprintf("%s: it started %s ago in place of another task: %s", display.TaskName(e.snap, t), e.duration(t.CreatedAt), why), command,
 			fmt.Sprintf("that task is %s on %s", before.ID.Short(), e.nodeName(before.Node)))
 	}
 }
@@ -87,7 +88,7 @@ func (e *explainer) reason(t *store.Task) reason {
 	case lost != 0:
 		return reason{rank: rankFailing, text: fmt.Sprintf("no contact with its node %s for %s", node, e.duration(lost)), command: "ctl explain " + e.nodeRef(t.Node),
 			evidence: []string{e.successorStart(t, n)}}
-	case endedByReboot(t, rebootOf(e.snap, n)):
+	case display.EndedByReboot(t, display.LastReboot(e.snap, n)):
 		return reason{rank: rankFailing, text: fmt.Sprintf("its node %s was restarted, and has not reported its tasks yet", node), command: "ctl explain " + e.nodeRef(t.Node)}
 	case e.pulls.retries[nodeTask{t.Node, t.ID}] != "" && len(n.GetStatus().GetConditions()) == 0:
 		return reason{rank: rankFailing, text: e.pulls.retries[nodeTask{t.Node, t.ID}], command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
@@ -111,7 +112,7 @@ func (e *explainer) successorStart(t *store.Task, n *modelv1.Node) string {
 	if !e.snap.MayRun(t) { // the service is not exclusive, or the container has surely ended
 		return e.leaseLeft(n.GetStatus())
 	}
-	return fmt.Sprintf("%s is exclusive: its next task starts when the container there has surely ended, %s at the earliest", shortServiceName(e.snap, t), successorDue(e.snap, n))
+	return fmt.Sprintf("%s is exclusive: its next task starts when the container there has surely ended, %s at the earliest", shortServiceName(e.snap, t), display.SuccessorDue(e.snap, n))
 }
 
 // countFailures returns "2 failures in the last minutes".
@@ -131,7 +132,7 @@ func (e *explainer) ended(t *store.Task) reason {
 	at, again := e.preview.Restart(t)
 	next := noRestart(v)
 	if again {
-		next = "the next task starts in " + formatDuration(at.Sub(e.snap.Now()))
+		next = "the next task starts in " + display.Duration(at.Sub(e.snap.Now()))
 	}
 	if t.Observed == taskstate.Complete {
 		if again { // the program of a service must not end, so this is a fault, although the program reports none
@@ -223,7 +224,7 @@ func shortServiceName(snap *store.Snapshot, t *store.Task) string {
 // pending explains a task without a node.
 func (e *explainer) pending(t *store.Task) reason {
 	service := shortServiceName(e.snap, t)
-	text := cmp.Or(pendingReason(e.snap, t), "the managers have not chosen a node yet")
+	text := cmp.Or(display.Task(e.snap, t).GetTask().GetReason(), "the managers have not chosen a node yet")
 	if _, command, found := strings.Cut(text, " with: ctl "); found { // an operator must decide
 		return reason{rank: rankFailing, text: text, command: "ctl " + command}
 	}
@@ -246,10 +247,10 @@ func (e *explainer) pending(t *store.Task) reason {
 
 // refusalLines returns "dev01 is drained" for each of the first nodes.
 func refusalLines(refusals []reconcile.Refusal) (lines []string) {
-	for _, r := range byRemedy(refusals)[:min(len(refusals), maxListedNames)] {
+	for _, r := range byRemedy(refusals)[:min(len(refusals), display.MaxNames)] {
 		lines = append(lines, r.Name+" "+r.Reason)
 	}
-	if more := len(refusals) - maxListedNames; more > 0 {
+	if more := len(refusals) - display.MaxNames; more > 0 {
 		lines = append(lines, fmt.Sprintf("%d more nodes", more))
 	}
 	return lines

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -35,7 +36,7 @@ func (w *world) certify(n byte, c *modelv1.Certificate, revoked uint64) {
 func (w *world) silence(n byte) {
 	w.cfg.CallNode = func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
 		if node == num(n) {
-			return rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has not answered for 4s", nodeName(w.snapshot().Node(node)))
+			return rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has not answered for 4s", display.NodeName(w.snapshot().Node(node)))
 		}
 		return nil
 	}

@@ -3,10 +3,8 @@ package control
 import (
 	"context"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -57,18 +55,12 @@ func (s *Server) RaiseFeatureLevel(ctx context.Context, _ *controlv1.RaiseFeatur
 	return &controlv1.RaiseFeatureLevelResponse{Level: level, Unchanged: unchanged}, nil
 }
 
-// refuseLevel returns the error for a feature that needs a higher feature level; what is
-// the subject and verb of the message.
-func refuseLevel(what string, needs, has uint32) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s feature level %d, and the swarm is at level %d", what, needs, has), rpc.FeatureLevelHint)
-}
-
 // putRevision stores a revision with the feature level that its agents need. It returns
 // an error if the cluster has not reached that level.
 func putRevision(tx *store.Tx, service id.ID, number uint64, tpl *modelv1.TaskTemplate) error {
 	needs, has := featurelevel.OfTemplate(tpl), tx.FeatureLevel()
 	if needs > has {
-		return refuseLevel("the service needs", needs, has)
+		return request.RefuseLevel("the service needs", needs, has)
 	}
 	r := &modelv1.Revision{Service: service.Bytes(), Number: number, Template: tpl}
 	if needs > featurelevel.First {

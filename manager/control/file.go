@@ -15,6 +15,9 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -62,7 +65,7 @@ func (k fileType) storeKind() logv1.Kind { return store.KindOfFile(k.kind) }
 // configs.
 func (k fileType) checkLevel(snap *store.Snapshot) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return refuseLevel(k.name+"s need", featurelevel.Second, has)
+		return request.RefuseLevel(k.name+"s need", featurelevel.Second, has)
 	}
 	return nil
 }
@@ -84,15 +87,15 @@ func (k fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) 
 	if x, held := snap.Holder(k.claim, ref); held {
 		return snap.File(x), nil
 	}
-	var matches refMatches[*modelv1.File]
+	var matches lookup.Matches[*modelv1.File]
 	similar := ""
 	for f := range snap.Files(k.kind) {
-		matches.addIfMatch(f, idOf(f.GetId()), ref)
+		matches.Add(f, idOf(f.GetId()), ref)
 		if name := f.GetSpec().GetName(); strings.EqualFold(name, ref) && !f.GetRemoving() {
 			similar = name
 		}
 	}
-	f, err := matches.single(k.name, ref, describeFile)
+	f, err := matches.Single(snap, k.name, ref)
 	if errdefs.IsNotFound(err) && similar != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", k.name, ref), fmt.Sprintf("there is a %s %s", k.name, similar))
 	}
@@ -102,7 +105,7 @@ func (k fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) 
 // list returns the secrets or configs that match the filter, by id and without their data, and the
 // start of the next page. users are the services that use them.
 func (k fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv1.Page) (files []*modelv1.File, users []*controlv1.FileUser, next []byte, err error) {
-	if err := checkFilterFields(k.name+"s", f, "ids", "names", "labels"); err != nil {
+	if err := lookup.CheckFilter(k.name+"s", f, "ids", "names", "labels"); err != nil {
 		return nil, nil, nil, err
 	}
 	if err := k.checkLevel(snap); err != nil {
@@ -110,8 +113,8 @@ func (k fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv
 	}
 	p, later := pager{page: page}, k.laterVersions(snap)
 	for v := range snap.Files(k.kind) {
-		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !idPasses(idOf(v.GetId()), f.GetIds()) || !namePasses(f.GetNames(), v.GetSpec().GetName()) ||
-			!labelsPass(v.GetSpec().GetLabels(), f.GetLabels()) {
+		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !lookup.IDPasses(idOf(v.GetId()), f.GetIds()) || !lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) ||
+			!lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) {
 			continue
 		}
 		v = store.WithoutData(v)
@@ -125,7 +128,7 @@ func (k fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv
 }
 
 // createFile creates a secret or config. Its errors never contain the data.
-func (s *Server) createFile(ctx context.Context, k fileType, msg request, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
+func (s *Server) createFile(ctx context.Context, k fileType, msg request.Message, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
 	check := func(snap *store.Snapshot) (id.ID, error) {
 		if err := k.checkLevel(snap); err != nil {
 			return id.ID{}, err
@@ -143,7 +146,7 @@ func (s *Server) createFile(ctx context.Context, k fileType, msg request, spec *
 		}
 		return errors.Join(tx.Claim(k.claim, name, x), tx.PutFile(&modelv1.File{Id: x.Bytes(), Kind: k.kind, Spec: spec, Data: data}))
 	})
-	return a.object.Bytes(), err
+	return a.Object.Bytes(), err
 }
 
 // check returns one error with all faults of a new secret or config.
@@ -192,13 +195,13 @@ func checkTotal(snap *store.Snapshot, size int) error {
 
 // updateFile replaces the labels of a secret or config. version is the one on which the change is
 // based. sameData must be empty or the present data.
-func (s *Server) updateFile(ctx context.Context, k fileType, msg request, ref string, version uint64, spec *modelv1.FileSpec, sameData []byte) ([]byte, error) {
+func (s *Server) updateFile(ctx context.Context, k fileType, msg request.Message, ref string, version uint64, spec *modelv1.FileSpec, sameData []byte) ([]byte, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(k.find(snap, ref)) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		f := tx.File(x)
 		switch {
 		case f == nil || f.GetRemoving():
-			return notFound(k.name, ref)
+			return lookup.NotFound(k.name, ref)
 		case f.GetMeta().GetVersion() != version:
 			return outOfSequence(k.name+" "+ref, f.GetMeta().GetVersion(), version)
 		case len(f.GetReplaces()) > 0:
@@ -222,12 +225,12 @@ func (s *Server) updateFile(ctx context.Context, k fileType, msg request, ref st
 		next.Spec.Labels = spec.GetLabels()
 		return tx.PutFile(next)
 	})
-	return a.object.Bytes(), err
+	return a.Object.Bytes(), err
 }
 
 // removeFile removes a secret or config that no service uses. Its name is free at once. While a
 // rollback or the tasks of a removed service can need its data, the store keeps the data.
-func (s *Server) removeFile(ctx context.Context, k fileType, msg request, ref string) (object []byte, warnings []string, err error) {
+func (s *Server) removeFile(ctx context.Context, k fileType, msg request.Message, ref string) (object []byte, warnings []string, err error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(k.find(snap, ref)) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		warnings = nil
@@ -247,14 +250,14 @@ func (s *Server) removeFile(ctx context.Context, k fileType, msg request, ref st
 			return refuseUsed(k, name, users)
 		}
 		if len(used.previously) > 0 {
-			warnings = []string{fmt.Sprintf("%s %s: its data is kept for a rollback of %s, until the next update", k.name, name, serviceNames(used.previously))}
+			warnings = []string{fmt.Sprintf("%s %s: its data is kept for a rollback of %s, until the next update", k.name, name, display.ServiceNames(used.previously))}
 		}
 		if len(used.oldTasks) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for tasks of %s that have an older revision, until an update replaces them", k.name, name, serviceNames(used.oldTasks)))
+			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for tasks of %s that have an older revision, until an update replaces them", k.name, name, display.ServiceNames(used.oldTasks)))
 		}
 		return errors.Join(tx.Release(k.claim, name, x), k.retire(tx, f))
 	})
-	return a.object.Bytes(), warnings, err
+	return a.Object.Bytes(), warnings, err
 }
 
 // retire deletes a secret or config without a name that no service should run with. While a rollback
@@ -278,6 +281,6 @@ func refuseUsed(k fileType, name string, users []fileUser) error {
 	for _, u := range users {
 		services = append(services, u.service.GetSpec().GetName())
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is in use by %s", k.name, name, serviceNames(services)),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is in use by %s", k.name, name, display.ServiceNames(services)),
 		fmt.Sprintf("remove it from the service with: ctl service update --%s-rm %s %s", k.name, name, services[0]))
 }

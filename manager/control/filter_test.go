@@ -7,6 +7,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -51,7 +52,7 @@ func TestRequestsNameALimitedNumberOfObjects(t *testing.T) {
 			return err
 		},
 	} {
-		refs := slices.Repeat([]string{"web"}, maxFilter)
+		refs := slices.Repeat([]string{"web"}, lookup.MaxValues)
 		if err := ask(refs); err != nil {
 			t.Errorf("%s with %d values: %v", name, len(refs), err)
 		}

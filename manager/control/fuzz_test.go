@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/audit"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -110,14 +111,14 @@ func FuzzFilters(f *testing.F) {
 		filter := &controlv1.Filter{}
 		if proto.Unmarshal(data, filter) == nil {
 			labels := map[string]string{key: value}
-			if !labelsPass(labels, nil) || !labelsPass(labels, []string{key + "=" + value}) && !strings.Contains(key, "=") {
+			if !lookup.LabelsPass(labels, nil) || !lookup.LabelsPass(labels, []string{key + "=" + value}) && !strings.Contains(key, "=") {
 				t.Errorf("label %q=%q does not match a filter for itself", key, value)
 			}
-			labelsPass(labels, filter.GetLabels())
-			namePasses(filter.GetNames(), key, value)
+			lookup.LabelsPass(labels, filter.GetLabels())
+			lookup.NamePasses(filter.GetNames(), key, value)
 			desiredPasses(5, filter.GetDesired())
-			idPasses(id.New(), filter.GetIds())
-			if err := checkFilterFields("none", filter); err == nil && proto.Size(filter) > len(filter.ProtoReflect().GetUnknown()) {
+			lookup.IDPasses(id.New(), filter.GetIds())
+			if err := lookup.CheckFilter("none", filter); err == nil && proto.Size(filter) > len(filter.ProtoReflect().GetUnknown()) {
 				t.Errorf("a list without filters accepts %v", filter)
 			}
 		}

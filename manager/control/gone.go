@@ -7,6 +7,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/wait"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -36,7 +38,7 @@ func RemoveGoneNodes(ctx context.Context, db *store.DB, log *slog.Logger) error 
 				log.LogAttrs(ctx, slog.LevelWarn, "removing a gone node failed, retrying", slog.String("node", x.String()), slog.Any("err", err))
 			case n != nil:
 				log.LogAttrs(ctx, slog.LevelInfo, "gone node removed, as its join token demands", slog.String("node", x.String()),
-					slog.String("name", nodeName(n)), slog.Duration("gone_after", time.Duration(n.GetGoneAfter())))
+					slog.String("name", display.NodeName(n)), slog.Duration("gone_after", time.Duration(n.GetGoneAfter())))
 			}
 		}
 	}
@@ -54,7 +56,7 @@ type outage struct {
 
 // lasts reports whether n is still down, and has not returned since the outage began.
 func (o outage) lasts(n *modelv1.Node) bool {
-	return isDown(n) && n.GetStatus().GetLostSince() == o.lostSince && n.GetStatus().GetSession() == o.session
+	return lookup.IsDown(n) && n.GetStatus().GetLostSince() == o.lostSince && n.GetStatus().GetSession() == o.session
 }
 
 // outages contains the nodes with a gone_after that are down.
@@ -64,7 +66,7 @@ type outages map[id.ID]outage
 func (before outages) next(snap *store.Snapshot) outages {
 	now := outages{}
 	for n := range snap.Nodes() {
-		if n.GetGoneAfter() <= 0 || !isDown(n) {
+		if n.GetGoneAfter() <= 0 || !lookup.IsDown(n) {
 			continue
 		}
 		x := idOf(n.GetId())

@@ -8,6 +8,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -61,7 +62,7 @@ func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.Registr
 	if msg.GetRegistryAuth() != nil || msg.GetService() == "" {
 		return nil
 	}
-	v, err := service(s.snapshot(), msg.GetService())
+	v, err := lookup.Service(s.snapshot(), msg.GetService())
 	if err != nil { // the update that follows reports it
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -14,7 +15,7 @@ import (
 // checkJobLevel returns an error if spec describes a job and some managers may not know jobs.
 func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	if level < featurelevel.Second && orchestrate.IsJob(spec) {
-		return refuseLevel("jobs need", featurelevel.Second, level)
+		return request.RefuseLevel("jobs need", featurelevel.Second, level)
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/wait"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -193,8 +194,8 @@ func logTask(snap *store.Snapshot, task id.ID) *controlv1.LogTask {
 	out := &controlv1.LogTask{Id: task.Bytes()}
 	if t := snap.Task(task); t != nil {
 		out.Service, out.Slot, out.Node = t.Service.Bytes(), t.Slot, t.Node.Bytes()
-		out.ServiceName, out.NodeName = snap.Service(t.Service).GetSpec().GetName(), nodeName(snap.Node(t.Node))
-		out.Attributes = exec.LogDetails(specOf(snap, t))
+		out.ServiceName, out.NodeName = snap.Service(t.Service).GetSpec().GetName(), display.NodeName(snap.Node(t.Node))
+		out.Attributes = exec.LogDetails(display.TaskSpec(snap, t))
 	}
 	return out
 }
@@ -229,7 +230,7 @@ func (n *nodeLogs) run(ctx context.Context) {
 		}
 		if err != nil && !n.away {
 			n.away = true
-			n.report("the output of tasks on node " + nodeName(node) + " is missing: " + err.Error())
+			n.report("the output of tasks on node " + display.NodeName(node) + " is missing: " + err.Error())
 		}
 		n.endOlder()
 		if !n.req.GetFollow() || !wait.Sleep(ctx, logRetryInterval) {
@@ -275,7 +276,7 @@ func (n *nodeLogs) read(ctx context.Context) error {
 		n.connected = true
 		if n.away {
 			n.away = false
-			n.report("node " + nodeName(n.snapshot().Node(n.node)) + " answers again")
+			n.report("node " + display.NodeName(n.snapshot().Node(n.node)) + " answers again")
 		}
 		if err := n.pass(ctx, n.filter(ctx, resp.GetLines())); err != nil {
 			return err

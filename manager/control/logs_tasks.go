@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 )
 
@@ -26,7 +27,7 @@ func selectTasks(snap *store.Snapshot, refs []string) (*taskSelection, error) {
 	if len(refs) == 0 {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a service or task must be named")
 	}
-	if err := checkRefs("logs", refs); err != nil {
+	if err := lookup.CheckRefs("logs", refs); err != nil {
 		return nil, err
 	}
 	out := &taskSelection{services: map[id.ID][]uint64{}, tasks: map[id.ID]bool{}}
@@ -41,36 +42,36 @@ func selectTasks(snap *store.Snapshot, refs []string) (*taskSelection, error) {
 // add adds a service, a slot ("service.slot") or a task: the beginning of its id, or its name in
 // the output of logs ("service.slot.task").
 func (s *taskSelection) add(snap *store.Snapshot, ref string) error {
-	v, notFound := service(snap, ref)
-	if notFound == nil {
+	v, noService := lookup.Service(snap, ref)
+	if noService == nil {
 		s.services[idOf(v.GetId())] = []uint64{allSlots}
 		return nil
 	}
 	dot := strings.LastIndexByte(ref, '.')
 	if slot, err := strconv.ParseUint(ref[dot+1:], 10, 32); err == nil && slot > 0 && dot > 0 {
-		if v, err := service(snap, ref[:dot]); err == nil {
+		if v, err := lookup.Service(snap, ref[:dot]); err == nil {
 			x := idOf(v.GetId())
 			s.services[x] = append(s.services[x], slot)
 			return nil
 		}
 	}
-	if found := tasksNamed(snap, ref); dot > 0 && len(found) > 0 { // "service.node" for a global service
+	if found := lookup.TasksNamed(snap, ref); dot > 0 && len(found) > 0 { // "service.node" for a global service
 		for _, t := range found {
 			s.tasks[t.ID] = true
 		}
 		return nil
 	}
 	digits, _, _ := strings.Cut(ref[dot+1:], "@")
-	var f refMatches[*store.Task]
+	var f lookup.Matches[*store.Task]
 	for t := range snap.Tasks() {
 		if digits != "" {
-			f.addIfMatch(t, t.ID, digits)
+			f.Add(t, t.ID, digits)
 		}
 	}
-	t, err := f.single("task", ref, describeTask(snap))
+	t, err := f.Single(snap, "task", ref)
 	switch {
-	case errdefs.IsNotFound(err) && !errdefs.IsNotFound(notFound):
-		return notFound // the service is ambiguous
+	case errdefs.IsNotFound(err) && !errdefs.IsNotFound(noService):
+		return noService // the service is ambiguous
 	case errdefs.IsNotFound(err):
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "no service or task %.100s found", ref), `"ctl service ls" lists the services, and "ctl service ps SERVICE" the tasks`)
 	case err != nil:

@@ -12,6 +12,9 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -41,7 +44,7 @@ func isReservedNetwork(name string) bool {
 // networkLevel returns an error if the cluster has not reached the feature level of networks.
 func networkLevel(snap *store.Snapshot) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return refuseLevel("networks need", featurelevel.Second, has)
+		return request.RefuseLevel("networks need", featurelevel.Second, has)
 	}
 	return nil
 }
@@ -59,15 +62,15 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 	if x, held := snap.Holder(store.ClaimNetworkName, ref); held {
 		return snap.Network(x), nil
 	}
-	var f refMatches[*modelv1.Network]
+	var f lookup.Matches[*modelv1.Network]
 	similar := ""
 	for n := range snap.Networks() {
-		f.addIfMatch(n, idOf(n.GetId()), ref)
+		f.Add(n, idOf(n.GetId()), ref)
 		if name := n.GetSpec().GetName(); strings.EqualFold(name, ref) && !n.GetRemoving() {
 			similar = name
 		}
 	}
-	n, err := f.single("network", ref, describeNetwork)
+	n, err := f.Single(snap, "network", ref)
 	if !errdefs.IsNotFound(err) {
 		return n, err
 	}
@@ -88,7 +91,7 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 // ListNetworks returns the networks that match the filter, by id.
 func (s *Server) ListNetworks(_ context.Context, msg *controlv1.ListNetworksRequest) (*controlv1.ListNetworksResponse, error) {
 	f := msg.GetFilter()
-	if err := checkFilterFields("networks", f, "ids", "names", "labels"); err != nil {
+	if err := lookup.CheckFilter("networks", f, "ids", "names", "labels"); err != nil {
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListNetworksResponse{}
@@ -97,7 +100,7 @@ func (s *Server) ListNetworks(_ context.Context, msg *controlv1.ListNetworksRequ
 	}
 	resp.Networks, resp.NextPage = listPage(msg.GetPage(), snap.Networks(), func(n *modelv1.Network) (*modelv1.Network, bool) {
 		spec := n.GetSpec()
-		return n, idPasses(idOf(n.GetId()), f.GetIds()) && namePasses(f.GetNames(), spec.GetName()) && labelsPass(spec.GetLabels(), f.GetLabels())
+		return n, lookup.IDPasses(idOf(n.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), spec.GetName()) && lookup.LabelsPass(spec.GetLabels(), f.GetLabels())
 	})
 	return resp, nil
 }
@@ -136,11 +139,8 @@ func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetwork
 		n.Removing = true
 		return errors.Join(tx.PutNetwork(n), tx.Release(store.ClaimNetworkName, n.GetSpec().GetName(), x))
 	})
-	return &controlv1.RemoveNetworkResponse{Id: a.object.Bytes()}, err
+	return &controlv1.RemoveNetworkResponse{Id: a.Object.Bytes()}, err
 }
-
-// maxNamedUsers limits the services that a refusal names.
-const maxNamedUsers = 5
 
 // refuseInUse returns an error that names the services that use n. It ignores services that
 // are being removed, and releases the claims of services that no longer use n.
@@ -153,27 +153,14 @@ func refuseInUse(tx *store.Tx, n *modelv1.Network) error {
 	name := n.GetSpec().GetName()
 	switch {
 	case len(used.now) > 0:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by %s", name, serviceNames(used.now)),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by %s", name, display.ServiceNames(used.now)),
 			fmt.Sprintf("disconnect the service with: ctl service update --network-rm %s %s", name, used.now[0]))
 	case len(used.previously) > 0:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by the previous revision of %s, which a rollback restores", name, serviceNames(used.previously)),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by the previous revision of %s, which a rollback restores", name, display.ServiceNames(used.previously)),
 			"another update replaces that revision: ctl service update --force "+used.previously[0])
 	case len(used.oldTasks) > 0:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by tasks of %s that have an older revision", name, serviceNames(used.oldTasks)),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is in use by tasks of %s that have an older revision", name, display.ServiceNames(used.oldTasks)),
 			"an update replaces them: ctl service update --force "+used.oldTasks[0])
 	}
 	return nil
-}
-
-// serviceNames formats the names of services, the first ones only if there are many.
-func serviceNames(names []string) string {
-	if len(names) == 1 {
-		return "service " + names[0]
-	}
-	slices.Sort(names)
-	text := "services " + strings.Join(names[:min(len(names), maxNamedUsers)], ", ")
-	if more := len(names) - maxNamedUsers; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
 }

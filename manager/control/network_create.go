@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -45,12 +46,12 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 		return nil, err
 	}
 	snap := s.snapshot()
-	warnings := subnetWarnings(snap, snap.Network(a.object))
+	warnings := subnetWarnings(snap, snap.Network(a.Object))
 	if n := snap.Cluster().GetSpec().GetNetworks(); msg.GetSpec().GetIpv6() && clusterspec.PreventsIPv6(n) {
 		warnings = append(warnings, fmt.Sprintf("the containers of network %s get no IPv6 addresses, because the swarm's data path MTU is %d; IPv6 needs at least: ctl swarm update --data-path-mtu %d",
 			msg.GetSpec().GetName(), n.GetDataPathMtu(), clusterspec.IPv6DataPathMTU(n)))
 	}
-	return &controlv1.CreateNetworkResponse{Id: a.object.Bytes(), Warnings: warnings}, nil
+	return &controlv1.CreateNetworkResponse{Id: a.Object.Bytes(), Warnings: warnings}, nil
 }
 
 func keepOption(spec *modelv1.NetworkSpec, key, value string) {
@@ -222,7 +223,7 @@ func hostRoutes(snap *store.Snapshot) map[netip.Prefix]string {
 	for n := range snap.Nodes() {
 		for _, text := range n.GetDescription().GetRoutes() {
 			if p := prefixOf(text); p.IsValid() && routes[p] == "" {
-				routes[p] = nodeName(n)
+				routes[p] = display.NodeName(n)
 			}
 		}
 	}
@@ -237,7 +238,7 @@ func hostAddresses(snap *store.Snapshot) iter.Seq2[netip.Addr, string] {
 			reported, _ := netip.ParseAddr(store.DataAddressOf(n))
 			observed, _ := netip.ParseAddrPort(n.GetStatus().GetObservedAddress())
 			for _, a := range []netip.Addr{reported, observed.Addr().Unmap()} {
-				if a.Is4() && !yield(a, nodeName(n)) {
+				if a.Is4() && !yield(a, display.NodeName(n)) {
 					return
 				}
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -82,7 +83,7 @@ func commonNetworkFault(snap *store.Snapshot) (fault string) {
 			return ""
 		}
 		if fault == "" {
-			fault = nodeName(n) + ": " + reason
+			fault = display.NodeName(n) + ": " + reason
 		}
 	}
 	return fault

@@ -12,6 +12,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -40,7 +42,7 @@ func (s *Server) nodeView(snap *store.Snapshot, n *modelv1.Node) *controlv1.Node
 
 // ListNodes returns the nodes that match the filter, by id.
 func (s *Server) ListNodes(ctx context.Context, msg *controlv1.ListNodesRequest) (*controlv1.ListNodesResponse, error) {
-	if err := checkFilterFields("nodes", msg.GetFilter(), "ids", "names", "labels", "node_labels", "roles", "memberships"); err != nil {
+	if err := lookup.CheckFilter("nodes", msg.GetFilter(), "ids", "names", "labels", "node_labels", "roles", "memberships"); err != nil {
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListNodesResponse{Clock: time.Now().UnixNano()}
@@ -57,27 +59,18 @@ func (s *Server) ListNodes(ctx context.Context, msg *controlv1.ListNodesRequest)
 }
 
 func nodePasses(n *modelv1.Node, f *controlv1.Filter) bool {
-	return idPasses(idOf(n.GetId()), f.GetIds()) &&
-		namePasses(f.GetNames(), n.GetSpec().GetName(), n.GetDescription().GetHostname()) &&
-		labelsPass(n.GetDescription().GetEngineLabels(), f.GetLabels()) &&
-		labelsPass(n.GetSpec().GetLabels(), f.GetNodeLabels()) &&
+	return lookup.IDPasses(idOf(n.GetId()), f.GetIds()) &&
+		lookup.NamePasses(f.GetNames(), n.GetSpec().GetName(), n.GetDescription().GetHostname()) &&
+		lookup.LabelsPass(n.GetDescription().GetEngineLabels(), f.GetLabels()) &&
+		lookup.LabelsPass(n.GetSpec().GetLabels(), f.GetNodeLabels()) &&
 		oneOf(n.GetRole(), f.GetRoles()) &&
-		oneOf(membership(n), f.GetMemberships())
-}
-
-// membership returns the membership for display. A node that waits for approval of its
-// next certificate counts as pending.
-func membership(n *modelv1.Node) modelv1.Membership {
-	if w := n.GetWait(); w != nil && w.GetVerdict() == modelv1.RenewalWait_VERDICT_UNSPECIFIED {
-		return membershipPending
-	}
-	return n.GetMembership()
+		oneOf(display.Membership(n), f.GetMemberships())
 }
 
 // GetNode returns one node.
 func (s *Server) GetNode(ctx context.Context, msg *controlv1.GetNodeRequest) (*controlv1.GetNodeResponse, error) {
 	snap := s.snapshot()
-	n, err := s.node(ctx, snap, msg.GetRef())
+	n, err := lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +90,7 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 		if err := checkNodeUpdate(msg); err != nil {
 			return id.ID{}, err
 		}
-		return idOrError(s.node(ctx, snap, msg.GetRef()))
+		return idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
 	}
 	var warnings []string
 	var unchanged bool
@@ -109,9 +102,9 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 		return nil, err
 	}
 	snap := s.snapshot()
-	n := snap.Node(a.object)
+	n := snap.Node(a.Object)
 	if n == nil {
-		return nil, notFound("node", a.object.String())
+		return nil, lookup.NotFound("node", a.Object.String())
 	}
 	return &controlv1.UpdateNodeResponse{Node: s.nodeView(snap, n), Unchanged: unchanged, Warnings: warnings}, nil
 }
@@ -139,7 +132,7 @@ func checkNodeUpdate(msg *controlv1.UpdateNodeRequest) error {
 func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeRequest) (warnings []string, unchanged bool, err error) {
 	old := tx.Node(x)
 	if old == nil {
-		return nil, false, notFound("node", msg.GetRef())
+		return nil, false, lookup.NotFound("node", msg.GetRef())
 	}
 	if have := old.GetMeta().GetVersion(); msg.GetVersion() != 0 && msg.GetVersion() != have {
 		return nil, false, outOfSequence("node "+msg.GetRef(), have, msg.GetVersion())
@@ -220,8 +213,8 @@ func renameNode(tx *store.Tx, x id.ID, old, name string) error {
 	switch name {
 	case old:
 		return nil
-	case self:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "node %s: the name %q is reserved", x, self),
+	case lookup.Self:
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "node %s: the name %q is reserved", x, lookup.Self),
 			"choose another name; commands use this one for the node that they call")
 	}
 	if holder, held := tx.Holder(store.ClaimNodeName, name); held && name != "" {
@@ -325,12 +318,14 @@ func (s *Server) checkRemainingManagers(n *modelv1.Node, ref string, remain int)
 // RemoveNode deletes a node. It never deletes a manager, even with force, because the
 // manager must leave the raft group first.
 func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeRequest) (*controlv1.RemoveNodeResponse, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(s.node(ctx, snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) {
+		return idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
+	}
 	var warnings []string
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
 		n := tx.Node(x)
 		if n == nil {
-			return notFound("node", msg.GetRef())
+			return lookup.NotFound("node", msg.GetRef())
 		}
 		warnings, err = checkRemoval(tx.Snapshot, n, msg)
 		if err != nil {
@@ -338,7 +333,7 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 		}
 		return tx.Delete(store.KindNode, x.Bytes())
 	})
-	return &controlv1.RemoveNodeResponse{Id: a.object.Bytes(), Warnings: warnings}, err
+	return &controlv1.RemoveNodeResponse{Id: a.Object.Bytes(), Warnings: warnings}, err
 }
 
 func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNodeRequest) (warnings []string, err error) {

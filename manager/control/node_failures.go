@@ -13,6 +13,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -70,18 +72,18 @@ func changedFailures(snap *store.Snapshot) (changed []*modelv1.NodeFailure) {
 func unrecordedFailure(snap *store.Snapshot, n *modelv1.Node, recorded []*modelv1.NodeFailure) *modelv1.NodeFailure {
 	status := n.GetStatus()
 	at := status.GetRebootedAt()
-	if isDown(n) {
+	if lookup.IsDown(n) {
 		at = status.GetLostSince()
 	}
 	covers := func(f *modelv1.NodeFailure) bool {
-		return bytes.Equal(f.GetNode(), n.GetId()) && (f.GetLostAt() == at || !isDown(n) && (f.GetBackAt() == 0 || f.GetBackAt() >= at))
+		return bytes.Equal(f.GetNode(), n.GetId()) && (f.GetLostAt() == at || !lookup.IsDown(n) && (f.GetBackAt() == 0 || f.GetBackAt() >= at))
 	}
 	if at == 0 || slices.ContainsFunc(recorded, covers) {
 		return nil
 	}
 	sum := sha256.Sum256(binary.AppendVarint(slices.Clone(n.GetId()), at))
-	f := &modelv1.NodeFailure{Id: sum[:id.Size], Node: n.GetId(), Name: nodeName(n), Reason: status.GetMessage(), LostAt: at}
-	if !isDown(n) {
+	f := &modelv1.NodeFailure{Id: sum[:id.Size], Node: n.GetId(), Name: display.NodeName(n), Reason: status.GetMessage(), LostAt: at}
+	if !lookup.IsDown(n) {
 		f.Reason, f.BackAt = "its host has restarted", at
 		return f
 	}
@@ -97,7 +99,7 @@ func advanceFailure(snap *store.Snapshot, f *modelv1.NodeFailure) *modelv1.NodeF
 		return f
 	}
 	next := proto.CloneOf(f)
-	if lost := n.GetStatus().GetLostSince(); isReady(n) || lost > f.GetLostAt() {
+	if lost := n.GetStatus().GetLostSince(); lookup.IsReady(n) || lost > f.GetLostAt() {
 		next.BackAt = cmp.Or(lost, now(snap))
 	} else if f.GetReplacedAt() == 0 && f.GetTasks() > 0 {
 		next.ReplacedAt = replacedAt(snap, interruptedTasks(snap, f))

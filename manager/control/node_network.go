@@ -11,6 +11,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -20,9 +22,6 @@ import (
 // nodeCheckTimeout limits the wait for a node, so that "ctl node inspect" stays quick. A check that
 // sends pings to a dead host takes about two seconds.
 const nodeCheckTimeout = 4 * time.Second
-
-// maxFaultText limits each text in the answer of a node, in bytes.
-const maxFaultText = 1 << 10
 
 // CheckNodeNetwork returns what a node itself finds out about its container network.
 func (s *Server) CheckNodeNetwork(ctx context.Context, msg *controlv1.CheckNodeNetworkRequest) (*controlv1.CheckNodeNetworkResponse, error) {
@@ -52,10 +51,10 @@ func (s *Server) CheckNodeNetwork(ctx context.Context, msg *controlv1.CheckNodeN
 // sanitizeNetwork makes the texts of a node's answer printable, because it can be compromised.
 func sanitizeNetwork(n *localv1.CheckNetworkResponse) {
 	for i, fault := range n.GetFaults() {
-		n.Faults[i] = rpc.OneLine(fault, maxFaultText)
+		n.Faults[i] = rpc.OneLine(fault, display.MaxText)
 	}
 	for _, l := range n.GetLinks() {
-		l.Address = rpc.OneLine(l.GetAddress(), maxFaultText)
+		l.Address = rpc.OneLine(l.GetAddress(), display.MaxText)
 	}
 }
 
@@ -64,14 +63,14 @@ func (s *Server) networkCheck(ctx context.Context, snap *store.Snapshot, msg *co
 	req := &localv1.CheckNetworkRequest{To: msg.GetTo(), NodeNames: map[uint32]string{}}
 	for n := range snap.Nodes() {
 		if n.GetNumber() != 0 {
-			req.NodeNames[n.GetNumber()] = nodeName(n)
+			req.NodeNames[n.GetNumber()] = display.NodeName(n)
 		}
 	}
 	if (msg.GetFrom() == "") != (msg.GetTo() == "") || (msg.GetFrom() == "") == (msg.GetRef() == "") {
 		return id.ID{}, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "check network: want a node, or both a task and a destination")
 	}
 	if msg.GetFrom() == "" {
-		x, err := idOrError(s.liveNode(ctx, snap, msg.GetRef()))
+		x, err := idOrError(lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetRef()))
 		return x, req, err
 	}
 	t := connectedTask(snap, msg.GetFrom())

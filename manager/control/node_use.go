@@ -8,6 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -48,16 +51,16 @@ func (s *Server) ReadNodeReport(msg *controlv1.ReadNodeReportRequest, client grp
 func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref, use string) (NodeStream, error) {
 	snap := s.snapshot()
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return nil, refuseLevel("streams to nodes need", featurelevel.Second, has)
+		return nil, request.RefuseLevel("streams to nodes need", featurelevel.Second, has)
 	}
 	if s.cfg.OpenNode == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
-	n, err := s.liveNode(ctx, snap, ref)
+	n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, ref)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.recordUse(ctx, snap, &logv1.AuditObject{Kind: "node", Id: n.GetId(), Name: nodeName(n), Became: use}); err != nil {
+	if err := s.cfg.RecordUse.Record(ctx, snap, &logv1.AuditObject{Kind: "node", Id: n.GetId(), Name: display.NodeName(n), Became: use}); err != nil {
 		return nil, err
 	}
 	return s.cfg.OpenNode(ctx, idOf(n.GetId()), kind, req)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -22,7 +23,9 @@ const (
 
 // AcceptNode accepts a waiting node. The node gets its certificate at its next request.
 func (s *Server) AcceptNode(ctx context.Context, msg *controlv1.AcceptNodeRequest) (*controlv1.AcceptNodeResponse, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(s.node(ctx, snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) {
+		return idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
+	}
 	unchanged := false
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		n := tx.Node(x)
@@ -43,12 +46,14 @@ func (s *Server) AcceptNode(ctx context.Context, msg *controlv1.AcceptNodeReques
 		}
 		return setTokenVerdict(tx, n, modelv1.TokenVerdict_TOKEN_VERDICT_UNSPECIFIED, callerName(ctx))
 	})
-	return &controlv1.AcceptNodeResponse{Id: a.object.Bytes(), Unchanged: unchanged}, err
+	return &controlv1.AcceptNodeResponse{Id: a.Object.Bytes(), Unchanged: unchanged}, err
 }
 
 // RejectNode rejects a waiting node. The same token does not admit the node's key again.
 func (s *Server) RejectNode(ctx context.Context, msg *controlv1.RejectNodeRequest) (*controlv1.RejectNodeResponse, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(s.node(ctx, snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) {
+		return idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
+	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		n := tx.Node(x)
 		if n.GetWait() != nil && n.GetMembership() != membershipPending {
@@ -68,7 +73,7 @@ func (s *Server) RejectNode(ctx context.Context, msg *controlv1.RejectNodeReques
 			return &controlv1.RejectNodeResponse{Id: x.Bytes(), Unchanged: true}, nil
 		}
 	}
-	return &controlv1.RejectNodeResponse{Id: a.object.Bytes()}, err
+	return &controlv1.RejectNodeResponse{Id: a.Object.Bytes()}, err
 }
 
 // setRenewalVerdict records whether the node gets the certificate for which it waits.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -45,7 +46,7 @@ func (f *validationErrors) ports(all []*modelv1.PublishedPort) {
 // not know them.
 func checkPortLevel(level uint32, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
 	if publishes(spec, tpl) && level < featurelevel.Second {
-		return refuseLevel("published ports need", featurelevel.Second, level)
+		return request.RefuseLevel("published ports need", featurelevel.Second, level)
 	}
 	return nil
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -20,7 +22,7 @@ import (
 // reconcile loop on a copy of the state.
 func (s *Server) PreviewService(_ context.Context, msg *controlv1.PreviewServiceRequest) (*controlv1.PreviewServiceResponse, error) {
 	snap := s.snapshot()
-	v, err := service(snap, msg.GetUpdate().GetRef())
+	v, err := lookup.Service(snap, msg.GetUpdate().GetRef())
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +44,7 @@ func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequ
 		return nil, err
 	}
 	snap := s.snapshot()
-	x, err := idOrError(s.node(ctx, snap, msg.GetRef()))
+	x, err := idOrError(lookup.Node(ctx, snap, s.cfg.Self, msg.GetRef()))
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +91,7 @@ func effectsOf(snap *store.Snapshot, services []id.ID, selects func(reconcile.St
 	more := 0
 	for i, o := range append(problems, slices.DeleteFunc(outcomes, func(o outcome) bool { return o.problem })...) {
 		if i < maxEffects {
-			effects = append(effects, &controlv1.Effect{Text: rpc.OneLine(o.sentence(tasks[o]), maxFaultText), Problem: o.problem})
+			effects = append(effects, &controlv1.Effect{Text: rpc.OneLine(o.sentence(tasks[o]), display.MaxText), Problem: o.problem})
 		} else {
 			more += len(tasks[o])
 		}
@@ -106,7 +108,7 @@ func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.
 	case step.Starts && step.Node.IsZero():
 		return noNode(step.Reason)
 	case step.Starts:
-		node := nodeName(snap.Node(step.Node))
+		node := display.NodeName(snap.Node(step.Node))
 		return outcome{one: "starts on " + node, many: "start on " + node}
 	case step.Desired == taskstate.Remove, step.Slot == 0 && step.Stopped.Revision == snap.Service(step.Service).GetTarget():
 		return outcome{one: "stops", many: "stop"}
@@ -124,7 +126,7 @@ func stepName(snap *store.Snapshot, step reconcile.Step) string {
 	name := cmp.Or(snap.Service(step.Service).GetSpec().GetName(), step.Service.Short())
 	switch {
 	case step.Slot == 0 && step.Stopped != nil:
-		return name + "." + nodeName(snap.Node(step.Stopped.Node))
+		return name + "." + display.NodeName(snap.Node(step.Stopped.Node))
 	case step.Slot == 0:
 		return name
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
@@ -17,7 +18,7 @@ func (s *Server) ListProcesses(ctx context.Context, msg *controlv1.ListProcesses
 	if err := s.checkUse(snap); err != nil {
 		return nil, err
 	}
-	t, err := runningTask(snap, msg.GetRef())
+	t, err := lookup.RunningTask(snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -145,7 +146,7 @@ func pullingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskV
 		if t.Observed != taskstate.Preparing {
 			continue
 		}
-		if v := taskView(snap, t); mayPull(v) {
+		if v := display.Task(snap, t); mayPull(v) {
 			tasks = append(tasks, v)
 		}
 	}
@@ -158,7 +159,7 @@ func retryingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.Task
 		if t.Terminal() || t.Observed == taskstate.Running && t.Desired <= taskstate.Complete {
 			continue
 		}
-		if v := taskView(snap, t); mayRetry(v) {
+		if v := display.Task(snap, t); mayRetry(v) {
 			tasks = append(tasks, v)
 		}
 	}

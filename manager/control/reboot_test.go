@@ -41,14 +41,4 @@ func TestTasksOfARebootedNodeCountAfterANewReport(t *testing.T) {
 	if got := w.View("web").GetRunning(); got != 2 {
 		t.Errorf("running tasks = %d, want 2: one on the other node and one started after the reboot", got)
 	}
-
-	long := reboot - int64(rebootReportTimeout) - int64(time.Minute)
-	seen(&modelv1.NodeStatus{RebootedAt: long})
-	if got := rebootOf(w.snapshot(), w.snapshot().Node(num(2))); got != 0 {
-		t.Errorf("rebootOf for an old reboot = %d, want 0", got)
-	}
-	seen(&modelv1.NodeStatus{RebootedAt: long, Conditions: []*modelv1.NodeCondition{{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE}}})
-	if got := rebootOf(w.snapshot(), w.snapshot().Node(num(2))); got != long {
-		t.Errorf("rebootOf while the container runtime does not answer = %d, want %d", got, long)
-	}
 }

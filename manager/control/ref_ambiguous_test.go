@@ -7,6 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -43,15 +45,15 @@ func TestAnAmbiguousPrefixIsAnsweredWithItsMatches(t *testing.T) {
 	}
 	snap, zeros := w.snapshot(), strings.Repeat("0", 20)
 	tasks := num(21).String() + " (web.1, running), " + num(22).String() + " (web.1, running)"
-	_, err := service(snap, "00000")
+	_, err := lookup.Service(snap, "00000")
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "service 00000 is ambiguous", " (b, being removed)")
 	_, err = user(snap, zeros)
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", num(31).String()+" (a), "+num(32).String()+" (b)")
 	_, err = selectTasks(snap, []string{zeros})
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
-	_, err = runningTask(snap, "web.1")
+	_, err = lookup.RunningTask(snap, "web.1")
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
-	for n := range byte(maxListedNames + 1) {
+	for n := range byte(display.MaxNames + 1) {
 		w.Node(40+n, worker)
 	}
 	_, err = w.GetNode(w.Ctx(), &controlv1.GetNodeRequest{Ref: zeros})

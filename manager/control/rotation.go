@@ -13,6 +13,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -21,7 +23,7 @@ import (
 
 // rotateFile stores the next version of a secret or config and starts its rotation. The leader does
 // the rest, see continueRotations. The errors never contain the data.
-func (s *Server) rotateFile(ctx context.Context, k fileType, msg request, ref string, data []byte) ([]byte, []*controlv1.FileUser, error) {
+func (s *Server) rotateFile(ctx context.Context, k fileType, msg request.Message, ref string, data []byte) ([]byte, []*controlv1.FileUser, error) {
 	var x id.ID // of the version that has the name
 	find := func(snap *store.Snapshot) (next id.ID, err error) {
 		f, err := k.find(snap, ref)
@@ -51,14 +53,14 @@ func (s *Server) rotateFile(ctx context.Context, k fileType, msg request, ref st
 		return nil, nil, err
 	}
 	snap := s.snapshot()
-	next := snap.File(a.object)
-	return a.object.Bytes(), k.userViews(snap, next, k.versions(snap, next)), nil
+	next := snap.File(a.Object)
+	return a.Object.Bytes(), k.userViews(snap, next, k.versions(snap, next)), nil
 }
 
 // checkRotation returns an error if f cannot be rotated now.
 func (k fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref string) error {
 	if f == nil || f.GetRemoving() {
-		return notFound(k.name, ref)
+		return lookup.NotFound(k.name, ref)
 	}
 	if err := k.refuseRotating(f); err != nil {
 		return err

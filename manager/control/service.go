@@ -15,6 +15,9 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -50,12 +53,12 @@ func serviceView(snap *store.Snapshot, v *modelv1.Service, lost int) *controlv1.
 func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 	var counts map[id.ID]int
 	for n := range snap.Nodes() {
-		down, reboot := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, rebootOf(snap, n)
+		down, reboot := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, display.LastReboot(snap, n)
 		if !down && reboot == 0 {
 			continue
 		}
 		for t := range snap.TasksByNode(idOf(n.GetId())) {
-			if t.HoldsReplica() && t.Observed == taskstate.Running && (down || endedByReboot(t, reboot)) {
+			if t.HoldsReplica() && t.Observed == taskstate.Running && (down || display.EndedByReboot(t, reboot)) {
 				if counts == nil {
 					counts = make(map[id.ID]int)
 				}
@@ -69,7 +72,7 @@ func countLostTasks(snap *store.Snapshot) map[id.ID]int {
 // ListServices returns the services that match the filter, by id.
 func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRequest) (*controlv1.ListServicesResponse, error) {
 	f := msg.GetFilter()
-	if err := checkFilterFields("services", f, "ids", "names", "labels", "modes", "networks"); err != nil {
+	if err := lookup.CheckFilter("services", f, "ids", "names", "labels", "modes", "networks"); err != nil {
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListServicesResponse{}
@@ -92,14 +95,14 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 }
 
 func servicePasses(v *modelv1.Service, f *controlv1.Filter) bool {
-	return idPasses(idOf(v.GetId()), f.GetIds()) && namePasses(f.GetNames(), v.GetSpec().GetName()) &&
-		labelsPass(v.GetSpec().GetLabels(), f.GetLabels()) && modePasses(v.GetSpec(), f.GetModes())
+	return lookup.IDPasses(idOf(v.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) &&
+		lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) && modePasses(v.GetSpec(), f.GetModes())
 }
 
 // GetService returns one service.
 func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceRequest) (*controlv1.GetServiceResponse, error) {
 	snap := s.snapshot()
-	v, err := service(snap, msg.GetRef())
+	v, err := lookup.Service(snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +146,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), dockerSocketWarnings(name, tpl))
 		return createService(tx, x, spec, tpl, msg)
 	})
-	return &controlv1.CreateServiceResponse{Id: a.object.Bytes(), Warnings: append(warnings, aboutData...)}, err
+	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
 }
 
 func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, msg *controlv1.CreateServiceRequest) error {
@@ -188,7 +191,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 // also roll back to the previous revision.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) {
-		v, err := service(snap, msg.GetRef())
+		v, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
 			err = s.checkVolumeOptions(ctx, snap, v, templateToCheck(snap, v, msg))
 		}
@@ -202,10 +205,10 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 	if err != nil {
 		return nil, err
 	}
-	if a.repeated {
-		return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: a.index}, nil
+	if a.Repeated {
+		return &controlv1.UpdateServiceResponse{Id: a.Object.Bytes(), Version: a.Index}, nil
 	}
-	return &controlv1.UpdateServiceResponse{Id: a.object.Bytes(), Version: s.snapshot().Service(a.object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: append(warnings, aboutData...)}, nil
+	return &controlv1.UpdateServiceResponse{Id: a.Object.Bytes(), Version: s.snapshot().Service(a.Object).GetMeta().GetVersion(), DefaultsChanged: changed, Warnings: append(warnings, aboutData...)}, nil
 }
 
 // applyUpdate applies msg to a service. changed describes the defaults that it gets.
@@ -245,7 +248,7 @@ func editable(snap *store.Snapshot, x id.ID, msg *controlv1.UpdateServiceRequest
 	have := v.GetMeta().GetVersion()
 	switch {
 	case v == nil:
-		return nil, notFound("service", msg.GetRef())
+		return nil, lookup.NotFound("service", msg.GetRef())
 	case v.GetRemoving():
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s is being removed", msg.GetRef())
 	case msg.GetVersion() == 0 && !msg.GetRollback():
@@ -341,7 +344,7 @@ func nextTemplate(tx *store.Tx, msg *controlv1.UpdateServiceRequest, running *mo
 	next.Defaults = running.GetDefaults()
 	if msg.GetLatestDefaults() {
 		if next.Defaults = max(next.GetDefaults(), swarmDefaults(tx.Snapshot)); next.GetDefaults() == 0 {
-			return nil, refuseLevel("the latest defaults need", featurelevel.Second, tx.FeatureLevel())
+			return nil, request.RefuseLevel("the latest defaults need", featurelevel.Second, tx.FeatureLevel())
 		}
 	}
 	after, err := networks.networksAfter(tx, msg.GetSpec().GetName(), next.GetNetworks(), running.GetNetworks())
@@ -379,7 +382,7 @@ func checkImmutableFields(old, spec *modelv1.ServiceSpec) error {
 // deletes it. The name and the ports are free at once, so a new service does not wait for the
 // old tasks. Only the name of an exclusive service is free when its containers have ended.
 func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveServiceRequest) (*controlv1.RemoveServiceResponse, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(service(snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(lookup.Service(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Service(x)
 		if v == nil || v.GetRemoving() {
@@ -394,7 +397,7 @@ func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveService
 		}
 		return errors.Join(tx.PutService(v), setClaims(tx, store.ClaimPort, x, nil))
 	})
-	return &controlv1.RemoveServiceResponse{Id: a.object.Bytes()}, err
+	return &controlv1.RemoveServiceResponse{Id: a.Object.Bytes()}, err
 }
 
 // randomServiceName returns a random name that no service uses.

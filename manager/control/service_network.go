@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -194,7 +195,7 @@ func claimNetworks(tx *store.Tx, v *modelv1.Service) error {
 // not know.
 func checkEndpointMode(level uint32, spec *modelv1.ServiceSpec) error {
 	if spec.GetEndpointMode() != modelv1.EndpointMode_ENDPOINT_MODE_UNSPECIFIED && level < featurelevel.Second {
-		return refuseLevel("the endpoint mode of a service needs", featurelevel.Second, level)
+		return request.RefuseLevel("the endpoint mode of a service needs", featurelevel.Second, level)
 	}
 	return nil
 }

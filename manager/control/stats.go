@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -62,12 +63,12 @@ func (s *Server) WatchStats(msg *controlv1.WatchStatsRequest, client grpc.Server
 
 // statsTasks returns the running tasks to which refs refer, or all without refs.
 func statsTasks(snap *store.Snapshot, refs []string) (found []*store.Task, err error) {
-	if err := checkRefs("statistics", refs); err != nil {
+	if err := lookup.CheckRefs("statistics", refs); err != nil {
 		return nil, err
 	}
 	if len(refs) == 0 {
 		for t := range snap.Tasks() {
-			if hasContainer(t) {
+			if lookup.HasContainer(t) {
 				found = append(found, t)
 			}
 		}
@@ -75,13 +76,13 @@ func statsTasks(snap *store.Snapshot, refs []string) (found []*store.Task, err e
 	for _, ref := range refs {
 		if v := snap.ServiceByName(ref); v != nil {
 			for t := range snap.TasksByService(idOf(v.GetId())) {
-				if hasContainer(t) {
+				if lookup.HasContainer(t) {
 					found = append(found, t)
 				}
 			}
 			continue
 		}
-		t, missing := runningTask(snap, ref)
+		t, missing := lookup.RunningTask(snap, ref)
 		if missing != nil {
 			err = missing
 			continue

@@ -12,6 +12,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -49,7 +51,7 @@ type nodeFailure struct {
 func (w *statsWatcher) update(ctx context.Context, snap *store.Snapshot, tasks []*store.Task) {
 	wanted := make(map[id.ID][][]byte)
 	for n := range snap.Nodes() {
-		if w.request.GetNodes() && isReady(n) {
+		if w.request.GetNodes() && lookup.IsReady(n) {
 			wanted[idOf(n.GetId())] = nil
 		}
 	}
@@ -138,10 +140,10 @@ func (w *statsWatcher) pass(ctx context.Context, tick <-chan time.Time, send fun
 func (w *statsWatcher) sendTargets(snap *store.Snapshot, tasks []*store.Task, send func(*controlv1.WatchStatsResponse) error) error {
 	targets := &controlv1.StatsTargets{Failures: map[string]string{}}
 	for _, t := range tasks {
-		node := taskNodeName(snap.Node(t.Node), t.Node)
-		targets.Tasks = append(targets.Tasks, &controlv1.StatsTarget{Task: t.ID.Bytes(), Name: shortTaskName(snap, t), Node: node})
+		node := display.NodeNameOf(snap, t.Node)
+		targets.Tasks = append(targets.Tasks, &controlv1.StatsTarget{Task: t.ID.Bytes(), Name: display.TaskName(snap, t), Node: node})
 		if failure := w.nodes[t.Node].failure; failure != "" {
-			targets.Failures[node] = rpc.OneLine(failure, maxFaultText)
+			targets.Failures[node] = rpc.OneLine(failure, display.MaxText)
 		}
 	}
 	if proto.Equal(targets, w.sent) {

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -10,36 +9,13 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/exclusive"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
-
-// taskView returns a task with the data of other objects that a list shows.
-func taskView(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
-	v := &controlv1.TaskView{
-		Task:        t.Proto(),
-		ServiceName: snap.Service(t.Service).GetSpec().GetName(),
-		Image:       snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetImage(),
-	}
-	if t.Node.IsZero() {
-		v.Task.Reason = pendingReason(snap, t)
-		return v
-	}
-	if n := snap.Node(t.Node); n != nil {
-		v.NodeName = nodeName(n)
-		v.NodeAddress = cmp.Or(n.GetDescription().GetAddress(), rpc.HostOf(n.GetStatus().GetObservedAddress()))
-		v.UnknownSince = taskstate.UnknownSince(t.Observed, n.GetStatus())
-		v.Task.Reason = cmp.Or(heldReason(snap, t), t.Reason)
-		if reboot := rebootOf(snap, n); v.UnknownSince == 0 && endedByReboot(t, reboot) {
-			v.UnknownSince = reboot
-		}
-	}
-	return v
-}
 
 // taskName returns "service.slot", or "service.node" for a task of a global service.
 func taskName(v *controlv1.TaskView) string {
@@ -51,7 +27,7 @@ func taskName(v *controlv1.TaskView) string {
 
 // ListTasks returns the tasks that match the filter.
 func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest) (*controlv1.ListTasksResponse, error) {
-	if err := checkFilterFields("tasks", msg.GetFilter(), "ids", "names", "labels", "services", "nodes", "desired", "networks"); err != nil {
+	if err := lookup.CheckFilter("tasks", msg.GetFilter(), "ids", "names", "labels", "services", "nodes", "desired", "networks"); err != nil {
 		return nil, err
 	}
 	snap := s.snapshot()
@@ -60,7 +36,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		return nil, err
 	}
 	resp, p := &controlv1.ListTasksResponse{Now: now(snap)}, pager{page: msg.GetPage()}
-	candidates, ahead := f.candidates(snap), logTimeAhead(snap)
+	candidates, ahead := f.candidates(snap), display.LogTimeAhead(snap)
 	preview := sync.OnceValue(func() *reconcile.Preview { return reconcile.NewPreview(snap) })
 	if p.page != nil && len(f.services)+len(f.nodes)+len(f.networks) > 0 {
 		candidates = slices.Values(slices.SortedFunc(candidates, func(a, b *store.Task) int { return id.Compare(a.ID, b.ID) }))
@@ -69,15 +45,15 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		if p.skips(t.ID[:]) {
 			continue
 		}
-		v := taskView(snap, t)
+		v := display.Task(snap, t)
 		if v.Task.Desired = displayedState(t); !f.passes(snap, t, v) {
 			continue
 		}
-		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), nextTaskAt(snap, t, preview)
+		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {
-			v.Template = exec.VisibleTaskTemplate(specOf(snap, t))
+			v.Template = exec.VisibleTaskTemplate(display.TaskSpec(snap, t))
 		}
 		if !p.addItem(t.ID.Bytes(), v) {
 			break
@@ -89,21 +65,6 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 	}
 	resp.NextPage = p.next
 	return resp, nil
-}
-
-// nextTaskAt returns the log time for which the slot of t waits before it gets its next task, or 0. It calls preview only
-// for a task that has ended by itself.
-func nextTaskAt(snap *store.Snapshot, t *store.Task, preview func() *reconcile.Preview) int64 {
-	if n := snap.Node(t.Node); !t.Terminal() && n.GetStatus().GetLostSince() != 0 && snap.MayRun(t) {
-		return n.GetStatus().GetLostSince() + int64(exclusive.Wait(snap.Cluster(), n))
-	}
-	if !t.Terminal() || t.Desired > taskstate.Running || t.Run != 0 && t.Observed == taskstate.Complete || !reconcile.IsNewest(snap, t) {
-		return 0
-	}
-	if at, again := preview().Restart(t); again && at.After(snap.Now()) {
-		return at.UnixNano()
-	}
-	return 0
 }
 
 // displayedState returns the desired state for display. A task that ended by itself keeps the
@@ -146,15 +107,5 @@ func forEachUnique[K comparable, V any](keys []K, of func(K) iter.Seq[V], yield 
 				return
 			}
 		}
-	}
-}
-
-// specOf returns the values that the agent of a task has for placeholders.
-func specOf(snap *store.Snapshot, t *store.Task) exec.Spec {
-	spec, host := snap.Service(t.Service).GetSpec(), snap.Node(t.Node).GetDescription()
-	return exec.Spec{
-		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: snap.Revision(t.Service, t.Revision).GetTemplate(),
-		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(),
-		NodeHostname: host.GetHostname(), NodeOS: host.GetOs(), NodeArchitecture: host.GetArchitecture(),
 	}
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -37,11 +39,11 @@ func token(snap *store.Snapshot, ref string) (*modelv1.JoinToken, error) {
 	if ref == "" {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a token must be named")
 	}
-	var f refMatches[*modelv1.JoinToken]
+	var f lookup.Matches[*modelv1.JoinToken]
 	for t := range snap.Tokens() {
-		f.addIfMatch(t, idOf(t.GetId()), ref)
+		f.Add(t, idOf(t.GetId()), ref)
 	}
-	return f.single("token", ref, describeToken)
+	return f.Single(snap, "token", ref)
 }
 
 // withoutSecretHash returns a copy of t without the hash of its secret.
@@ -82,7 +84,7 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 			return err
 		}
 		if has := tx.FeatureLevel(); msg.GetGoneAfter() != 0 && has < featurelevel.Third {
-			return refuseLevel("the removal of gone nodes needs", featurelevel.Third, has)
+			return request.RefuseLevel("the removal of gone nodes needs", featurelevel.Third, has)
 		}
 		if err := checkTokenLimit(tx.Snapshot); err != nil {
 			return err
@@ -93,9 +95,9 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 		return nil, err
 	}
 	snap := s.snapshot()
-	t := snap.Token(a.object)
+	t := snap.Token(a.Object)
 	if t == nil {
-		return nil, rpc.Errorf(errdefs.ErrNotFound, "token %s was deleted in the meantime", a.object)
+		return nil, rpc.Errorf(errdefs.ErrNotFound, "token %s was deleted in the meantime", a.Object)
 	}
 	return &controlv1.CreateTokenResponse{Token: withoutSecretHash(t), Address: s.joinAddress(snap), Fips: snap.Cluster().GetFips()}, nil
 }
@@ -161,13 +163,13 @@ func (s *Server) RevokeToken(ctx context.Context, msg *controlv1.RevokeTokenRequ
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		return revoke(tx, x, callerName(ctx), "revoked by "+callerName(ctx))
 	})
-	return &controlv1.RevokeTokenResponse{Id: a.object.Bytes()}, err
+	return &controlv1.RevokeTokenResponse{Id: a.Object.Bytes()}, err
 }
 
 func revoke(tx *store.Tx, x id.ID, by, reason string) error {
 	old := tx.Token(x)
 	if old == nil {
-		return notFound("token", x.String())
+		return lookup.NotFound("token", x.String())
 	}
 	t := proto.CloneOf(old)
 	for _, u := range t.GetUsed() {

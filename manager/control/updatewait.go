@@ -1,6 +1,7 @@
 package control
 
 import (
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -31,7 +32,7 @@ func fillWaitModes(level uint32, spec, from *modelv1.ServiceSpec) error {
 		case c.to.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_UNSPECIFIED:
 			c.to.Wait = c.from.GetWait()
 		case level < featurelevel.Second:
-			return refuseLevel("the wait mode of an update needs", featurelevel.Second, level)
+			return request.RefuseLevel("the wait mode of an update needs", featurelevel.Second, level)
 		}
 	}
 	return nil

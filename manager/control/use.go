@@ -1,29 +1,12 @@
 package control
 
 import (
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"path"
 
-	"github.com/containerd/errdefs"
-
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/featurelevel"
-	"github.com/skep-project/skep/manager/store"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
-
-// recordUse records in the audit trail that the caller uses objects which the log does not change: the container of a task, or a
-// volume. Call it before the use begins, and refuse the use after an error, so that no use is missing in the trail. The objects
-// contain no arguments and no data, because these can be secret.
-func (s *Server) recordUse(ctx context.Context, snap *store.Snapshot, objects ...*logv1.AuditObject) error {
-	if s.cfg.RecordUse == nil {
-		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager has no audit trail")
-	}
-	caller, _ := rpc.FromContext(ctx)
-	return s.cfg.RecordUse(ctx, caller, &logv1.AuditEvent{Objects: objects, Requested: snap.FeatureLevel() >= featurelevel.Third})
-}
 
 // Limits for the name of a program or file in the audit trail, in bytes. A longer name has its beginning and end there.
 const (

@@ -12,6 +12,8 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -36,11 +38,11 @@ func user(snap *store.Snapshot, ref string) (*modelv1.User, error) {
 	if ref == "" {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a user must be named")
 	}
-	var f refMatches[*modelv1.User]
+	var f lookup.Matches[*modelv1.User]
 	for u := range snap.Users() {
-		f.addIfMatch(u, idOf(u.GetId()), ref, u.GetName())
+		f.Add(u, idOf(u.GetId()), ref, u.GetName())
 	}
-	return f.single("user", ref, describeUser)
+	return f.Single(snap, "user", ref)
 }
 
 // ListUsers returns all users, by id.
@@ -85,7 +87,7 @@ func (s *Server) CreateUser(ctx context.Context, msg *controlv1.CreateUserReques
 	if err != nil {
 		return nil, err
 	}
-	x := a.object
+	x := a.Object
 	if owner, held := s.snapshot().Holder(store.ClaimUserName, msg.GetName()); held {
 		x = owner
 	}
@@ -125,7 +127,7 @@ func (s *Server) createUser(ctx context.Context, tx *store.Tx, x id.ID, msg *con
 			"remove users that are not needed: ctl user rm USER")
 	}
 	if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
-		return refuseLevel("the role discovery needs", featurelevel.Second, has)
+		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
 	}
 	u := &modelv1.User{Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Ttl: msg.GetTtl(), CreatedBy: by}
 	if u.GetTtl() == 0 {
@@ -212,7 +214,7 @@ func (s *Server) ReissueUser(ctx context.Context, msg *controlv1.ReissueUserRequ
 	if err != nil {
 		return nil, err
 	}
-	issued, err := s.signIssued(ctx, a.object, key, msg.GetCsr())
+	issued, err := s.signIssued(ctx, a.Object, key, msg.GetCsr())
 	return &controlv1.ReissueUserResponse{Issued: issued}, err
 }
 
@@ -221,7 +223,7 @@ func (s *Server) ReissueUser(ctx context.Context, msg *controlv1.ReissueUserRequ
 func (s *Server) editUser(ctx context.Context, tx *store.Tx, x id.ID, key ca.PublicKey, change func(*modelv1.User) error) error {
 	old := tx.User(x)
 	if old == nil {
-		return notFound("user", x.String())
+		return lookup.NotFound("user", x.String())
 	}
 	u := proto.CloneOf(old)
 	if bytes.Equal(old.GetCurrent().GetKeySha256(), key.SHA256[:]) {
@@ -273,7 +275,7 @@ func (s *Server) RenewUser(ctx context.Context, msg *controlv1.RenewUserRequest)
 	if err != nil {
 		return nil, err
 	}
-	issued, err := s.signIssued(ctx, a.object, key, msg.GetCsr())
+	issued, err := s.signIssued(ctx, a.Object, key, msg.GetCsr())
 	return &controlv1.RenewUserResponse{Issued: issued}, err
 }
 
@@ -299,5 +301,5 @@ func checkRenewal(tx *store.Tx, u *modelv1.User, who ca.UserIdentity) error {
 func (s *Server) RemoveUser(ctx context.Context, msg *controlv1.RemoveUserRequest) (*controlv1.RemoveUserResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(user(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error { return tx.Delete(store.KindUser, x.Bytes()) })
-	return &controlv1.RemoveUserResponse{Id: a.object.Bytes()}, err
+	return &controlv1.RemoveUserResponse{Id: a.Object.Bytes()}, err
 }

@@ -10,16 +10,16 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
-	units "github.com/docker/go-units"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -29,10 +29,13 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// maxListed limits the volumes or nodes that an error or the warnings of a request name. The others are left out.
+const maxListed = 5
+
 // checkVolumes returns an error if this manager or the cluster cannot manage volumes.
 func (s *Server) checkVolumes(snap *store.Snapshot) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return refuseLevel("volumes need", featurelevel.Second, has)
+		return request.RefuseLevel("volumes need", featurelevel.Second, has)
 	}
 	if s.cfg.CallNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
@@ -99,7 +102,7 @@ func randomVolumeName() string {
 }
 
 // pinVolume stores the pin of a volume that a node has. The id is the one beside the data.
-func (s *Server) pinVolume(ctx context.Context, msg request, n *modelv1.Node, found *modelv1.NodeVolume) error {
+func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.Node, found *modelv1.NodeVolume) error {
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
 	_, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
@@ -167,7 +170,7 @@ func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref strin
 		}
 	}
 	if on != "" {
-		n, err := s.liveNode(ctx, snap, on)
+		n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, on)
 		if err != nil {
 			return nil, err
 		}
@@ -183,21 +186,30 @@ func singleVolume(ref string, found []*controlv1.VolumeView, warnings []string) 
 	case len(found) == 1:
 		return found[0], nil
 	case len(found) > 1:
-		var refs []string
-		byID := hasDuplicates(found, (*controlv1.VolumeView).GetNodeName)
-		for _, v := range found {
-			node := v.GetNodeName()
-			if byID {
-				node = idOf(v.GetNode()).String()
-			}
-			refs = append(refs, node+"/"+v.GetVolume().GetName())
+		refs := nodeRefs(found)
+		for i, v := range found {
+			refs[i] += "/" + v.GetVolume().GetName()
 		}
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "volume %s is ambiguous: %d nodes have one", ref, len(found)),
-			"name one of "+strings.Join(refs[:min(len(refs), maxNamedUsers)], ", "))
+			"name one of "+strings.Join(refs[:min(len(refs), maxListed)], ", "))
 	case len(warnings) > 0:
 		return nil, rpc.Errorf(errdefs.ErrNotFound, "volume %s not found on the nodes that answer (%s)", ref, warnings[0])
 	}
-	return nil, notFound("volume", ref)
+	return nil, lookup.NotFound("volume", ref)
+}
+
+// nodeRefs returns the name of the node of each volume, or the ids of all nodes if two have the same name.
+func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
+	names := make(map[string]bool)
+	for _, v := range views {
+		refs, names[v.GetNodeName()] = append(refs, v.GetNodeName()), true
+	}
+	if len(names) < len(views) {
+		for i, v := range views {
+			refs[i] = idOf(v.GetNode()).String()
+		}
+	}
+	return refs
 }
 
 // RemoveVolume deletes a volume that no service uses, with its data.
@@ -217,7 +229,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetPinned() {
 		err = s.markVolumeRemoving(ctx, msg, name)
 	} else if err = s.endMoveTo(ctx, v); err == nil { // the state has no record of this volume, so apply adds none to the audit trail
-		err = s.recordUse(ctx, snap, &logv1.AuditObject{Kind: "volume", Name: name, Became: "asked to remove it"}, &logv1.AuditObject{Kind: "node", Id: v.GetNode(), Name: v.GetNodeName()})
+		err = s.cfg.RecordUse.Record(ctx, snap, &logv1.AuditObject{Kind: "volume", Name: name, Became: "asked to remove it"}, &logv1.AuditObject{Kind: "node", Id: v.GetNode(), Name: v.GetNodeName()})
 	}
 	if err != nil {
 		return nil, err
@@ -230,16 +242,16 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 func refuseUsedVolume(snap *store.Snapshot, name string, services []string) error {
 	for _, user := range services {
 		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, serviceNames(services)),
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, display.ServiceNames(services)),
 				"remove the service, or restart it without this volume and its data: ctl service update --mount-rm TARGET "+user)
 		}
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, serviceNames(services)),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, display.ServiceNames(services)),
 		"try again when they have stopped, which can take their grace period: ctl volume rm "+name)
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
-func (s *Server) markVolumeRemoving(ctx context.Context, msg request, name string) error {
+func (s *Server) markVolumeRemoving(ctx context.Context, msg request.Message, name string) error {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOf(snap.VolumeByName(name).GetId()), nil }
 	_, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Volume(x)
@@ -331,10 +343,7 @@ func releaseVolume(tx *store.Tx, name string) error {
 
 // volumeNode returns the name of the node that has the data of a pinned volume.
 func volumeNode(snap *store.Snapshot, v *modelv1.Volume) string {
-	if n := snap.Node(idOf(v.GetNode())); n != nil {
-		return nodeName(n)
-	}
-	return idOf(v.GetNode()).Short()
+	return display.NodeNameOf(snap, idOf(v.GetNode()))
 }
 
 // volumesOn returns the names of the pinned volumes whose data is on a node.
@@ -393,23 +402,4 @@ func runsWith(snap *store.Snapshot, svc *modelv1.Service, volume id.ID) bool {
 		}
 	}
 	return false
-}
-
-// pendingReason returns why a task has no node. If a node with its pinned volume is down, it adds for how
-// long: the state does not contain the duration, because it changes all the time.
-func pendingReason(snap *store.Snapshot, t *store.Task) string {
-	if !strings.HasSuffix(t.Reason, " is down") || t.Desired > taskstate.Running {
-		return t.Reason
-	}
-	for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
-		v := reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot)
-		if v == nil || !strings.Contains(t.Reason, "volume "+v.GetName()+" is on ") {
-			continue
-		}
-		status := snap.Node(idOf(v.GetNode())).GetStatus()
-		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN && status.GetLostSince() != 0 {
-			return t.Reason + " for " + strings.ToLower(units.HumanDuration(time.Duration(max(0, now(snap)-status.GetLostSince()))))
-		}
-	}
-	return t.Reason
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -33,7 +35,7 @@ func (pins newPins) addUser(v *controlv1.ServiceView) (names []string) {
 // addLastNodes sets the last nodes of some pins. Of several users of a volume, one whose node is away counts.
 func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
 	for _, name := range names {
-		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !isReady(snap.Node(node))) {
+		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !lookup.IsReady(snap.Node(node))) {
 			p.lastNode = node
 			pins[name] = p
 		}
@@ -64,7 +66,7 @@ func absentHosts(snap *store.Snapshot, isAbsent func(*modelv1.Node) bool, state 
 	for _, old := range nodes {
 		if isAbsent(old) && old.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING &&
 			!slices.ContainsFunc(nodes, func(n *modelv1.Node) bool { return isSameHost(n, old) }) {
-			texts = append(texts, "node "+nodeName(old)+" "+state)
+			texts = append(texts, "node "+display.NodeName(old)+" "+state)
 		}
 	}
 	return texts

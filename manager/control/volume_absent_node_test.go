@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -51,7 +52,7 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 			}
 		},
 		"the pin is not created elsewhere": func(w searchWorld) {
-			if err := w.createPin(self); !errdefs.IsAlreadyExists(err) {
+			if err := w.createPin(lookup.Self); !errdefs.IsAlreadyExists(err) {
 				w.Errorf("volume create: got %v, want a refusal", err)
 			}
 		},
@@ -99,7 +100,7 @@ func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) 
 				req.Template.Placement.Constraints = []string{"node.hostname!=dev01"}
 			})
 		},
-		"volume create": func(w searchWorld) error { return w.createPin(self) },
+		"volume create": func(w searchWorld) error { return w.createPin(lookup.Self) },
 		"another service": func(w searchWorld) error {
 			_, err := w.CreateService(w.Ctx(), pinnedService("backup", "data"))
 			return err

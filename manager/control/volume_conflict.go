@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -29,7 +30,7 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 		return nil
 	}
 	for _, v := range serviceVolumes(snap, svc) {
-		if c := constraintAgainst(snap, svc, svc.GetTarget(), v); c != "" && len(warnings) < maxNamedUsers {
+		if c := constraintAgainst(snap, svc, svc.GetTarget(), v); c != "" && len(warnings) < maxListed {
 			warnings = append(warnings, fmt.Sprintf("service %s: volume %s is pinned to node %s, which does not satisfy the constraint %s, so no task can run with the volume; "+
 				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(name, c), moveHint(snap, svc, v)))
 		}
@@ -137,4 +138,4 @@ func faultHint(snap *store.Snapshot, v *controlv1.VolumeView) string {
 }
 
 // missingOn returns the fault of a pinned volume that is not in the answer of its node.
-func missingOn(n *modelv1.Node) string { return "its data is missing on node " + nodeName(n) }
+func missingOn(n *modelv1.Node) string { return "its data is missing on node " + display.NodeName(n) }

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -85,7 +86,7 @@ type ownVolume struct {
 // leaving describes a volume that is left.
 func (o ownVolume) leaving(snap *store.Snapshot) string {
 	return fmt.Sprintf("its next task leaves the data of volume %s on %s, and gets the volume that is pinned to %s",
-		o.pinned.GetName(), nodeName(snap.Node(o.tasks[0].Node)), volumeNode(snap, o.pinned))
+		o.pinned.GetName(), display.NodeName(snap.Node(o.tasks[0].Node)), volumeNode(snap, o.pinned))
 }
 
 // ownVolumes returns the volumes that tasks of a service use in place of pinned ones. It ignores tasks that have ended.
@@ -125,7 +126,7 @@ func ownVolumeWarnings(snap *store.Snapshot, name string) (warnings []string) {
 				warnings = append(warnings, fmt.Sprintf("service %s still runs: %s; see: ctl explain %[1]s", service, o.leaving(snap)))
 			default:
 				warnings = append(warnings, fmt.Sprintf("service %s keeps its own volume %s on node %s, and does not use the pinned one; see: ctl explain %s",
-					service, name, nodeName(snap.Node(o.tasks[0].Node)), service))
+					service, name, display.NodeName(snap.Node(o.tasks[0].Node)), service))
 			}
 		}
 	}
@@ -141,7 +142,7 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 		for _, o := range ownVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
 			if o.left && o.pinned == v {
 				warnings = append(warnings, fmt.Sprintf("service %s runs with the volume %s on node %s; keep that data with: ctl volume create --opt pin=true --node %[3]s %[2]s",
-					svc.GetSpec().GetName(), v.GetName(), nodeName(snap.Node(o.tasks[0].Node))))
+					svc.GetSpec().GetName(), v.GetName(), display.NodeName(snap.Node(o.tasks[0].Node))))
 			}
 		}
 	}
@@ -160,7 +161,7 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("volume %s: without the option pin, %s will not pin the next volume, and a later task can start on a node without its data; "+
-		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, serviceNames(services), name)}
+		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
 }
 
 // ownVolumes adds the volumes that tasks of a service use in place of pinned ones.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -89,7 +90,7 @@ func (w pinWorld) wantPlaces(want string) {
 		case t.Node.IsZero():
 			got = append(got, "pending")
 		default:
-			got = append(got, nodeName(w.snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes)))
+			got = append(got, display.NodeName(w.snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes)))
 		}
 	}
 	if strings.Join(got, " ") != want {

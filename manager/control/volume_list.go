@@ -10,6 +10,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -30,7 +32,7 @@ const (
 // ListVolumes returns the volumes of the nodes, which the manager asks.
 func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequest) (*controlv1.ListVolumesResponse, error) {
 	f := msg.GetFilter()
-	if err := checkFilterFields("volumes", f, "names", "labels", "nodes"); err != nil {
+	if err := lookup.CheckFilter("volumes", f, "names", "labels", "nodes"); err != nil {
 		return nil, err
 	}
 	snap, resp := s.snapshot(), &controlv1.ListVolumesResponse{}
@@ -39,7 +41,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 	}
 	var wanted []id.ID
 	for _, ref := range f.GetNodes() {
-		n, err := s.liveNode(ctx, snap, ref)
+		n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, ref)
 		if err != nil {
 			return nil, err
 		}
@@ -61,7 +63,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 		views = append(views, volumesOfRemovedNodes(snap)...)
 	}
 	for _, v := range views {
-		if namePasses(f.GetNames(), v.GetVolume().GetName()) && labelsPass(v.GetVolume().GetLabels(), f.GetLabels()) {
+		if lookup.NamePasses(f.GetNames(), v.GetVolume().GetName()) && lookup.LabelsPass(v.GetVolume().GetLabels(), f.GetLabels()) {
 			resp.Volumes = append(resp.Volumes, v)
 		}
 	}
@@ -100,7 +102,7 @@ func (s *Server) volumesOf(ctx context.Context, snap *store.Snapshot, nodes []*m
 }
 
 func hasLeft(n *modelv1.Node) bool {
-	return isDown(n) && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_LEAVING
+	return lookup.IsDown(n) && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_LEAVING
 }
 
 // nodeVolumes returns the volumes in a node's answer, and its pinned volumes that are not there. names are
@@ -158,7 +160,7 @@ func volumesOfRemovedNodes(snap *store.Snapshot) (views []*controlv1.VolumeView)
 
 // volumeView returns a volume that a node has, with its users.
 func volumeView(snap *store.Snapshot, n *modelv1.Node, v *modelv1.NodeVolume) *controlv1.VolumeView {
-	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: nodeName(n)}
+	view := &controlv1.VolumeView{Volume: v, Node: n.GetId(), NodeName: display.NodeName(n)}
 	view.Services = volumeUsers(snap, n.GetId(), v)
 	pinned := snap.VolumeByName(v.GetName())
 	view.Pinned = pinned != nil && bytes.Equal(pinned.GetId(), v.GetId()) && bytes.Equal(pinned.GetNode(), n.GetId())
@@ -200,7 +202,7 @@ func mayMount(snap *store.Snapshot, service id.ID, name string) bool {
 
 // sanitizeVolume makes the texts in a node's answer printable, because it can be compromised.
 func sanitizeVolume(v *modelv1.NodeVolume) *modelv1.NodeVolume {
-	line := func(text string) string { return rpc.OneLine(text, maxFaultText) }
+	line := func(text string) string { return rpc.OneLine(text, display.MaxText) }
 	lines := func(m map[string]string) map[string]string {
 		out := make(map[string]string, len(m))
 		for key, value := range m {

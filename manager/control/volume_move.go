@@ -15,6 +15,9 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -49,15 +52,15 @@ func (s *Server) MoveVolume(ctx context.Context, msg *controlv1.MoveVolumeReques
 	if err := s.checkVolumes(snap); err != nil {
 		return nil, err
 	}
-	req, err := identify(ctx, msg)
+	answered, err := request.IsAnswered(ctx, snap, msg)
 	if err != nil {
 		return nil, err
 	}
 	m := volumeMove{Server: s, msg: msg}
-	if snap.Answered(req.GetCaller(), req.GetId()) != nil { // the answer was lost, for example with the leader
+	if answered { // the answer was lost, for example with the leader
 		return &controlv1.MoveVolumeResponse{Done: true, Warnings: m.removeOld(ctx)}, nil
 	}
-	if m.to, err = s.liveNode(ctx, snap, msg.GetNode()); err != nil {
+	if m.to, err = lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode()); err != nil {
 		return nil, err
 	}
 	if err := s.markOlderData(ctx, snap, snap.VolumeByName(msg.GetRef())); err != nil {
@@ -156,7 +159,7 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 	case store.IsMoving(v, snap.Now()) && !m.owns(v):
 		return refuseMoving(snap, v)
 	case bytes.Equal(v.GetNode(), m.to.GetId()):
-		return refuse("", "volume %s is already on node %s", name, nodeName(m.to))
+		return refuse("", "volume %s is already on node %s", name, display.NodeName(m.to))
 	case snap.Node(idOf(v.GetNode())) == nil:
 		return refuse("to give up its data, use: ctl volume unpin "+name, "volume %s cannot be moved: its node was removed from the swarm", name)
 	}
@@ -164,8 +167,8 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 		return err
 	}
 	for _, n := range []*modelv1.Node{snap.Node(idOf(v.GetNode())), m.to} {
-		if isDown(n) && !m.owns(v) { // after the beginning of a move, the managers must assume that there are two copies
-			return refuse(cmp.Or(rejoinedHint(snap, v), "try again when the node is back"), "volume %s cannot be moved: node %s is down", name, nodeName(n))
+		if lookup.IsDown(n) && !m.owns(v) { // after the beginning of a move, the managers must assume that there are two copies
+			return refuse(cmp.Or(rejoinedHint(snap, v), "try again when the node is back"), "volume %s cannot be moved: node %s is down", name, display.NodeName(n))
 		}
 	}
 	return checkEarlierUsers(snap, v)
@@ -186,8 +189,8 @@ func checkUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 	switch n := snap.Node(idOf(v.GetNode())); {
 	case stopping == nil:
 		return nil
-	case isDown(n):
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: its node %s is down", v.GetName(), nodeName(n)),
+	case lookup.IsDown(n):
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: its node %s is down", v.GetName(), display.NodeName(n)),
 			cmp.Or(rejoinedHint(snap, v), "try again when the node is back"))
 	}
 	return awaitTask(snap, stopping)
@@ -220,7 +223,7 @@ func awaitTask(snap *store.Snapshot, t *store.Task) error {
 func refuseMoving(snap *store.Snapshot, v *modelv1.Volume) error {
 	to := idOf(v.GetMove().GetTo()).Short()
 	if n := snap.Node(idOf(v.GetMove().GetTo())); n != nil {
-		to = nodeName(n)
+		to = display.NodeName(n)
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is being moved to node %s", v.GetName(), to),
 		fmt.Sprintf("wait for the other command; if it was interrupted, its move ends after %v", moveTime))
@@ -292,7 +295,7 @@ func (m *volumeMove) original(ctx context.Context) (v *modelv1.NodeVolume, ended
 	case err != nil:
 		return nil, nil, err
 	case v == nil:
-		return nil, nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: its data is missing on node %s", name, nodeName(m.from))
+		return nil, nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be moved: its data is missing on node %s", name, display.NodeName(m.from))
 	}
 	snap := m.snapshot()
 	for _, x := range v.GetTasks() {
@@ -333,10 +336,10 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 	}
 	remedy := "mend the cause"
 	if name := m.volume.GetName(); m.to.GetDescription().GetVolumes()[name] != nil {
-		remedy = fmt.Sprintf(`compare the copy on node %s, which can be the newer one; if it is old, delete it with "ctl volume rm %[1]s/%s"`, nodeName(m.to), name)
+		remedy = fmt.Sprintf(`compare the copy on node %s, which can be the newer one; if it is old, delete it with "ctl volume rm %[1]s/%s"`, display.NodeName(m.to), name)
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "move volume %s from node %s to node %s: %v", m.volume.GetName(), nodeName(m.from), nodeName(m.to), err),
-		fmt.Sprintf("the volume is unchanged on node %s; %s, then repeat the command", nodeName(m.from), remedy))
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "move volume %s from node %s to node %s: %v", m.volume.GetName(), display.NodeName(m.from), display.NodeName(m.to), err),
+		fmt.Sprintf("the volume is unchanged on node %s; %s, then repeat the command", display.NodeName(m.from), remedy))
 }
 
 // finish pins the volume to the new node and deletes the original.
@@ -345,8 +348,8 @@ func (m *volumeMove) finish(ctx context.Context) (warnings []string, err error) 
 	_, err = m.change(ctx, m.msg, find, func(tx *store.Tx, x id.ID) error {
 		v := proto.CloneOf(tx.Volume(x))
 		if !m.isCurrent(v) || !store.IsMoving(v, tx.Now()) || len(v.GetAlsoOn()) > 0 {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the move of volume %s was interrupted: its data is still on node %s", m.volume.GetName(), nodeName(m.from)),
-				fmt.Sprintf("delete the incomplete move with: ctl volume rm %s/%s", nodeName(m.to), m.volume.GetName()))
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the move of volume %s was interrupted: its data is still on node %s", m.volume.GetName(), display.NodeName(m.from)),
+				fmt.Sprintf("delete the incomplete move with: ctl volume rm %s/%s", display.NodeName(m.to), m.volume.GetName()))
 		}
 		v.Node, v.Move = m.to.GetId(), nil
 		return tx.PutVolume(v)
@@ -366,11 +369,11 @@ func (m *volumeMove) removeOld(ctx context.Context) (warnings []string) {
 		if v == nil || len(v.GetAlsoOn()) > 0 || bytes.Equal(n.GetId(), v.GetNode()) || !bytes.Equal(n.GetDescription().GetVolumes()[name], v.GetId()) {
 			continue
 		}
-		if live, _ := m.liveNode(ctx, snap, nodeName(n)); live != nil && live != n { // a former record of that host, whose name now means the live one
+		if live, _ := lookup.LiveNode(ctx, snap, m.cfg.Self, display.NodeName(n)); live != nil && live != n { // a former record of that host, whose name now means the live one
 			continue
 		}
 		if err := m.removeCopy(ctx, n, v); err != nil {
-			warnings = append(warnings, fmt.Sprintf("volume %s: node %s still has the old data (%v); delete it with: ctl volume rm %s/%s", name, nodeName(n), err, nodeName(n), name))
+			warnings = append(warnings, fmt.Sprintf("volume %s: node %s still has the old data (%v); delete it with: ctl volume rm %s/%s", name, display.NodeName(n), err, display.NodeName(n), name))
 		}
 	}
 	return warnings

@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,7 +27,7 @@ func succeeds(n, old *modelv1.Node, name string, data []byte) bool {
 // isSameHost reports whether n is the host of old as a new node.
 func isSameHost(n, old *modelv1.Node) bool {
 	host := n.GetDescription().GetHostname()
-	return isReady(n) && isDown(old) && host != "" && host == old.GetDescription().GetHostname()
+	return lookup.IsReady(n) && lookup.IsDown(old) && host != "" && host == old.GetDescription().GetHostname()
 }
 
 // succeedsNodeOf reports whether n is the host with the data of v as a new node. Before the first task of a pin, no id is
@@ -99,8 +101,8 @@ func hasOtherCopy(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool
 
 // repinCommand returns the command that pins v to n.
 func repinCommand(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) string {
-	ref := nodeName(n)
-	if len(slices.DeleteFunc(matchNodes(snap, ref).byName, isDown)) > 1 {
+	ref := display.NodeName(n)
+	if len(lookup.LiveNodesNamed(snap, ref)) > 1 {
 		ref = idOf(n.GetId()).Short()
 	}
 	return fmt.Sprintf("ctl volume create --opt pin=true --node %s %s", ref, v.GetName())

@@ -13,6 +13,8 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -38,7 +40,7 @@ func (s *Server) EndVolumeRemovals(ctx context.Context) error {
 	snap := s.snapshot()
 	var due []*modelv1.Volume
 	for v := range snap.Volumes() {
-		if v.GetRemoving() && isReady(snap.Node(idOf(v.GetNode()))) && now(snap)-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
+		if v.GetRemoving() && lookup.IsReady(snap.Node(idOf(v.GetNode()))) && now(snap)-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
 			due = append(due, v)
 		}
 	}
@@ -104,7 +106,7 @@ func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
 	if len(services) == 0 {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, serviceNames(services), v.GetNodeName()),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, display.ServiceNames(services), v.GetNodeName()),
 		"repeat the command when its task runs on another node, or when the service is removed; see: ctl service ps "+services[0])
 }
 

@@ -17,6 +17,8 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -51,7 +53,7 @@ type newPin struct {
 
 // changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
 // volumes of the service to the nodes that have their data. The warnings are about these volumes.
-func (s *Server) changeService(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
+func (s *Server) changeService(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
 	revised := false
 	a, aboutData, err := s.changeAndPin(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		err := fn(tx, x)
@@ -59,14 +61,14 @@ func (s *Server) changeService(ctx context.Context, msg request, prepare func(*s
 		return err
 	})
 	snap := s.snapshot() // it shows which of the new pins have data, which decides the hints
-	if svc := snap.Service(a.object); err == nil && revised && svc != nil {
+	if svc := snap.Service(a.Object); err == nil && revised && svc != nil {
 		aboutData = append(pinWarnings(snap, svc), aboutData...)
 	}
 	return a, aboutData, err
 }
 
 // changeAndPin makes the change of changeService. The warnings are those of the search for data.
-func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (answer, []string, error) {
+func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
 	var service id.ID
 	var pins, located newPins
 	a, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
@@ -84,7 +86,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*st
 	}
 	found, warnings, err := s.searchData(ctx, s.snapshot(), pins)
 	if err != nil {
-		return answer{}, nil, err
+		return request.Answer{}, nil, err
 	}
 	var pinned []*modelv1.Volume
 	a, err = s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return service, nil }, func(tx *store.Tx, x id.ID) (err error) {
@@ -96,7 +98,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request, prepare func(*st
 		}
 		return fn(tx, x)
 	})
-	if err != nil || a.repeated {
+	if err != nil || a.Repeated {
 		return a, nil, err
 	}
 	return a, append(warnings, s.markPinned(ctx, pinned)...), nil
@@ -298,22 +300,14 @@ func silentWarnings(names, silent []string) []string {
 
 // firstOf returns as many texts as a message has room for, and then the number of the others.
 func firstOf(texts []string) []string {
-	if len(texts) <= maxNamedUsers {
+	if len(texts) <= maxListed {
 		return texts
 	}
-	return append(slices.Clone(texts[:maxNamedUsers]), fmt.Sprintf("and %d more", len(texts)-maxNamedUsers))
+	return append(slices.Clone(texts[:maxListed]), fmt.Sprintf("and %d more", len(texts)-maxListed))
 }
 
 func refuseSeveralCopies(name string, copies []*controlv1.VolumeView) error {
-	var nodes []string
-	byID := hasDuplicates(copies, (*controlv1.VolumeView).GetNodeName)
-	for _, v := range copies {
-		node := v.GetNodeName()
-		if byID {
-			node = idOf(v.GetNode()).String()
-		}
-		nodes = append(nodes, node)
-	}
+	nodes := nodeRefs(copies)
 	slices.Sort(nodes)
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be pinned: %d nodes have data with this name: %s", name, len(nodes), strings.Join(firstOf(nodes), ", ")),
 		"choose the node with: ctl volume create --opt pin=true --node NODE "+name)
@@ -381,7 +375,7 @@ func (s *Server) markData(ctx context.Context, v *modelv1.Volume) error {
 
 // markOlderData is markData if the node of v has data that is older than the pin, and has no id yet. v can be nil.
 func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *modelv1.Volume) error {
-	if v == nil || v.GetUsed() || v.GetRemoving() || !isReady(snap.Node(idOf(v.GetNode()))) {
+	if v == nil || v.GetUsed() || v.GetRemoving() || !lookup.IsReady(snap.Node(idOf(v.GetNode()))) {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, volumeTimeout)
@@ -397,12 +391,13 @@ func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *mod
 // nodeForVolume returns the node on which msg creates the volume of a mount. Clients send "self" if the user names no node.
 // A new pin then goes to the node that has the data.
 func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *controlv1.CreateVolumeRequest, m *modelv1.Mount) (*modelv1.Node, []string, error) {
-	n, err := s.liveNode(ctx, snap, msg.GetNode())
-	if err != nil || msg.GetNode() != self || msg.GetName() == "" || !exec.IsPinned(m) {
+	n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode())
+	if err != nil || msg.GetNode() != lookup.Self || msg.GetName() == "" || !exec.IsPinned(m) {
 		return n, nil, err
 	}
 	if v := snap.VolumeByName(msg.GetName()); v != nil {
-		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && snap.Answered(callerName(ctx), msg.GetRequestId()) != nil {
+		answered, _ := request.IsAnswered(ctx, snap, msg) // pinVolume refuses an invalid request
+		if chosen := snap.Node(idOf(v.GetNode())); chosen != nil && answered {
 			n = chosen // by an earlier attempt of this request
 		}
 		return n, nil, nil

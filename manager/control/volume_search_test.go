@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -120,7 +121,7 @@ func TestANewPinGoesToTheOnlyNodeWithData(t *testing.T) {
 		"one is down":   {data: swarmtest.NodeVolumes{2: data}, down: 3, node: "dev02", warning: "may have data of volume data, which is pinned without that data: node dev03 is down"},
 		"two nodes":     {data: swarmtest.NodeVolumes{1: data, 3: data}, refusal: "2 nodes have data with this name: dev01, dev03"},
 	} {
-		service, volume := pinnedService("db", "data"), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: self, Options: map[string]string{"pin": "true"}}
+		service, volume := pinnedService("db", "data"), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "data", Node: lookup.Self, Options: map[string]string{"pin": "true"}}
 		for kind, send := range map[string]func(searchWorld) (interface{ GetWarnings() []string }, error){
 			"service": func(w searchWorld) (interface{ GetWarnings() []string }, error) {
 				return w.CreateService(w.Ctx(), service)

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -272,7 +273,7 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 		if err := choose(tt.node); err != nil {
 			t.Errorf("choose %s: %v", tt.node, err)
 		}
-		if v := w.snapshot().VolumeByName("db"); idOf(v.GetId()) != num(tt.want) || nodeName(w.snapshot().Node(idOf(v.GetNode()))) != tt.node || v.GetFound() || len(v.GetAlsoOn()) > 0 {
+		if v := w.snapshot().VolumeByName("db"); idOf(v.GetId()) != num(tt.want) || display.NodeName(w.snapshot().Node(idOf(v.GetNode()))) != tt.node || v.GetFound() || len(v.GetAlsoOn()) > 0 {
 			t.Errorf("after the choice of %s: volume %v, want %s", tt.node, v, num(tt.want))
 		}
 	}

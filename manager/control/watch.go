@@ -9,6 +9,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/parts"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -18,7 +20,7 @@ import (
 // one index. Changes during a send are in the next message. The stream ends if this
 // manager loses contact with the quorum, so that the caller tries another manager.
 func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.ServerStreamingServer[controlv1.WatchServiceResponse]) error {
-	v, err := service(s.snapshot(), msg.GetRef())
+	v, err := lookup.Service(s.snapshot(), msg.GetRef())
 	if err != nil {
 		return err
 	}
@@ -99,7 +101,7 @@ func fullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResp
 	}
 	resp.Service, resp.Complete = serviceView(snap, v, countLostTasks(snap)[service]), true
 	for t := range snap.TasksByService(service) {
-		resp.Tasks = append(resp.Tasks, taskView(snap, t))
+		resp.Tasks = append(resp.Tasks, display.Task(snap, t))
 	}
 	return resp
 }
@@ -137,7 +139,7 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 	}
 	for x := range tasks {
 		if t := snap.Task(x); t != nil {
-			resp.Tasks = append(resp.Tasks, taskView(snap, t))
+			resp.Tasks = append(resp.Tasks, display.Task(snap, t))
 		} else {
 			resp.Gone = append(resp.Gone, x.Bytes())
 		}

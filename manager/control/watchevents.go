@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -64,7 +65,7 @@ func checkEvents(msg *controlv1.WatchEventsRequest) error {
 	f := msg.GetFilter()
 	var fs validationErrors
 	values := len(f.GetTypes()) + len(f.GetActions()) + len(f.GetNodes()) + len(f.GetServices()) + len(f.GetLabels())
-	fs.check(values <= maxFilter, "filter: %d values, at most %d", values, maxFilter)
+	fs.check(values <= lookup.MaxValues, "filter: %d values, at most %d", values, lookup.MaxValues)
 	fs.check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
 	fs.check(msg.After == nil || msg.GetSince() == 0, "since: an index and a time exclude each other")
 	for _, a := range f.GetActions() {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -25,7 +27,7 @@ func (s *Server) changeWitness(tx *store.Tx, n *modelv1.Node, msg *controlv1.Upd
 	}
 	if old := otherWitness(tx.Snapshot, n); old != nil {
 		if !msg.GetReplaceWitness() {
-			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s is the witness already; one is enough", nodeName(old)),
+			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s is the witness already; one is enough", display.NodeName(old)),
 				fmt.Sprintf("replace it with: ctl node promote --witness %s --replace", msg.GetRef()))
 		}
 		old = proto.CloneOf(old)
@@ -57,7 +59,7 @@ func otherWitness(snap *store.Snapshot, n *modelv1.Node) *modelv1.Node {
 // checkNewWitness returns an error if a node cannot be the witness.
 func checkNewWitness(snap *store.Snapshot, n *modelv1.Node, ref string) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return refuseLevel("a witness needs", featurelevel.Second, has)
+		return request.RefuseLevel("a witness needs", featurelevel.Second, has)
 	}
 	member := snap.MemberByNode(idOf(n.GetId()))
 	if n.GetRole() == manager || n.GetSpec().GetRole() == manager || member != nil && !store.IsWitness(member) {
@@ -71,7 +73,7 @@ func checkNewWitness(snap *store.Snapshot, n *modelv1.Node, ref string) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s cannot be the witness: it runs version %s, which does not support it", ref, n.GetDescription().GetVersion()),
 			"install the version of the managers on it")
 	}
-	if membership(n) == membershipPending {
+	if display.Membership(n) == membershipPending {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s waits for approval", ref), "ctl node accept "+ref)
 	}
 	return checkPromotion(snap.Cluster(), idOf(n.GetId()), ref)
@@ -112,7 +114,7 @@ func evenManagers(snap *store.Snapshot, n *modelv1.Node, managers int) string {
 func possibleWitness(snap *store.Snapshot, except id.ID) string {
 	for o := range snap.Nodes() {
 		if idOf(o.GetId()) != except && o.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && checkNewWitness(snap, o, "") == nil {
-			return nodeName(o)
+			return display.NodeName(o)
 		}
 	}
 	return ""

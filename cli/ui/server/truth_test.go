@@ -39,7 +39,7 @@ func (s *site) state() *state.Swarm {
 	return swarm
 }
 
-// The host has rebooted and containerd does not start. See rebootOf and taskView in manager/control.
+// The host has rebooted and containerd does not start. See LastReboot and Task in manager/control/display.
 func TestATaskThatARebootHasEndedDoesNotRun(t *testing.T) {
 	serve(t, small(func(s *uitest.Swarm) {
 		status := s.Node("w01").Node.Status

@@ -63,6 +63,15 @@ func (w *World) Init(managers byte, roots [][]byte, fips bool) {
 	}
 }
 
+// PutService stores the service of a request without the API, and so without its checks and defaults.
+func (w *World) PutService(req *controlv1.CreateServiceRequest) id.ID {
+	w.Helper()
+	x := id.New()
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: x.Bytes(), Number: 1, Template: req.GetTemplate()}}},
+		&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: x.Bytes(), Spec: req.GetSpec(), Current: 1, Target: 1, LastRevision: 1}}})
+	return x
+}
+
 // Snapshot returns the current state.
 func (w *World) Snapshot() *store.Snapshot { return w.DB.Snapshot() }
 

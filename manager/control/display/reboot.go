@@ -1,4 +1,4 @@
-package control
+package display
 
 import (
 	"slices"
@@ -13,21 +13,21 @@ import (
 // It needs longer only if the container runtime does not answer.
 const rebootReportTimeout = 10 * time.Minute
 
-// rebootOf returns the time of the last reboot of n in Unix nanoseconds of log time. It
+// LastReboot returns the time of the last reboot of n in Unix nanoseconds of log time. It
 // returns 0 if the agent must already have reported the tasks that the reboot ended.
-func rebootOf(snap *store.Snapshot, n *modelv1.Node) int64 {
+func LastReboot(snap *store.Snapshot, n *modelv1.Node) int64 {
 	s := n.GetStatus()
 	silent := slices.ContainsFunc(s.GetConditions(), func(c *modelv1.NodeCondition) bool {
 		return c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
 	})
-	if !silent && now(snap)-s.GetRebootedAt() > int64(rebootReportTimeout) {
+	if !silent && snap.Now().UnixNano()-s.GetRebootedAt() > int64(rebootReportTimeout) {
 		return 0
 	}
 	return s.GetRebootedAt()
 }
 
-// endedByReboot reports whether the last report that t runs is older than the reboot. The
+// EndedByReboot reports whether the last report that t runs is older than the reboot. The
 // process has then ended, even if the agent has not reported this yet.
-func endedByReboot(t *store.Task, reboot int64) bool {
+func EndedByReboot(t *store.Task, reboot int64) bool {
 	return t.Observed == taskstate.Running && t.ObservedAt < reboot
 }

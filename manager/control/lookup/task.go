@@ -1,8 +1,7 @@
-package control
+package lookup
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,19 +11,19 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// runningTask returns the task to which ref refers, whose container runs: "service.slot",
+// RunningTask returns the task to which ref refers, whose container runs: "service.slot",
 // "service.node" for a global service, either with the id of the task behind it, a service with
 // one such task, or the beginning of a task's id.
-func runningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
+func RunningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 	if ref == "" {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a task must be named")
 	}
-	found := tasksNamed(snap, ref)
-	running := slices.DeleteFunc(slices.Clone(found), func(t *store.Task) bool { return !hasContainer(t) })
+	found := TasksNamed(snap, ref)
+	running := slices.DeleteFunc(slices.Clone(found), func(t *store.Task) bool { return !HasContainer(t) })
 	if slices.ContainsFunc(running, isWanted) { // an update can start the next task of a slot before it stops the former one
 		running = slices.DeleteFunc(running, func(t *store.Task) bool { return !isWanted(t) })
 	}
@@ -36,7 +35,7 @@ func runningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 			chooseTask(snap, running))
 	case len(found) > 0:
 		last := slices.MaxFunc(found, func(a, b *store.Task) int { return cmp.Compare(a.CreatedIndex, b.CreatedIndex) })
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s is not running: its state is %s", shortTaskName(snap, last), taskstate.Name(last.Observed)),
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "task %s is not running: its state is %s", display.TaskName(snap, last), taskstate.Name(last.Observed)),
 			`"ctl service ps `+snap.Service(last.Service).GetSpec().GetName()+`" shows the reason`)
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "task %.100q not found", ref), `"ctl service ps SERVICE" lists the tasks of a service`)
@@ -44,21 +43,25 @@ func runningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 
 // chooseTask returns the hint for several tasks. It has their ids if two of them have the same name.
 func chooseTask(snap *store.Snapshot, tasks []*store.Task) string {
-	if hasDuplicates(tasks, func(t *store.Task) string { return shortTaskName(snap, t) }) {
-		return chooseID(tasks, describeTask(snap))
+	names := make(map[string]bool)
+	for _, t := range tasks {
+		names[display.TaskName(snap, t)] = true
 	}
-	return "name one of them: " + listNames(snap, tasks)
+	if len(names) < len(tasks) {
+		return chooseID(snap, tasks)
+	}
+	return "name one of them: " + display.TaskNames(snap, tasks)
 }
 
-// hasContainer reports whether a container of t can be running.
-func hasContainer(t *store.Task) bool {
+// HasContainer reports whether a container of t can be running.
+func HasContainer(t *store.Task) bool {
 	return !t.Node.IsZero() && (t.Observed == taskstate.Starting || t.Observed == taskstate.Running)
 }
 
 func isWanted(t *store.Task) bool { return t.Desired <= taskstate.Running }
 
-// tasksNamed returns the tasks to which ref can refer. A name takes precedence over an id.
-func tasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
+// TasksNamed returns the tasks to which ref can refer. A name takes precedence over an id.
+func TasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
 	name, place, _ := strings.Cut(ref, ".")
 	if v := snap.ServiceByName(name); v != nil {
 		dot := max(0, strings.LastIndexByte(place, '.')) // the name of a node can contain dots, too
@@ -90,35 +93,5 @@ func isPlace(snap *store.Snapshot, t *store.Task, text string) bool {
 	if t.Slot != 0 {
 		return text == strconv.FormatUint(t.Slot, 10)
 	}
-	return !t.Node.IsZero() && (strings.HasPrefix(t.Node.String(), text) || text == nodeName(snap.Node(t.Node)))
-}
-
-// shortTaskName returns "service.slot", or "service.node" with the name of the node.
-func shortTaskName(snap *store.Snapshot, t *store.Task) string {
-	name := snap.Service(t.Service).GetSpec().GetName()
-	if t.Slot != 0 {
-		return fmt.Sprintf("%s.%d", name, t.Slot)
-	}
-	return name + "." + taskNodeName(snap.Node(t.Node), t.Node)
-}
-
-func taskNodeName(n *modelv1.Node, x id.ID) string {
-	if n == nil {
-		return x.Short()
-	}
-	return nodeName(n)
-}
-
-// maxListedNames limits the tasks that an error lists.
-const maxListedNames = 8
-
-func listNames(snap *store.Snapshot, tasks []*store.Task) string {
-	var names []string
-	for _, t := range tasks[:min(len(tasks), maxListedNames)] {
-		names = append(names, shortTaskName(snap, t))
-	}
-	if len(tasks) > maxListedNames {
-		names = append(names, "…")
-	}
-	return strings.Join(names, ", ")
+	return !t.Node.IsZero() && (strings.HasPrefix(t.Node.String(), text) || text == display.NodeName(snap.Node(t.Node)))
 }

@@ -1,0 +1,113 @@
+package display
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	units "github.com/docker/go-units"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/exclusive"
+	"github.com/skep-project/skep/manager/reconcile"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Task returns a task with the data of other objects that a list shows.
+func Task(snap *store.Snapshot, t *store.Task) *controlv1.TaskView {
+	v := &controlv1.TaskView{
+		Task:        t.Proto(),
+		ServiceName: snap.Service(t.Service).GetSpec().GetName(),
+		Image:       snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetImage(),
+	}
+	if t.Node.IsZero() {
+		v.Task.Reason = pendingReason(snap, t)
+		return v
+	}
+	if n := snap.Node(t.Node); n != nil {
+		v.NodeName = NodeName(n)
+		v.NodeAddress = cmp.Or(n.GetDescription().GetAddress(), rpc.HostOf(n.GetStatus().GetObservedAddress()))
+		v.UnknownSince = taskstate.UnknownSince(t.Observed, n.GetStatus())
+		v.Task.Reason = cmp.Or(heldReason(snap, t), t.Reason)
+		if reboot := LastReboot(snap, n); v.UnknownSince == 0 && EndedByReboot(t, reboot) {
+			v.UnknownSince = reboot
+		}
+	}
+	return v
+}
+
+// pendingReason returns why a task has no node. If a node with its pinned volume is down, it adds for how
+// long: the state does not contain the duration, because it changes all the time.
+func pendingReason(snap *store.Snapshot, t *store.Task) string {
+	if !strings.HasSuffix(t.Reason, " is down") || t.Desired > taskstate.Running {
+		return t.Reason
+	}
+	for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
+		v := reconcile.NamedVolume(snap, snap.Service(t.Service), m, t.Slot)
+		if v == nil || !strings.Contains(t.Reason, "volume "+v.GetName()+" is on ") {
+			continue
+		}
+		status := snap.Node(idOf(v.GetNode())).GetStatus()
+		if status.GetState() == modelv1.NodeState_NODE_STATE_DOWN && status.GetLostSince() != 0 {
+			return t.Reason + " for " + strings.ToLower(units.HumanDuration(time.Duration(max(0, snap.Now().UnixNano()-status.GetLostSince()))))
+		}
+	}
+	return t.Reason
+}
+
+// heldReason returns why the slot of an exclusive task has no successor although its node is down, or "".
+func heldReason(snap *store.Snapshot, t *store.Task) string {
+	n := snap.Node(t.Node)
+	if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN || !snap.MayRun(t) {
+		return ""
+	}
+	return fmt.Sprintf("node %s is down; %s is exclusive: successor %s", NodeName(n), snap.Service(t.Service).GetSpec().GetName(), SuccessorDue(snap, n))
+}
+
+// SuccessorDue returns when the tasks of exclusive services that a lost node had get successors: "in 4 seconds". A
+// leader that has begun since the loss takes longer.
+func SuccessorDue(snap *store.Snapshot, n *modelv1.Node) string {
+	left := time.Unix(0, n.GetStatus().GetLostSince()).Add(exclusive.Wait(snap.Cluster(), n)).Sub(snap.Now())
+	if left < time.Second {
+		return "in a moment"
+	}
+	return "in " + Duration(left)
+}
+
+// NextTaskAt returns the log time for which the slot of t waits before it gets its next task, or 0. It calls preview only
+// for a task that has ended by itself.
+func NextTaskAt(snap *store.Snapshot, t *store.Task, preview func() *reconcile.Preview) int64 {
+	if n := snap.Node(t.Node); !t.Terminal() && n.GetStatus().GetLostSince() != 0 && snap.MayRun(t) {
+		return n.GetStatus().GetLostSince() + int64(exclusive.Wait(snap.Cluster(), n))
+	}
+	if !t.Terminal() || t.Desired > taskstate.Running || t.Run != 0 && t.Observed == taskstate.Complete || !reconcile.IsNewest(snap, t) {
+		return 0
+	}
+	if at, again := preview().Restart(t); again && at.After(snap.Now()) {
+		return at.UnixNano()
+	}
+	return 0
+}
+
+// TaskSpec returns the values that the agent of a task has for placeholders.
+func TaskSpec(snap *store.Snapshot, t *store.Task) exec.Spec {
+	spec, host := snap.Service(t.Service).GetSpec(), snap.Node(t.Node).GetDescription()
+	return exec.Spec{
+		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: snap.Revision(t.Service, t.Revision).GetTemplate(),
+		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(),
+		NodeHostname: host.GetHostname(), NodeOS: host.GetOs(), NodeArchitecture: host.GetArchitecture(),
+	}
+}
+
+// LogTimeAhead returns how far log time is ahead of this manager's clock in nanoseconds, or 0 if the difference is small.
+func LogTimeAhead(snap *store.Snapshot) int64 {
+	if ahead := time.Until(snap.Now()); ahead > rpc.ClockTolerance {
+		return int64(ahead)
+	}
+	return 0
+}

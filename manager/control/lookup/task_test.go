@@ -1,0 +1,46 @@
+package lookup
+
+import (
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestRunningTask(t *testing.T) {
+	t.Parallel()
+	w, num, second := swarmtest.New(t), swarmtest.Num, swarmtest.Web()
+	w.Init(3, nil, false)
+	second.Spec.Name = "one"
+	web, one := w.PutService(swarmtest.Web()), w.PutService(second)
+	w.Task(20, web, 1, 1, taskstate.Failed)
+	w.Task(21, web, 1, 2, taskstate.Running)
+	w.Task(22, web, 2, 3, taskstate.Starting)
+	w.Task(23, web, 3, 3, taskstate.Preparing)
+	w.Task(24, one, 0, 2, taskstate.Running) // as of a global service
+	for ref, want := range map[string]byte{
+		"web.1": 21, "web.2": 22, "web.1." + num(21).String(): 21, num(22).String(): 22,
+		"one": 24, "one.dev02": 24, "one.dev02." + num(24).String(): 24, "one." + num(2).String(): 24,
+	} {
+		if got, err := RunningTask(w.Snapshot(), ref); err != nil || got.ID != num(want) {
+			t.Errorf("%s: %v, %v; want task %s", ref, got, err, num(want))
+		}
+	}
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(),
+		Description: &modelv1.NodeDescription{Hostname: "dev02.example.com"}}}})
+	for _, ref := range []string{"one.dev02.example.com", "one.dev02.example.com." + num(24).String()} {
+		if got, err := RunningTask(w.Snapshot(), ref); err != nil || got.ID != num(24) {
+			t.Errorf("%s: %v, %v; want the task on this node", ref, got, err)
+		}
+	}
+	_, err := RunningTask(w.Snapshot(), "web")
+	w.WantRefusal(err, errdefs.IsInvalidArgument, `"web" is ambiguous: 2 tasks are running`, "web.1, web.2")
+	_, err = RunningTask(w.Snapshot(), "web.3")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "task web.3 is not running: its state is preparing", "ctl service ps web")
+	_, err = RunningTask(w.Snapshot(), "web.9\x1b[2J")
+	w.WantRefusal(err, errdefs.IsNotFound, `task "web.9\x1b[2J" not found`, "ctl service ps")
+}
