@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -74,14 +75,14 @@ func (s *Server) awaitAudit(ctx context.Context, w *store.Watch, tick <-chan tim
 
 func checkReadAudit(msg *controlv1.ReadAuditRequest) error {
 	f := msg.GetFilter()
-	var fs validationErrors
-	fs.check(len(f.GetWho())+len(f.GetObjects())+len(f.GetDid())+len(f.GetResults()) <= lookup.MaxValues, "filter: at most %d values", lookup.MaxValues)
-	fs.check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
-	fs.check(msg.GetTail() <= maxTail, "tail %d: at most %d", msg.GetTail(), maxTail)
+	var fs faults.List
+	fs.Check(len(f.GetWho())+len(f.GetObjects())+len(f.GetDid())+len(f.GetResults()) <= lookup.MaxValues, "filter: at most %d values", lookup.MaxValues)
+	fs.Check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
+	fs.Check(msg.GetTail() <= maxTail, "tail %d: at most %d", msg.GetTail(), maxTail)
 	for _, r := range f.GetResults() {
-		fs.check(slices.Contains([]string{audit.Done, audit.Refused, audit.Requested}, r), "result %q: want %s, %s or %s", truncateQuote(r), audit.Done, audit.Refused, audit.Requested)
+		fs.Check(slices.Contains([]string{audit.Done, audit.Refused, audit.Requested}, r), "result %q: want %s, %s or %s", faults.Truncate(r), audit.Done, audit.Refused, audit.Requested)
 	}
-	return fs.invalidArgument("audit")
+	return fs.Err("audit")
 }
 
 // An auditReader sends records to one caller.

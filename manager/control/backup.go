@@ -10,20 +10,21 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// backupSchedule checks the form of a schedule for backups.
-func (f *validationErrors) backupSchedule(s *modelv1.BackupSchedule) {
+// validateBackupSchedule checks the form of a schedule for backups.
+func validateBackupSchedule(f *faults.List, s *modelv1.BackupSchedule) {
 	every := time.Duration(s.GetEvery())
-	f.check(every == 0 || every >= clusterspec.MinBackupInterval && every <= clusterspec.MaxBackupInterval,
+	f.Check(every == 0 || every >= clusterspec.MinBackupInterval && every <= clusterspec.MaxBackupInterval,
 		"backup interval %v: want %v to %v, or 0 for none", every, clusterspec.MinBackupInterval, clusterspec.MaxBackupInterval)
-	f.check(every == 0 || len(s.GetRecipients()) > 0, "backup recipients: want at least one key")
+	f.Check(every == 0 || len(s.GetRecipients()) > 0, "backup recipients: want at least one key")
 	for i, key := range s.GetRecipients() { // the error does not quote it: it can be a private key
-		f.check(strings.HasPrefix(key, "age1") && !strings.ContainsFunc(key, unicode.IsSpace), "backup recipient %d: want one public key of age (age1…)", i+1)
+		f.Check(strings.HasPrefix(key, "age1") && !strings.ContainsFunc(key, unicode.IsSpace), "backup recipient %d: want one public key of age (age1…)", i+1)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -22,7 +24,7 @@ import (
 // CheckService returns copies of spec and template with the defaults that the managers fill in, or
 // one error with all faults. old is the present spec of the service, nil for a new service.
 func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
-	spec, tpl, err := complete(spec, tpl)
+	spec, tpl, err := template.Complete(spec, tpl)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -41,26 +43,26 @@ func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*m
 // CheckPorts returns one error with all faults of the published ports of a service that do not depend on the
 // swarm. The template has all its networks. PortUse finds the ports that the swarm itself uses.
 func CheckPorts(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
-	var f validationErrors
-	f.publishedPorts(spec, tpl, func(*modelv1.PublishedPort) string { return "" })
+	var f faults.List
+	validatePublishedPorts(&f, spec, tpl, func(*modelv1.PublishedPort) string { return "" })
 	fault := hostNetworkFault(spec, tpl)
-	f.check(fault == "", "%s", fault)
+	f.Check(fault == "", "%s", fault)
 	fault = portBackendsFault(spec, fixedTasks(spec))
-	f.check(fault == "", "%s; for more, %s", fault, manyPortsHint)
-	return f.invalidArgument("service " + spec.GetName())
+	f.Check(fault == "", "%s; for more, %s", fault, manyPortsHint)
+	return f.Err("service " + spec.GetName())
 }
 
 // CheckServiceNetworks returns one error with all faults of the networks of a service, which refs name.
 func CheckServiceNetworks(service string, refs []*controlv1.NetworkRef) error {
-	var f validationErrors
-	f.networkCount(len(refs))
+	var f faults.List
+	validateNetworkCount(&f, len(refs))
 	for i, r := range refs {
-		f.check(!slices.ContainsFunc(refs[:i], func(o *controlv1.NetworkRef) bool { return o.GetRef() == r.GetRef() }), "network %s: it is listed twice", r.GetRef())
+		f.Check(!slices.ContainsFunc(refs[:i], func(o *controlv1.NetworkRef) bool { return o.GetRef() == r.GetRef() }), "network %s: it is listed twice", r.GetRef())
 		if !isHostNetwork(r) {
-			f.aliases(r.GetRef(), slices.Compact(slices.Sorted(slices.Values(r.GetAliases()))))
+			validateAliases(&f, r.GetRef(), slices.Compact(slices.Sorted(slices.Values(r.GetAliases()))))
 		}
 	}
-	return f.invalidArgument("service " + service)
+	return f.Err("service " + service)
 }
 
 // CheckServiceFiles returns one error with all faults of the references of a template to secrets and configs, by name.

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/keys/rootca"
@@ -121,9 +122,9 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 // longer than the configured lifetime.
 func (s *Server) checkExternal(ctx context.Context, snap *store.Snapshot, msg *controlv1.UpdateClusterRequest) error {
 	cas := msg.GetExternal()
-	var f validationErrors
-	f.external(cas)
-	if err := f.invalidArgument("swarm"); err != nil {
+	var f faults.List
+	validateExternalCAs(&f, cas)
+	if err := f.Err("swarm"); err != nil {
 		return err
 	}
 	c, err := cluster(snap)
@@ -152,31 +153,31 @@ func outOfSequence(thing string, have, from uint64) error {
 
 // CheckSettings returns an error that names all invalid settings of a swarm.
 func CheckSettings(spec *modelv1.ClusterSpec) error {
-	var f validationErrors
-	f.check(spec != nil, "spec: missing")
+	var f faults.List
+	f.Check(spec != nil, "spec: missing")
 	heartbeat, lease := clusterspec.Heartbeat(spec), clusterspec.Lease(spec)
-	f.check(heartbeat >= clusterspec.MinHeartbeat, "heartbeat %v: at least %v", heartbeat, clusterspec.MinHeartbeat)
-	f.check(lease/clusterspec.MinLease >= heartbeat, "lease %v: at least %d heartbeats of %v", lease, clusterspec.MinLease, heartbeat) // a product could overflow
+	f.Check(heartbeat >= clusterspec.MinHeartbeat, "heartbeat %v: at least %v", heartbeat, clusterspec.MinHeartbeat)
+	f.Check(lease/clusterspec.MinLease >= heartbeat, "lease %v: at least %d heartbeats of %v", lease, clusterspec.MinLease, heartbeat) // a product could overflow
 	for what, d := range map[string]int64{"certificate expiry": spec.GetCertExpiry(), "manager certificate expiry": spec.GetManagerCertExpiry()} {
-		f.check(d == 0 || time.Duration(d) >= ca.MinExpiry, "%s %v: at least %v", what, time.Duration(d), ca.MinExpiry)
+		f.Check(d == 0 || time.Duration(d) >= ca.MinExpiry, "%s %v: at least %v", what, time.Duration(d), ca.MinExpiry)
 	}
 	dead := time.Duration(spec.GetDeadManagerRemoval())
-	f.check(dead == 0 || dead >= clusterspec.MinDeadManagerRemoval, "dead manager removal %v: at least %v, or 0 for never", dead, clusterspec.MinDeadManagerRemoval)
+	f.Check(dead == 0 || dead >= clusterspec.MinDeadManagerRemoval, "dead manager removal %v: at least %v, or 0 for never", dead, clusterspec.MinDeadManagerRemoval)
 	rotation := time.Duration(spec.GetTokenRotation())
-	f.check(rotation == 0 || rotation >= clusterspec.MinTokenRotation, "token rotation %v: at least %v, or 0 for never", rotation, clusterspec.MinTokenRotation)
+	f.Check(rotation == 0 || rotation >= clusterspec.MinTokenRotation, "token rotation %v: at least %v, or 0 for never", rotation, clusterspec.MinTokenRotation)
 	_, known := modelv1.ExpiredRenewal_name[int32(spec.GetExpiredRenewal())]
-	f.check(known, "expired renewal: want auto, approve or never")
+	f.Check(known, "expired renewal: want auto, approve or never")
 	_, known = modelv1.WitnessMode_name[int32(spec.GetWitness())]
-	f.check(known, "witness: want manual or auto")
-	f.check(spec.GetExpiredGrace() >= 0, "expired grace %v: want 0 or more", time.Duration(spec.GetExpiredGrace()))
+	f.Check(known, "witness: want manual or auto")
+	f.Check(spec.GetExpiredGrace() >= 0, "expired grace %v: want 0 or more", time.Duration(spec.GetExpiredGrace()))
 	grace := clusterspec.ExclusiveGrace(spec)
-	f.check(grace >= clusterspec.MinExclusiveGrace && grace <= clusterspec.MaxExclusiveGrace,
+	f.Check(grace >= clusterspec.MinExclusiveGrace && grace <= clusterspec.MaxExclusiveGrace,
 		"exclusive grace %v: want %v to %v", grace, clusterspec.MinExclusiveGrace, clusterspec.MaxExclusiveGrace)
-	f.check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
-	f.labels("label", spec.GetLabels())
-	f.networkSettings(spec.GetNetworks())
-	f.backupSchedule(spec.GetBackup())
-	return f.invalidArgument("swarm")
+	f.Check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
+	f.Labels("label", spec.GetLabels())
+	validateNetworkSettings(&f, spec.GetNetworks())
+	validateBackupSchedule(&f, spec.GetBackup())
+	return f.Err("swarm")
 }
 
 // checkNetworkChange returns an error if the network settings of a cluster cannot change to

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/store"
@@ -23,9 +24,9 @@ import (
 // executes it.
 func (s *Server) CondemnNode(ctx context.Context, msg *controlv1.CondemnNodeRequest) (*controlv1.CondemnNodeResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) {
-		var f validationErrors
-		f.rotationEnd(msg.GetDeadline(), msg.GetOnStraggler())
-		if err := f.invalidArgument("node " + msg.GetRef()); err != nil {
+		var f faults.List
+		validateRotationEnd(&f, msg.GetDeadline(), msg.GetOnStraggler())
+		if err := f.Err("node " + msg.GetRef()); err != nil {
 			return id.ID{}, err
 		}
 		return s.compromisedNode(ctx, snap, msg.GetRef())
@@ -176,12 +177,12 @@ func checkRotatorLimits(ctx context.Context, msg *controlv1.RotateRootRequest) e
 	if isAdmin(ctx) {
 		return nil
 	}
-	var f validationErrors
-	f.check(len(msg.GetCertificate()) == 0 && len(msg.GetKey()) == 0, "provide a root CA")
-	f.check(len(msg.GetExternal()) == 0 && len(msg.GetCross()) == 0, "use an external CA")
-	f.check(msg.GetCertExpiry() == 0, "change the lifetime of certificates")
-	f.check(!msg.GetReplace(), "replace the rotation in progress")
-	f.check(msg.GetDeadline() == 0 || time.Duration(msg.GetDeadline()) >= minRotatorDeadline, "set a deadline of less than %v", minRotatorDeadline)
+	var f faults.List
+	f.Check(len(msg.GetCertificate()) == 0 && len(msg.GetKey()) == 0, "provide a root CA")
+	f.Check(len(msg.GetExternal()) == 0 && len(msg.GetCross()) == 0, "use an external CA")
+	f.Check(msg.GetCertExpiry() == 0, "change the lifetime of certificates")
+	f.Check(!msg.GetReplace(), "replace the rotation in progress")
+	f.Check(msg.GetDeadline() == 0 || time.Duration(msg.GetDeadline()) >= minRotatorDeadline, "set a deadline of less than %v", minRotatorDeadline)
 	if len(f) == 0 {
 		return nil
 	}

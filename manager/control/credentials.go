@@ -7,6 +7,8 @@ import (
 	"github.com/distribution/reference"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -32,15 +34,15 @@ func validateCredentials(spec *modelv1.ServiceSpec, auth *modelv1.RegistryAuth, 
 	if auth == nil {
 		return nil
 	}
-	var f validationErrors
-	f.check(auth.GetRegistry() == registry,
-		"registry credentials are for %q, but the image is in %s", truncateQuote(auth.GetRegistry()), registry)
-	f.check(len(auth.GetPassword())+len(auth.GetIdentityToken())+len(auth.GetRegistryToken()) > 0,
-		"registry credentials for %s: neither a password nor a token", truncateQuote(auth.GetRegistry()))
-	f.check(proto.Size(auth) <= maxAuth, "registry credentials for %s: %d bytes, at most %d", truncateQuote(auth.GetRegistry()), proto.Size(auth), maxAuth)
-	f.check(len(auth.GetUsername()) <= 256 && printable(auth.GetUsername()),
-		"registry credentials for %s: the user name is longer than 256 bytes or has characters that cannot be printed", truncateQuote(auth.GetRegistry()))
-	return f.invalidArgument(serviceSubject(spec))
+	var f faults.List
+	f.Check(auth.GetRegistry() == registry,
+		"registry credentials are for %q, but the image is in %s", faults.Truncate(auth.GetRegistry()), registry)
+	f.Check(len(auth.GetPassword())+len(auth.GetIdentityToken())+len(auth.GetRegistryToken()) > 0,
+		"registry credentials for %s: neither a password nor a token", faults.Truncate(auth.GetRegistry()))
+	f.Check(proto.Size(auth) <= maxAuth, "registry credentials for %s: %d bytes, at most %d", faults.Truncate(auth.GetRegistry()), proto.Size(auth), maxAuth)
+	f.Check(len(auth.GetUsername()) <= 256 && printable(auth.GetUsername()),
+		"registry credentials for %s: the user name is longer than 256 bytes or has characters that cannot be printed", faults.Truncate(auth.GetRegistry()))
+	return f.Err(template.Subject(spec))
 }
 
 func printable(text string) bool {

@@ -15,17 +15,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// exclusive validates the settings of an exclusive service.
-func (f *validationErrors) exclusive(s *modelv1.ServiceSpec) {
-	if !s.GetExclusive() {
-		return
-	}
-	const startFirst = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
-	f.check(s.GetReplicated() != nil, "exclusive: want mode replicated")
-	f.check(s.GetUpdate().GetOrder() != startFirst && s.GetRollback().GetOrder() != startFirst,
-		"order start-first: a new task of an exclusive service starts after the old one has ended; want stop-first")
-}
-
 // checkExclusiveLevel returns an error if spec describes an exclusive service and some managers or nodes may not know
 // these. The templates of the service need the same feature level, because they contain defaults. So
 // older nodes get none of its tasks.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
@@ -53,12 +54,12 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 }
 
 func checkExec(start *controlv1.ExecStart) error {
-	var fs validationErrors
-	fs.check(len(start.GetCommand()) > 0 && start.GetCommand()[0] != "", "the command is missing")
-	fs.check(proto.Size(start) <= maxExecBytes, "the command and its environment have %d bytes: at most %d", proto.Size(start), maxExecBytes)
-	fs.check(start.GetDir() == "" || start.GetDir()[0] == '/', "working directory %.100q: want an absolute path", start.GetDir())
-	fs.check(!start.GetDetach() || !start.GetStdin(), "a detached program has no input")
-	return fs.invalidArgument("exec")
+	var fs faults.List
+	fs.Check(len(start.GetCommand()) > 0 && start.GetCommand()[0] != "", "the command is missing")
+	fs.Check(proto.Size(start) <= maxExecBytes, "the command and its environment have %d bytes: at most %d", proto.Size(start), maxExecBytes)
+	fs.Check(start.GetDir() == "" || start.GetDir()[0] == '/', "working directory %.100q: want an absolute path", start.GetDir())
+	fs.Check(!start.GetDetach() || !start.GetStdin(), "a detached program has no input")
+	return fs.Err("exec")
 }
 
 // checkUse returns an error if users cannot look into the containers of this cluster.

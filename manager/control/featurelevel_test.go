@@ -152,3 +152,29 @@ func TestAWorkerOfAnOlderVersionCannotBecomeAManager(t *testing.T) {
 		t.Errorf("after its upgrade: %v", err)
 	}
 }
+
+func TestHealthCheckNeedsTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	req := web()
+	req.Template.Container.Health = &modelv1.HealthCheck{Test: []string{"NONE"}}
+	_, err := w.CreateService(w.Ctx(), req)
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
+		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
+	}
+	w.RaiseToLevelTwo()
+	w.Create(req)
+}
+
+func TestSettingsForNameResolutionNeedTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	req := web()
+	req.Template.Container.Dns = &modelv1.DNSConfig{Options: []string{"rotate"}}
+	_, err := w.CreateService(w.Ctx(), req)
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
+		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
+	}
+	w.RaiseToLevelTwo()
+	w.Create(req)
+}

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
@@ -151,31 +152,31 @@ func (s *Server) createFile(ctx context.Context, k fileType, msg request.Message
 
 // check returns one error with all faults of a new secret or config.
 func (k fileType) check(spec *modelv1.FileSpec, data []byte) error {
-	var f validationErrors
+	var f faults.List
 	name := spec.GetName()
-	f.check(len(name) <= maxFileName && fileName.MatchString(name),
-		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", truncateQuote(name), maxFileName)
-	f.check(len(data) > 0, "the data is empty")
-	f.check(len(data) <= k.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), k.maxBytes, k.maxBytes>>10)
-	f.fileLabels(spec.GetLabels())
+	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
+		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
+	f.Check(len(data) > 0, "the data is empty")
+	f.Check(len(data) <= k.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), k.maxBytes, k.maxBytes>>10)
+	validateFileLabels(&f, spec.GetLabels())
 	switch driver := spec.GetTemplateDriver(); driver {
 	case "":
 	case templateDriver:
 		_, err := exec.ParseFileTemplate(data)
-		f.addError("data", err)
+		f.AddError("data", err)
 	default:
-		f.check(false, "template driver %q: want %s", truncateQuote(driver), templateDriver)
+		f.Check(false, "template driver %q: want %s", faults.Truncate(driver), templateDriver)
 	}
-	return f.invalidArgument(strings.TrimSpace(k.name + " " + truncateQuote(name)))
+	return f.Err(strings.TrimSpace(k.name + " " + faults.Truncate(name)))
 }
 
-func (f *validationErrors) fileLabels(labels map[string]string) {
-	f.labels("label", labels)
+func validateFileLabels(f *faults.List, labels map[string]string) {
+	f.Labels("label", labels)
 	size := 0
 	for key, value := range labels {
 		size += len(key) + len(value)
 	}
-	f.check(size <= maxFileLabelBytes, "the labels have %d bytes: at most %d", size, maxFileLabelBytes)
+	f.Check(size <= maxFileLabelBytes, "the labels have %d bytes: at most %d", size, maxFileLabelBytes)
 }
 
 // checkTotal returns an error if the managers cannot store another secret or config of this size.
@@ -212,9 +213,9 @@ func (s *Server) updateFile(ctx context.Context, k fileType, msg request.Message
 		case spec.GetName() != "" && spec.GetName() != f.GetSpec().GetName():
 			return rpc.Errorf(errdefs.ErrNotImplemented, "%s %s: only its labels can change", k.name, ref)
 		}
-		var faults validationErrors
-		faults.fileLabels(spec.GetLabels())
-		if err := faults.invalidArgument(k.name + " " + ref); err != nil {
+		var fs faults.List
+		validateFileLabels(&fs, spec.GetLabels())
+		if err := fs.Err(k.name + " " + ref); err != nil {
 			return err
 		}
 		if maps.Equal(f.GetSpec().GetLabels(), spec.GetLabels()) {

@@ -8,6 +8,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -27,7 +28,7 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager has no container runtime that resolves images")
 	}
 	if _, err := reference.ParseNormalizedNamed(msg.GetImage()); err != nil {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", truncateQuote(msg.GetImage()), err)
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(msg.GetImage()), err)
 	}
 	image, auth, err := s.resolveImage(ctx, msg)
 	switch {

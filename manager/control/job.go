@@ -20,32 +20,6 @@ func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	return nil
 }
 
-// job validates the settings of a job and fills in defaults. The caller must own s.
-func (f *validationErrors) job(s *modelv1.ServiceSpec) {
-	n := s.GetReplicatedJob().GetCompletions()
-	f.check(n <= maxReplicas, "replicas %d: at most %d", n, maxReplicas)
-	n = s.GetReplicatedJob().GetMaxConcurrent()
-	f.check(n <= maxReplicas, "max concurrent %d: at most %d", n, maxReplicas)
-	f.check(s.GetUpdate() == nil, "update config: the tasks of a job are not updated; its next run uses the new settings")
-	f.check(s.GetRollback() == nil, "rollback config: a job has no updates that could be rolled back")
-	s.Restart = f.restart(s.GetRestart())
-	if s.GetRestart().GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_ANY {
-		s.Restart.Condition = modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE // as in Docker Swarm
-	}
-	if s.GetSchedule() != nil {
-		f.schedule(s.GetSchedule())
-	}
-}
-
-func (f *validationErrors) schedule(s *modelv1.Schedule) {
-	_, err := orchestrate.ParseCalendar(s)
-	f.addError("schedule", err)
-	_, known := modelv1.ScheduleOverlap_name[int32(s.GetOverlap())]
-	f.check(known, "schedule overlap: want skip, queue or replace")
-	f.duration("schedule deadline", s.GetDeadline())
-	f.check(s.GetKeep() <= orchestrate.MaxKeptRuns, "schedule keep %d: at most %d runs", s.GetKeep(), orchestrate.MaxKeptRuns)
-}
-
 // updateJob prepares v, a job whose spec replaces old, for its next runs. A new schedule counts
 // from now. forced requests a run; without a schedule, each new template does. now is Unix
 // nanoseconds of log time.

@@ -172,29 +172,6 @@ func TestLogTasksHaveTheTagAndTheLabels(t *testing.T) {
 	}
 }
 
-func TestLogDriversAreValidated(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
-	for want, d := range map[string]*modelv1.LogDriver{
-		`log driver "syslog": want local, journald or none`: {Name: "syslog"},
-		"log driver none: it has no options":                {Name: "none", Tag: "x"},
-		"33 labels for the output: want at most 32":         {Name: "journald", Labels: make([]string, 33)},
-		"unknown placeholder .Service.Image":                {Name: "journald", Tag: "{{.Service.Image}}"},
-	} {
-		req := web()
-		req.Template.LogDriver = d
-		if _, err := w.CreateService(w.Ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
-			t.Errorf("log driver %v: %v, want %q", d, err, want)
-		}
-	}
-	req := web()
-	req.Template.LogDriver = &modelv1.LogDriver{Name: "journald", Tag: "{{.Name}}", Labels: []string{"tier"}, MaxFiles: 2}
-	if _, err := w.CreateService(w.Ctx(), req); err != nil {
-		t.Error(err)
-	}
-}
-
 func serviceNamed(name string) *controlv1.CreateServiceRequest {
 	req := web()
 	req.Spec.Name = name

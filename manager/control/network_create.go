@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -66,25 +67,25 @@ func checkNetwork(spec *modelv1.NetworkSpec) (*modelv1.NetworkSpec, []netip.Pref
 	if spec = proto.CloneOf(spec); spec == nil {
 		spec = &modelv1.NetworkSpec{}
 	}
-	var f validationErrors
-	f.name("name", spec.GetName())
-	f.check(!isReservedNetwork(spec.GetName()), "the name is reserved")
-	f.labels("label", spec.GetLabels())
+	var f faults.List
+	f.Name("name", spec.GetName())
+	f.Check(!isReservedNetwork(spec.GetName()), "the name is reserved")
+	f.Labels("label", spec.GetLabels())
 	for _, key := range slices.Sorted(maps.Keys(spec.GetOptions())) {
-		f.networkOption(spec, key)
+		validateNetworkOption(&f, spec, key)
 	}
-	f.check(len(spec.GetSubnets()) <= maxSubnets, "%d subnets: at most %d", len(spec.GetSubnets()), maxSubnets)
+	f.Check(len(spec.GetSubnets()) <= maxSubnets, "%d subnets: at most %d", len(spec.GetSubnets()), maxSubnets)
 	var subnets []netip.Prefix
 	for i, text := range spec.GetSubnets() {
 		p, err := ParseSubnet(text)
-		f.addError(fmt.Sprintf("subnet %q", text), err)
+		f.AddError(fmt.Sprintf("subnet %q", text), err)
 		if err == nil {
 			subnets, spec.Subnets[i] = append(subnets, p), p.String()
 		}
 	}
 	a, b, found := overlapping(subnets)
-	f.check(!found, "subnets %s and %s overlap", a, b)
-	return spec, subnets, f.invalidArgument(strings.TrimSpace("network " + spec.GetName()))
+	f.Check(!found, "subnets %s and %s overlap", a, b)
+	return spec, subnets, f.Err(strings.TrimSpace("network " + spec.GetName()))
 }
 
 // withoutEncrypted returns spec without Docker's option "encrypted" if the swarm encrypts all networks anyway.
@@ -100,20 +101,20 @@ func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *
 	return spec
 }
 
-// networkOption checks an option of a network and normalises its value.
-func (f *validationErrors) networkOption(spec *modelv1.NetworkSpec, key string) {
+// validateNetworkOption checks an option of a network and normalises its value.
+func validateNetworkOption(f *faults.List, spec *modelv1.NetworkSpec, key string) {
 	value := spec.GetOptions()[key]
-	switch text := truncateQuote(key + "=" + value); key {
+	switch text := faults.Truncate(key + "=" + value); key {
 	case clusterspec.MetadataOption:
 		spec.Options[key] = strings.ToLower(strings.TrimSpace(value))
-		f.check(clusterspec.AllowsMetadata(spec), "option %q: want metadata=allow", text)
-		f.check(!spec.GetInternal(), "option %q: the containers of an internal network reach no address outside of it", text)
+		f.Check(clusterspec.AllowsMetadata(spec), "option %q: want metadata=allow", text)
+		f.Check(!spec.GetInternal(), "option %q: the containers of an internal network reach no address outside of it", text)
 	case clusterspec.EncryptedOption:
-		f.check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
+		f.Check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
 	case "com.docker.network.driver.mtu", "mtu":
-		f.check(false, "option %q: the size of packets is a setting of the swarm, not of a network: ctl swarm update --data-path-mtu", text)
+		f.Check(false, "option %q: the size of packets is a setting of the swarm, not of a network: ctl swarm update --data-path-mtu", text)
 	default:
-		f.check(false, "option %q: not supported by this version", text)
+		f.Check(false, "option %q: not supported by this version", text)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
@@ -110,21 +111,21 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 }
 
 func checkNodeUpdate(msg *controlv1.UpdateNodeRequest) error {
-	var f validationErrors
+	var f faults.List
 	if msg.Role != nil {
-		f.check(msg.GetRole() == manager || msg.GetRole() == worker, "role: want worker or manager")
+		f.Check(msg.GetRole() == manager || msg.GetRole() == worker, "role: want worker or manager")
 	}
-	f.check(!msg.GetWitness() || msg.GetRole() != manager, "witness: a manager cannot be the witness")
-	f.check(!msg.GetReplaceWitness() || msg.GetWitness(), "replace witness: want a new witness")
+	f.Check(!msg.GetWitness() || msg.GetRole() != manager, "witness: a manager cannot be the witness")
+	f.Check(!msg.GetReplaceWitness() || msg.GetWitness(), "replace witness: want a new witness")
 	if msg.Availability != nil {
 		_, known := modelv1.Availability_name[int32(msg.GetAvailability())]
-		f.check(known && msg.GetAvailability() != 0, "availability: want active, pause or drain")
+		f.Check(known && msg.GetAvailability() != 0, "availability: want active, pause or drain")
 	}
-	f.labels("label", msg.GetLabelsAdd())
+	f.Labels("label", msg.GetLabelsAdd())
 	if msg.GetName() != "" {
-		f.name("name", msg.GetName())
+		f.Name("name", msg.GetName())
 	}
-	return f.invalidArgument("node " + msg.GetRef())
+	return f.Err("node " + msg.GetRef())
 }
 
 // editNode stores the new spec of a node. unchanged is true if the request asks only for

@@ -11,15 +11,12 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
-
-const (
-	maxPort = 65535
 )
 
 // These are the ports that Skep and its operators need on every node.
@@ -28,19 +25,6 @@ const (
 	defaultManagerPort = 2377
 	volumeMovePort     = 7946 // MovePort of package agent/volume
 )
-
-// ports validates published ports and fills in the protocol. Managers choose a published port that is 0.
-func (f *validationErrors) ports(all []*modelv1.PublishedPort) {
-	for _, p := range all {
-		if p.GetProtocol() == modelv1.PortProtocol_PORT_PROTOCOL_UNSPECIFIED {
-			p.Protocol = modelv1.PortProtocol_PORT_PROTOCOL_TCP
-		}
-		_, known := modelv1.PortProtocol_name[int32(p.GetProtocol())]
-		f.check(known, "port %d: want the protocol tcp or udp", p.GetPublished())
-		f.check(p.GetPublished() <= maxPort, "port %d: want 1 to %d", p.GetPublished(), maxPort)
-		f.check(p.GetTarget() > 0 && p.GetTarget() <= maxPort, "target port %d: want 1 to %d", p.GetTarget(), maxPort)
-	}
-}
 
 // checkPortLevel returns an error if a service publishes ports in a cluster whose managers may
 // not know them.
@@ -108,9 +92,9 @@ func publishPorts(tx *store.Tx, old, v *modelv1.Service, hint string) error {
 // target revision.
 func checkPorts(tx *store.Tx, v *modelv1.Service, hint string) error {
 	spec, tpl := v.GetSpec(), tx.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate()
-	var f validationErrors
-	f.publishedPorts(spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
-	if err := f.invalidArgument("service " + spec.GetName()); err != nil {
+	var f faults.List
+	validatePublishedPorts(&f, spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
+	if err := f.Err("service " + spec.GetName()); err != nil {
 		return err
 	}
 	if fault := hostNetworkFault(spec, tpl); fault != "" {
@@ -119,10 +103,10 @@ func checkPorts(tx *store.Tx, v *modelv1.Service, hint string) error {
 	return nil
 }
 
-// publishedPorts validates the ports of a service together. use returns what the swarm uses a port for, or "".
-func (f *validationErrors) publishedPorts(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, use func(*modelv1.PublishedPort) string) {
+// validatePublishedPorts validates the ports of a service together. use returns what the swarm uses a port for, or "".
+func validatePublishedPorts(f *faults.List, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, use func(*modelv1.PublishedPort) string) {
 	if fault := portCountFault(spec, tpl); fault != "" {
-		f.check(false, "%s", fault)
+		f.Check(false, "%s", fault)
 		return
 	}
 	all := slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
@@ -137,13 +121,13 @@ func (f *validationErrors) publishedPorts(spec *modelv1.ServiceSpec, tpl *modelv
 			// The rollback of a failed update restores only the ports in mode host.
 			where = fmt.Sprintf(", on every node and in mode host; --publish-rm target=%d,mode=host removes the second one", p.GetTarget())
 		}
-		f.check(!seen[port], "port %s: it is published twice%s", port, where)
+		f.Check(!seen[port], "port %s: it is published twice%s", port, where)
 		seen[port] = true
 		used := use(p)
-		f.check(used == "", "port %s: %s", port, used)
+		f.Check(used == "", "port %s: %s", port, used)
 	}
 	startFirst := modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
-	f.check(spec.GetGlobal() == nil || len(tpl.GetHostPorts()) == 0 || spec.GetUpdate().GetOrder() != startFirst && spec.GetRollback().GetOrder() != startFirst,
+	f.Check(spec.GetGlobal() == nil || len(tpl.GetHostPorts()) == 0 || spec.GetUpdate().GetOrder() != startFirst && spec.GetRollback().GetOrder() != startFirst,
 		"order start-first: the old task of a global service with ports in mode host must stop first, because the new one needs the same ports")
 }
 

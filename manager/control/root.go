@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
@@ -121,33 +122,33 @@ func (s *Server) rotateRootResponse(ctx context.Context, msg *controlv1.RotateRo
 }
 
 func checkRotation(msg *controlv1.RotateRootRequest) error {
-	var f validationErrors
+	var f faults.List
 	cert, key, external := len(msg.GetCertificate()) > 0, len(msg.GetKey()) > 0, len(msg.GetExternal()) > 0
-	f.check(cert == (key || external), "a root CA needs a certificate and either a key or an external CA")
-	f.check(!key || !external, "a root CA has a key or an external CA, not both")
-	f.check(cert || len(msg.GetCross()) == 0, "a cross certificate needs the root CA that it certifies")
-	f.external(msg.GetExternal())
+	f.Check(cert == (key || external), "a root CA needs a certificate and either a key or an external CA")
+	f.Check(!key || !external, "a root CA has a key or an external CA, not both")
+	f.Check(cert || len(msg.GetCross()) == 0, "a cross certificate needs the root CA that it certifies")
+	validateExternalCAs(&f, msg.GetExternal())
 	expiry := time.Duration(msg.GetCertExpiry())
-	f.check(expiry == 0 || expiry >= ca.MinExpiry, "certificate expiry %v: at least %v", expiry, ca.MinExpiry)
-	f.rotationEnd(msg.GetDeadline(), msg.GetOnStraggler())
-	return f.invalidArgument("rotate root CA")
+	f.Check(expiry == 0 || expiry >= ca.MinExpiry, "certificate expiry %v: at least %v", expiry, ca.MinExpiry)
+	validateRotationEnd(&f, msg.GetDeadline(), msg.GetOnStraggler())
+	return f.Err("rotate root CA")
 }
 
-// rotationEnd validates the deadline and the straggler policy of a rotation. Zero keeps
+// validateRotationEnd validates the deadline and the straggler policy of a rotation. Zero keeps
 // the current value.
-func (f *validationErrors) rotationEnd(deadline int64, policy modelv1.StragglerPolicy) {
+func validateRotationEnd(f *faults.List, deadline int64, policy modelv1.StragglerPolicy) {
 	d := time.Duration(deadline)
-	f.check(d == 0 || d >= minRotation && d <= maxRotation, "deadline %v: want %v to %v", d, minRotation, maxRotation)
+	f.Check(d == 0 || d >= minRotation && d <= maxRotation, "deadline %v: want %v to %v", d, minRotation, maxRotation)
 	_, known := modelv1.StragglerPolicy_name[int32(policy)]
-	f.check(known, "straggler policy: want wait or quarantine")
+	f.Check(known, "straggler policy: want wait or quarantine")
 }
 
 // AbortRootRotation returns to the previous root CA.
 func (s *Server) AbortRootRotation(ctx context.Context, msg *controlv1.AbortRootRotationRequest) (*controlv1.AbortRootRotationResponse, error) {
 	check := func(*store.Snapshot) (id.ID, error) {
-		var f validationErrors
-		f.rotationEnd(msg.GetDeadline(), msg.GetOnStraggler())
-		return id.ID{}, f.invalidArgument("rotate root CA")
+		var f faults.List
+		validateRotationEnd(&f, msg.GetDeadline(), msg.GetOnStraggler())
+		return id.ID{}, f.Err("rotate root CA")
 	}
 	_, err := s.change(ctx, msg, check, func(tx *store.Tx, _ id.ID) error {
 		c, err := cluster(tx.Snapshot)
@@ -218,18 +219,18 @@ func rootViewChanged(a, b *controlv1.RootView) bool {
 	return !proto.Equal(a, c)
 }
 
-// external validates the URLs and certificates of external CAs.
-func (f *validationErrors) external(cas []*modelv1.ExternalCA) {
-	f.check(len(cas) <= ca.MaxExternalCAs, "%d external CAs: at most %d", len(cas), ca.MaxExternalCAs)
+// validateExternalCAs validates the URLs and certificates of external CAs.
+func validateExternalCAs(f *faults.List, cas []*modelv1.ExternalCA) {
+	f.Check(len(cas) <= ca.MaxExternalCAs, "%d external CAs: at most %d", len(cas), ca.MaxExternalCAs)
 	seen := make(map[string]bool)
 	for _, at := range cas {
-		f.addError("external CA", ca.CheckExternalURL(at.GetUrl()))
-		f.check(!seen[at.GetUrl()], "external CA %s: given twice", at.GetUrl())
+		f.AddError("external CA", ca.CheckExternalURL(at.GetUrl()))
+		f.Check(!seen[at.GetUrl()], "external CA %s: given twice", at.GetUrl())
 		seen[at.GetUrl()] = true
-		f.check(len(at.GetTrust()) <= ca.MaxRoots, "external CA %s: %d certificates to trust, at most %d", at.GetUrl(), len(at.GetTrust()), ca.MaxRoots)
+		f.Check(len(at.GetTrust()) <= ca.MaxRoots, "external CA %s: %d certificates to trust, at most %d", at.GetUrl(), len(at.GetTrust()), ca.MaxRoots)
 		for _, der := range at.GetTrust() {
 			_, err := x509.ParseCertificate(der)
-			f.addError("external CA "+at.GetUrl()+": certificate to trust", err)
+			f.AddError("external CA "+at.GetUrl()+": certificate to trust", err)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -138,7 +139,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		}
 		tpl.Networks = networks
 		badFiles := resolveFiles(tx, name, tpl, nil)
-		spec, tpl, err := complete(msg.GetSpec(), tpl)
+		spec, tpl, err := template.Complete(msg.GetSpec(), tpl)
 		if err := joinRefusals(badNetworks, badFiles, err); err != nil {
 			return err
 		}
@@ -276,7 +277,7 @@ func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceR
 	restorePasswords(next, running, tx.Revision(idOf(v.GetId()), v.GetPrevious()).GetTemplate())
 	// This follows the change of the networks, because the valid settings of a container
 	// depend on them.
-	spec, next, err := complete(msg.GetSpec(), next)
+	spec, next, err := template.Complete(msg.GetSpec(), next)
 	if err := joinRefusals(badTemplate, err); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -44,10 +45,10 @@ func resolveFiles(tx *store.Tx, service string, tpl, before *modelv1.TaskTemplat
 
 // checkFiles validates the references of a template to secrets and configs, after resolve has completed each.
 func checkFiles(service string, tpl *modelv1.TaskTemplate, resolve func(fileType, *modelv1.FileReference) error) error {
-	var f validationErrors
+	var f faults.List
 	var missing []error
 	count := len(tpl.GetSecrets()) + len(tpl.GetConfigs())
-	f.check(count <= maxServiceFiles, "%d secrets and configs: at most %d", count, maxServiceFiles)
+	f.Check(count <= maxServiceFiles, "%d secrets and configs: at most %d", count, maxServiceFiles)
 	targets := make(map[string]string)
 	for _, m := range tpl.GetContainer().GetMounts() {
 		targets[path.Clean(m.GetTarget())] = "a mount"
@@ -58,13 +59,13 @@ func checkFiles(service string, tpl *modelv1.TaskTemplate, resolve func(fileType
 				missing = append(missing, err)
 				continue
 			}
-			f.fileReference(k, r)
+			validateFileReference(&f, k, r)
 			other := targets[r.GetTarget()]
-			f.check(other == "", "%s and %s %s have the same target %s", other, k.name, r.GetName(), r.GetTarget())
+			f.Check(other == "", "%s and %s %s have the same target %s", other, k.name, r.GetName(), r.GetTarget())
 			targets[r.GetTarget()] = k.name + " " + r.GetName()
 		}
 	}
-	return joinRefusals(append(missing, f.invalidArgument("service "+service))...)
+	return joinRefusals(append(missing, f.Err("service "+service))...)
 }
 
 // resolve fills in the id and the name of the secret or config to which r refers. before are the
@@ -87,8 +88,8 @@ func (k fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*mode
 	return nil
 }
 
-// fileReference validates r, whose name is known, and fills in the defaults.
-func (f *validationErrors) fileReference(k fileType, r *modelv1.FileReference) {
+// validateFileReference validates r, whose name is known, and fills in the defaults.
+func validateFileReference(f *faults.List, k fileType, r *modelv1.FileReference) {
 	if r.GetTarget() == "" {
 		r.Target = r.GetName()
 	}
@@ -100,13 +101,13 @@ func (f *validationErrors) fileReference(k fileType, r *modelv1.FileReference) {
 	below := strings.TrimSuffix(k.dir, "/") + "/"
 	_, last := path.Split(typed)
 	isDir := last == "" || last == "." || last == ".."
-	f.check(!isDir, "%s %s: target %q is a directory: add the name of the file", k.name, r.GetName(), truncateQuote(typed))
-	f.check(isDir || (path.IsAbs(typed) || strings.HasPrefix(r.GetTarget(), below)) && !strings.ContainsRune(typed, 0),
-		"%s %s: target %q: want the path of a file, absolute or below %s", k.name, r.GetName(), truncateQuote(typed), k.dir)
+	f.Check(!isDir, "%s %s: target %q is a directory: add the name of the file", k.name, r.GetName(), faults.Truncate(typed))
+	f.Check(isDir || (path.IsAbs(typed) || strings.HasPrefix(r.GetTarget(), below)) && !strings.ContainsRune(typed, 0),
+		"%s %s: target %q: want the path of a file, absolute or below %s", k.name, r.GetName(), faults.Truncate(typed), k.dir)
 	if r.Mode == nil {
 		r.Mode = new(uint32(defaultFileMode))
 	}
-	f.check(r.GetMode() <= maxFileMode, "%s %s: mode %o: want at most %o", k.name, r.GetName(), r.GetMode(), maxFileMode)
+	f.Check(r.GetMode() <= maxFileMode, "%s %s: mode %o: want at most %o", k.name, r.GetName(), r.GetMode(), maxFileMode)
 }
 
 // claimFiles makes the claims of a service equal to the secrets and configs of the revisions that

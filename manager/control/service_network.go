@@ -11,7 +11,9 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -145,31 +147,31 @@ func newMembership(tx *store.Tx, ref *controlv1.NetworkRef) (*modelv1.NetworkMem
 // then depends on the networks, so that no other one removes them. before are the networks
 // that the service has now.
 func checkMemberships(tx *store.Tx, service string, all, before []*modelv1.NetworkMembership) error {
-	var f validationErrors
-	f.networkCount(len(all))
+	var f faults.List
+	validateNetworkCount(&f, len(all))
 	for i, m := range all {
 		x := idOf(m.GetNetwork())
 		n := tx.Network(x)
-		f.check(n != nil, "network %x does not exist", m.GetNetwork())
-		f.check(!n.GetRemoving() || connectedTo(before, x), "network %s is being removed", n.GetSpec().GetName())
-		f.check(!connectedTo(all[:i], x), "network %s: it is listed twice", n.GetSpec().GetName())
-		f.aliases(n.GetSpec().GetName(), m.GetAliases())
+		f.Check(n != nil, "network %x does not exist", m.GetNetwork())
+		f.Check(!n.GetRemoving() || connectedTo(before, x), "network %s is being removed", n.GetSpec().GetName())
+		f.Check(!connectedTo(all[:i], x), "network %s: it is listed twice", n.GetSpec().GetName())
+		validateAliases(&f, n.GetSpec().GetName(), m.GetAliases())
 		if n != nil {
 			tx.Expect(store.KindNetwork, x.Bytes(), tx.Base().Version(store.KindNetwork, x.Bytes()))
 		}
 	}
-	return f.invalidArgument("service " + service)
+	return f.Err("service " + service)
 }
 
-func (f *validationErrors) networkCount(count int) {
-	f.check(count <= maxServiceNetworks, "%d networks: at most %d", count, maxServiceNetworks)
+func validateNetworkCount(f *faults.List, count int) {
+	f.Check(count <= maxServiceNetworks, "%d networks: at most %d", count, maxServiceNetworks)
 }
 
-// aliases validates the aliases of a service in a network.
-func (f *validationErrors) aliases(network string, aliases []string) {
-	f.check(len(aliases) <= maxAliases, "network %s: %d aliases, at most %d", network, len(aliases), maxAliases)
+// validateAliases validates the aliases of a service in a network.
+func validateAliases(f *faults.List, network string, aliases []string) {
+	f.Check(len(aliases) <= maxAliases, "network %s: %d aliases, at most %d", network, len(aliases), maxAliases)
 	for _, a := range aliases {
-		f.check(len(a) <= maxHostName && hostPattern.MatchString(a), "alias %q: want letters, digits, -, _ and dots", truncateQuote(a))
+		f.Check(len(a) <= maxHostName && template.IsHostName(a), "alias %q: want letters, digits, -, _ and dots", faults.Truncate(a))
 	}
 }
 

@@ -1,8 +1,6 @@
 package control
 
 import (
-	"math"
-	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +10,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -94,168 +93,17 @@ func TestAServiceWithoutANameGetsARandomOne(t *testing.T) {
 		req.Spec.Name = ""
 		x := w.Create(req)
 		name := w.snapshot().Service(x).GetSpec().GetName()
-		var f validationErrors
-		if f.name("name", name); len(f) > 0 || seen[name] {
+		var f faults.List
+		if f.Name("name", name); len(f) > 0 || seen[name] {
 			t.Errorf("random name %q: errors %v, duplicate %v; want a valid unique name", name, f, seen[name])
 		}
 		seen[name] = true
 	}
 }
 
-func TestWarningForAShortRestartWindow(t *testing.T) {
+func TestAServiceWithoutATemplateIsRefusedWithAllItsFaults(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	for _, tt := range []struct {
-		attempts      uint64
-		delay, window time.Duration
-		warned        bool
-	}{
-		{2, 2 * time.Second, time.Second, true}, {2, 2 * time.Second, 4 * time.Second, true}, {1 << 63, time.Hour, time.Hour, true},
-		{2, 2 * time.Second, 5 * time.Second, false}, {2, 2 * time.Second, 0, false}, {0, 2 * time.Second, time.Second, false}, {2, 0, time.Second, false},
-	} {
-		req := web()
-		req.Spec.Name = ""
-		req.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: tt.attempts, Delay: int64(tt.delay), Window: int64(tt.window)}
-		made, err := w.CreateService(w.Ctx(), req)
-		if err != nil || (len(made.GetWarnings()) == 1) != tt.warned {
-			t.Errorf("%+v: CreateService returned warnings %q, error %v", tt, made.GetWarnings(), err)
-			continue
-		}
-		v, err := w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: idOf(made.GetId()).String()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		have := v.GetService().GetService()
-		updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: have.GetSpec().GetName(), Version: have.GetMeta().GetVersion(), Spec: have.GetSpec()})
-		if err != nil || (len(updated.GetWarnings()) == 1) != tt.warned {
-			t.Errorf("%+v: UpdateService returned warnings %q, error %v", tt, updated.GetWarnings(), err)
-		}
-	}
-}
-
-func TestAHostnameMayHaveAnUnderscore(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	req := web()
-	req.Template.Container.Hostname = "my_app"
-	if _, err := w.CreateService(w.Ctx(), req); err != nil {
-		t.Error(err)
-	}
-}
-
-func TestOneErrorReportsAllFaultsOfAService(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	bind := func(source, target string) *modelv1.Mount {
-		return &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: source, Target: target}
-	}
-	for _, tt := range []struct {
-		name string
-		edit func(*modelv1.ServiceSpec, *modelv1.TaskTemplate)
-		want string
-	}{
-		{"name", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) { s.Name = "no good" }, `name "no good": want 1 to 63`},
-		{"long name", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) { s.Name = strings.Repeat("a", 64) }, "want 1 to 63"},
-		{"no image", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container = nil }, "image: missing"},
-		{"image", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Image = "Alpine" }, `image "Alpine": invalid reference format`},
-		{"replicas", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) {
-			s.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1e6}}
-		}, "replicas 1000000: at most 100000"},
-		{"constraint", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Placement = &modelv1.Placement{Constraints: []string{"node.role"}}
-		}, `service web: constraint "node.role": want "key==value"`},
-		{"spread", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Placement = &modelv1.Placement{Spread: []string{"moon"}}
-		}, `service web: placement preference "moon": `},
-		{"global with a maximum", func(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			s.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
-			t.Placement = &modelv1.Placement{MaxReplicasPerNode: 1}
-		}, "max replicas per node: a global service"},
-		{"restart delay", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) {
-			s.Restart = &modelv1.RestartPolicy{Delay: -1}
-		}, "restart delay -1ns"},
-		{"ratio", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) {
-			s.Update = &modelv1.UpdateConfig{MaxFailureRatio: 2}
-		}, "update max failure ratio 2: want 0 to 1"},
-		{"rollback of a rollback", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) {
-			s.Rollback = &modelv1.UpdateConfig{FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK}
-		}, "a rollback cannot be rolled back"},
-		{"grace", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.StopGracePeriod = -5 }, "stop grace period"},
-		{"signal", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.StopSignal = "SIGNOPE" }, "stop signal"},
-		{"directory", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Dir = "a/b" }, "want an absolute path"},
-		{"hostname", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Hostname = "a b" }, `hostname "a b"`},
-		{"long hostname", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Hostname = strings.Repeat("a", 65)
-		}, "has 65 characters, Linux allows 64"},
-		{"hostname from a long name", func(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			s.Name, t.Container.Hostname = strings.Repeat("a", 63), "{{.Service.Name}}-{{.Task.Slot}}"
-		}, "has 65 characters, Linux allows 64"},
-		{"environment", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Env = []string{"=x"} }, "environment"},
-		{"oom", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.OomScoreAdj = 1001 }, "oom score 1001"},
-		{"capability", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.CapAdd = []string{"NET ADMIN"} }, "capability to add"},
-		{"no such capability", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.CapDrop = []string{"BOGUS"} }, `capability to drop "BOGUS"`},
-		{"device", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Devices = []*modelv1.Device{{Source: "fuse"}}
-		}, `device "fuse": want the path of a device`},
-		{"generic resource", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Reservations = &modelv1.Resources{Generic: map[string]int64{"a b": 1, "gpu": 0}}
-		}, `generic resource "a b"=1: want a name and a number above 0; generic resource "gpu"=0`},
-		{"negative generic resource", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Reservations = &modelv1.Resources{Generic: map[string]int64{"gpu": -1}}
-		}, `generic resource "gpu"=-1: want a name and a number above 0`},
-		{"swap without a memory limit", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Limits = &modelv1.Limits{SwapBytes: 1} }, "it needs a limit of memory"},
-		{"negative swap", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Limits = &modelv1.Limits{MemoryBytes: minMemory, SwapBytes: -2}
-		}, "limit of swap space -2 bytes"},
-		{"swap beyond all numbers", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Limits = &modelv1.Limits{MemoryBytes: minMemory, SwapBytes: math.MaxInt64 - 1}
-		}, "bytes: too large"},
-		{"placeholder", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) { t.Container.Hostname = "{{.Bogus}}" }, `hostname "{{.Bogus}}"`},
-		{"placeholder in a password", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Env = []string{"DB_PASSWORD=hunter2{{x", "DB_PASSWORD={{hunter2}}"}
-		}, "env DB_PASSWORD: invalid template"},
-		{"ulimit", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Ulimits = []*modelv1.Ulimit{{Name: "files"}}
-		}, `ulimit "files": want one of`},
-		{"soft ulimit above the hard one", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Ulimits = []*modelv1.Ulimit{{Name: "nofile", Soft: 2, Hard: 1}}
-		}, "ulimit nofile 2:1"},
-		{"memory", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Limits = &modelv1.Limits{MemoryBytes: 1024}
-		}, "limit of memory 1024 bytes: at least 4 MiB"},
-		{"reservation above the limit", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Limits, t.Reservations = &modelv1.Limits{NanoCpus: 1e9}, &modelv1.Resources{NanoCpus: 2e9}
-		}, "reserved cpu is more than its limit"},
-		{"bind source", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{bind("data", "/data")}
-		}, "bind source"},
-		{"mount twice", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{bind("/a", "/x"), bind("/b", "/x/")}
-		}, "it is mounted twice"},
-		{"mount over the root", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{bind("/a", "/")}
-		}, "that is not /"},
-		{"mount without a type", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{{Target: "/x"}}
-		}, "want bind, tmpfs or volume"},
-		{"tmpfs source", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_TMPFS, Source: "a", Target: "/x"}}
-		}, "a tmpfs has no source"},
-		{"volume path", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "/a", Target: "/x"}}
-		}, "a path needs type=bind"},
-		{"size", func(_ *modelv1.ServiceSpec, t *modelv1.TaskTemplate) {
-			t.Container.Args = []string{strings.Repeat("x", maxTemplateBytes)}
-		}, "the template takes"},
-		{"label", func(s *modelv1.ServiceSpec, _ *modelv1.TaskTemplate) { s.Labels = map[string]string{"": ""} }, "label: a key is empty"},
-	} {
-		req := web()
-		tt.edit(req.GetSpec(), req.GetTemplate())
-		_, err := w.CreateService(w.Ctx(), req)
-		if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: got error %v, want %q", tt.name, err, tt.want)
-		}
-	}
 	req := web()
 	req.Spec.Name, req.Template = "a b", nil
 	_, err := w.CreateService(w.Ctx(), req)

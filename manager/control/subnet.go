@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/manager/control/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -82,32 +83,32 @@ func parseRange(text string) (netip.Prefix, error) {
 
 // CheckNetworkSettings returns an error that names all invalid network settings of a cluster.
 func CheckNetworkSettings(s *modelv1.NetworkSettings) error {
-	var f validationErrors
-	f.networkSettings(s)
-	return f.invalidArgument("swarm")
+	var f faults.List
+	validateNetworkSettings(&f, s)
+	return f.Err("swarm")
 }
 
-func (f *validationErrors) networkSettings(s *modelv1.NetworkSettings) {
+func validateNetworkSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	_, known := modelv1.DataPathEncryption_name[int32(s.GetEncryption())]
-	f.check(known, "data path encryption: want on or off")
+	f.Check(known, "data path encryption: want on or off")
 	_, known = modelv1.DefaultNetwork_name[int32(s.GetDefaultNetwork())]
-	f.check(known, "default network: want isolated or host")
+	f.Check(known, "default network: want isolated or host")
 	port := s.GetDataPathPort()
-	f.check(port == 0 || port >= minDataPathPort && port <= maxDataPathPort, "data path port %d: want %d to %d", port, minDataPathPort, maxDataPathPort)
+	f.Check(port == 0 || port >= minDataPathPort && port <= maxDataPathPort, "data path port %d: want %d to %d", port, minDataPathPort, maxDataPathPort)
 	mtu := s.GetDataPathMtu()
-	f.check(mtu == 0 || mtu >= minDataPathMTU && mtu <= maxDataPathMTU, "data path MTU %d: want %d to %d", mtu, minDataPathMTU, maxDataPathMTU)
+	f.Check(mtu == 0 || mtu >= minDataPathMTU && mtu <= maxDataPathMTU, "data path MTU %d: want %d to %d", mtu, minDataPathMTU, maxDataPathMTU)
 	length := int(cmp.Or(s.GetSubnetLength(), defaultSubnetLength))
-	f.check(length >= minSubnetLength && length <= maxSubnetLength, "subnet length %d: want %d to %d", length, minSubnetLength, maxSubnetLength)
+	f.Check(length >= minSubnetLength && length <= maxSubnetLength, "subnet length %d: want %d to %d", length, minSubnetLength, maxSubnetLength)
 	var pools []netip.Prefix
 	for _, text := range s.GetAddressPools() {
 		p, err := ParsePool(text)
-		f.addError(fmt.Sprintf("address pool %q", text), err)
+		f.AddError(fmt.Sprintf("address pool %q", text), err)
 		if err != nil {
 			continue
 		}
-		f.check(p.Bits() <= length, "address pool %s: smaller than a subnet of length /%d", p, length)
+		f.Check(p.Bits() <= length, "address pool %s: smaller than a subnet of length /%d", p, length)
 		for _, other := range pools {
-			f.check(!p.Overlaps(other), "address pools %s and %s overlap", other, p)
+			f.Check(!p.Overlaps(other), "address pools %s and %s overlap", other, p)
 		}
 		pools = append(pools, p)
 	}

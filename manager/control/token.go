@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
@@ -103,27 +104,27 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 }
 
 func checkNewToken(msg *controlv1.CreateTokenRequest) error {
-	var f validationErrors
-	f.check(len(msg.GetSecretHash()) == sha256.Size, "secret hash of %d bytes: want %d", len(msg.GetSecretHash()), sha256.Size)
-	f.check(msg.GetRole() == manager || msg.GetRole() == worker, "role: want worker or manager")
+	var f faults.List
+	f.Check(len(msg.GetSecretHash()) == sha256.Size, "secret hash of %d bytes: want %d", len(msg.GetSecretHash()), sha256.Size)
+	f.Check(msg.GetRole() == manager || msg.GetRole() == worker, "role: want worker or manager")
 	ttl := time.Duration(msg.GetTtl())
-	f.check(ttl == 0 || ttl >= minTokenTTL && ttl <= maxTokenTTL, "ttl %v: want %v to %v", ttl, minTokenTTL, maxTokenTTL)
-	f.check(msg.GetUses() <= maxTokenUses, "uses %d: want 1 to %d", msg.GetUses(), maxTokenUses)
-	f.check(len(msg.GetDescription()) <= maxDescription && printable(msg.GetDescription()),
+	f.Check(ttl == 0 || ttl >= minTokenTTL && ttl <= maxTokenTTL, "ttl %v: want %v to %v", ttl, minTokenTTL, maxTokenTTL)
+	f.Check(msg.GetUses() <= maxTokenUses, "uses %d: want 1 to %d", msg.GetUses(), maxTokenUses)
+	f.Check(len(msg.GetDescription()) <= maxDescription && printable(msg.GetDescription()),
 		"description: longer than %d bytes or cannot be printed", maxDescription)
 	_, err := path.Match(msg.GetName(), "")
-	f.check(err == nil && len(msg.GetName()) <= maxDescription && printable(msg.GetName()),
-		"name %q: want a pattern such as web-* or rack[12]-?", truncateQuote(msg.GetName()))
-	f.check(len(msg.GetFrom()) <= maxTokenNets, "from: %d networks, at most %d", len(msg.GetFrom()), maxTokenNets)
+	f.Check(err == nil && len(msg.GetName()) <= maxDescription && printable(msg.GetName()),
+		"name %q: want a pattern such as web-* or rack[12]-?", faults.Truncate(msg.GetName()))
+	f.Check(len(msg.GetFrom()) <= maxTokenNets, "from: %d networks, at most %d", len(msg.GetFrom()), maxTokenNets)
 	for _, n := range msg.GetFrom() {
 		p, err := netip.ParsePrefix(n)
-		f.check(err == nil && p == p.Masked() && !p.Addr().Is4In6(), "from %q: want a network such as 10.1.0.0/16", truncateQuote(n))
+		f.Check(err == nil && p == p.Masked() && !p.Addr().Is4In6(), "from %q: want a network such as 10.1.0.0/16", faults.Truncate(n))
 	}
 	gone := time.Duration(msg.GetGoneAfter())
-	f.check(gone == 0 || gone >= minGoneAfter, "gone after %v: at least %v, or 0 for never", gone, minGoneAfter)
-	f.check(gone == 0 || msg.GetRole() != manager, "gone after: only for workers, because the leader never removes a manager")
-	f.labels("label", msg.GetLabels())
-	return f.invalidArgument("token")
+	f.Check(gone == 0 || gone >= minGoneAfter, "gone after %v: at least %v, or 0 for never", gone, minGoneAfter)
+	f.Check(gone == 0 || msg.GetRole() != manager, "gone after: only for workers, because the leader never removes a manager")
+	f.Labels("label", msg.GetLabels())
+	return f.Err("token")
 }
 
 func checkTokenLimit(snap *store.Snapshot) error {

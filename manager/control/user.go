@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
@@ -96,19 +97,19 @@ func (s *Server) CreateUser(ctx context.Context, msg *controlv1.CreateUserReques
 }
 
 func checkNewUser(msg *controlv1.CreateUserRequest) (ca.PublicKey, error) {
-	var f validationErrors
-	f.addError("name", ca.CheckUserName(msg.GetName()))
-	f.check(rpc.IsRole(msg.GetRole()), "role %v: want discovery, viewer, operator, rotator or admin", msg.GetRole())
-	f.lifetime(msg.GetTtl())
+	var f faults.List
+	f.AddError("name", ca.CheckUserName(msg.GetName()))
+	f.Check(rpc.IsRole(msg.GetRole()), "role %v: want discovery, viewer, operator, rotator or admin", msg.GetRole())
+	validateLifetime(&f, msg.GetTtl())
 	key, err := ca.ParseCSR(msg.GetCsr())
-	f.addError("key", err)
-	return key, f.invalidArgument("user " + msg.GetName())
+	f.AddError("key", err)
+	return key, f.Err("user " + msg.GetName())
 }
 
-// lifetime validates the lifetime of certificates in nanoseconds; zero means the default.
-func (f *validationErrors) lifetime(ttl int64) {
+// validateLifetime validates the lifetime of certificates in nanoseconds; zero means the default.
+func validateLifetime(f *faults.List, ttl int64) {
 	d := time.Duration(ttl)
-	f.check(d == 0 || d >= ca.MinLifetime && d <= ca.MaxUserLifetime, "ttl %v: want %v to %v", d, ca.MinLifetime, ca.MaxUserLifetime)
+	f.Check(d == 0 || d >= ca.MinLifetime && d <= ca.MaxUserLifetime, "ttl %v: want %v to %v", d, ca.MinLifetime, ca.MaxUserLifetime)
 }
 
 // sameUser returns nil if u has the role and the key of the request, otherwise
@@ -193,11 +194,11 @@ func (s *Server) signIssued(ctx context.Context, x id.ID, key ca.PublicKey, csr 
 // ReissueUser replaces the certificate of a user. The old one stops working at once,
 // because it may have been lost or stolen.
 func (s *Server) ReissueUser(ctx context.Context, msg *controlv1.ReissueUserRequest) (*controlv1.ReissueUserResponse, error) {
-	var f validationErrors
-	f.lifetime(msg.GetTtl())
+	var f faults.List
+	validateLifetime(&f, msg.GetTtl())
 	key, err := ca.ParseCSR(msg.GetCsr())
-	f.addError("key", err)
-	if err := f.invalidArgument("user " + msg.GetRef()); err != nil {
+	f.AddError("key", err)
+	if err := f.Err("user " + msg.GetRef()); err != nil {
 		return nil, err
 	}
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(user(snap, msg.GetRef())) }

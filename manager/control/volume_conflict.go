@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -41,7 +42,7 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 // serviceVolumes returns the pinned volumes that new tasks in the first slots of a service need, if they exist.
 func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.Volume) {
 	slots, mounts := uint64(1), snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
-	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return hasPlaceholders(m.GetSource()) }) {
+	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return template.HasPlaceholders(m.GetSource()) }) {
 		slots = max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
 	}
 	follower := reconcile.NewFollower(snap, svc)

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -39,7 +40,7 @@ func newOptions(next, running *modelv1.TaskTemplate) (mounts []*modelv1.Mount) {
 		if !featurelevel.IsVolume(m) || m.GetSource() == "" || len(want) == 0 || maps.Equal(want, visibleOptions(mountOf(running, m))) {
 			continue
 		}
-		if !hasPlaceholders(m.GetSource()) && !slices.ContainsFunc(slices.Collect(maps.Values(want)), hasPlaceholders) {
+		if !template.HasPlaceholders(m.GetSource()) && !slices.ContainsFunc(slices.Collect(maps.Values(want)), template.HasPlaceholders) {
 			mounts = append(mounts, m)
 		}
 	}

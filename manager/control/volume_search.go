@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -173,7 +174,7 @@ func pinsOfChange(old, next *controlv1.ServiceView) newPins {
 func slotMounts(v *controlv1.ServiceView, slots uint64) iter.Seq2[string, *modelv1.Mount] {
 	return func(yield func(string, *modelv1.Mount) bool) {
 		for _, m := range v.GetTemplate().GetContainer().GetMounts() {
-			for slot := uint64(1); featurelevel.IsVolume(m) && (slot == 1 || slot <= min(slots, maxReplicas) && hasPlaceholders(m.GetSource())); slot++ {
+			for slot := uint64(1); featurelevel.IsVolume(m) && (slot == 1 || slot <= min(slots, template.MaxReplicas) && template.HasPlaceholders(m.GetSource())); slot++ {
 				if name, err := exec.VolumeName(m, v.GetService(), slot); err == nil && !yield(name, m) {
 					return
 				}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -63,15 +64,15 @@ func (s *Server) WatchEvents(msg *controlv1.WatchEventsRequest, stream grpc.Serv
 
 func checkEvents(msg *controlv1.WatchEventsRequest) error {
 	f := msg.GetFilter()
-	var fs validationErrors
+	var fs faults.List
 	values := len(f.GetTypes()) + len(f.GetActions()) + len(f.GetNodes()) + len(f.GetServices()) + len(f.GetLabels())
-	fs.check(values <= lookup.MaxValues, "filter: %d values, at most %d", values, lookup.MaxValues)
-	fs.check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
-	fs.check(msg.After == nil || msg.GetSince() == 0, "since: an index and a time exclude each other")
+	fs.Check(values <= lookup.MaxValues, "filter: %d values, at most %d", values, lookup.MaxValues)
+	fs.Check(msg.GetSince() >= 0 && msg.GetUntil() >= 0, "since and until: want times after 1970")
+	fs.Check(msg.After == nil || msg.GetSince() == 0, "since: an index and a time exclude each other")
 	for _, a := range f.GetActions() {
-		fs.check(events.Known(a), "filter: unknown event %s: want one of %s", a, strings.Join(events.Actions(), ", "))
+		fs.Check(events.Known(a), "filter: unknown event %s: want one of %s", a, strings.Join(events.Actions(), ", "))
 	}
-	return fs.invalidArgument("events")
+	return fs.Err("events")
 }
 
 // isAdmin reports whether the caller has all permissions. That includes root on the host

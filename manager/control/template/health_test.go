@@ -1,4 +1,4 @@
-package control
+package template
 
 import (
 	"strings"
@@ -7,22 +7,16 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checked returns a request that creates a service with a health check.
-func checked(h *modelv1.HealthCheck) *controlv1.CreateServiceRequest {
-	req := web()
-	req.Template.Container.Health = h
-	return req
+// checkHealth returns the faults of a service with a health check.
+func checkHealth(h *modelv1.HealthCheck) error {
+	return check(func(_ *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) { tpl.Container.Health = h })
 }
 
 func TestHealthCheckIsValidated(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	for _, tt := range []struct {
 		health *modelv1.HealthCheck
 		want   string
@@ -38,24 +32,15 @@ func TestHealthCheckIsValidated(t *testing.T) {
 		{&modelv1.HealthCheck{StartInterval: 1}, "health check start interval 1ns: at least 1ms"},
 		{&modelv1.HealthCheck{Retries: 1 << 30}, "health check retries 1073741824: at most 1048576"},
 	} {
-		if _, err := w.CreateService(w.Ctx(), checked(tt.health)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
+		if err := checkHealth(tt.health); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v: %v, want %q", tt.health, err, tt.want)
 		}
 	}
-	for i, h := range []*modelv1.HealthCheck{
+	for _, h := range []*modelv1.HealthCheck{
 		{Test: []string{"CMD", "true"}, Interval: int64(time.Millisecond)}, {Test: []string{"CMD-SHELL", "exit 0"}}, {Test: []string{"NONE"}}, {Retries: 1},
 	} {
-		req := checked(h)
-		req.Spec.Name = "valid-" + string(rune('a'+i))
-		w.Create(req)
-	}
-}
-
-func TestHealthCheckNeedsTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	_, err := w.CreateService(w.Ctx(), checked(&modelv1.HealthCheck{Test: []string{"NONE"}}))
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
-		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
+		if err := checkHealth(h); err != nil {
+			t.Errorf("%v: %v, want no error", h, err)
+		}
 	}
 }

@@ -1,4 +1,4 @@
-package control
+package template
 
 import (
 	"strings"
@@ -6,22 +6,16 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/internal/rpc"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// resolving returns a request that creates a service with settings for name resolution.
-func resolving(d *modelv1.DNSConfig) *controlv1.CreateServiceRequest {
-	req := web()
-	req.Template.Container.Dns = d
-	return req
+// checkDNS returns the faults of a service with settings for name resolution.
+func checkDNS(d *modelv1.DNSConfig) error {
+	return check(func(_ *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) { tpl.Container.Dns = d })
 }
 
 func TestSettingsForNameResolutionAreChecked(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 1)
-	w.RaiseToLevelTwo()
 	domains := strings.Fields("a.example b.example c.example d.example e.example f.example g.example")
 	for _, tt := range []struct {
 		dns  *modelv1.DNSConfig
@@ -45,23 +39,16 @@ func TestSettingsForNameResolutionAreChecked(t *testing.T) {
 		{&modelv1.DNSConfig{Options: []string{""}}, "want one option without spaces"},
 		{&modelv1.DNSConfig{Options: []string{strings.Repeat("a", 239)}}, "DNS options: 239 characters, at most 238"},
 	} {
-		if _, err := w.CreateService(w.Ctx(), resolving(tt.dns)); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "service web: ") || !strings.Contains(err.Error(), tt.want) {
+		if err := checkDNS(tt.dns); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "service web: ") || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v: %v, want %q", tt.dns, err, tt.want)
 		}
 	}
-	w.Create(resolving(&modelv1.DNSConfig{
-		Nameservers: []string{"127.0.0.53", "192.0.2.1", "2001:db8::53"}, Search: append(domains[:5], "corp_1.example."), Options: []string{"ndots:2", "no-aaaa"},
-	}))
-	one := resolving(&modelv1.DNSConfig{Search: []string{"."}})
-	one.Spec.Name = "no-domain"
-	w.Create(one)
-}
-
-func TestSettingsForNameResolutionNeedTheFeatureLevel(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	_, err := w.CreateService(w.Ctx(), resolving(&modelv1.DNSConfig{Options: []string{"rotate"}}))
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the service needs feature level 2, and the swarm is at level 1") || rpc.HintOf(err) != rpc.FeatureLevelHint {
-		t.Errorf("at feature level 1: %v, want a refusal with a hint", err)
+	for _, d := range []*modelv1.DNSConfig{
+		{Nameservers: []string{"127.0.0.53", "192.0.2.1", "2001:db8::53"}, Search: append(domains[:5], "corp_1.example."), Options: []string{"ndots:2", "no-aaaa"}},
+		{Search: []string{"."}},
+	} {
+		if err := checkDNS(d); err != nil {
+			t.Errorf("%v: %v, want no error", d, err)
+		}
 	}
 }

@@ -3,6 +3,7 @@ package control
 import (
 	"strings"
 	"testing"
+	"time"
 
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -33,5 +34,36 @@ func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
 		req.Template.Force++
 		warnings, err = update(req.GetTemplate())
 		check("update", warnings, err, want)
+	}
+}
+
+func TestWarningForAShortRestartWindow(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	for _, tt := range []struct {
+		attempts      uint64
+		delay, window time.Duration
+		warned        bool
+	}{
+		{2, 2 * time.Second, time.Second, true}, {2, 2 * time.Second, 4 * time.Second, true}, {1 << 63, time.Hour, time.Hour, true},
+		{2, 2 * time.Second, 5 * time.Second, false}, {2, 2 * time.Second, 0, false}, {0, 2 * time.Second, time.Second, false}, {2, 0, time.Second, false},
+	} {
+		req := web()
+		req.Spec.Name = ""
+		req.Spec.Restart = &modelv1.RestartPolicy{MaxAttempts: tt.attempts, Delay: int64(tt.delay), Window: int64(tt.window)}
+		made, err := w.CreateService(w.Ctx(), req)
+		if err != nil || (len(made.GetWarnings()) == 1) != tt.warned {
+			t.Errorf("%+v: CreateService returned warnings %q, error %v", tt, made.GetWarnings(), err)
+			continue
+		}
+		v, err := w.GetService(w.Ctx(), &controlv1.GetServiceRequest{Ref: idOf(made.GetId()).String()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		have := v.GetService().GetService()
+		updated, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: have.GetSpec().GetName(), Version: have.GetMeta().GetVersion(), Spec: have.GetSpec()})
+		if err != nil || (len(updated.GetWarnings()) == 1) != tt.warned {
+			t.Errorf("%+v: UpdateService returned warnings %q, error %v", tt, updated.GetWarnings(), err)
+		}
 	}
 }

@@ -1,8 +1,9 @@
-package control
+package template
 
 import (
 	"slices"
 
+	"github.com/skep-project/skep/manager/control/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -10,7 +11,8 @@ import (
 const (
 	logDriverLocal    = "local"
 	logDriverJournald = "journald"
-	logDriverNone     = "none"
+	// LogDriverNone discards the output.
+	LogDriverNone = "none"
 )
 
 // minLogSize is the smallest limit for the size of a log file.
@@ -25,17 +27,17 @@ const maxLogLabels = 32
 
 // logDriver validates the log driver and normalises its name. Docker's json-file stores files on
 // the node too.
-func (f *validationErrors) logDriver(d *modelv1.LogDriver) {
+func (f *findings) logDriver(d *modelv1.LogDriver) {
 	if d == nil {
 		return
 	}
 	if d.GetName() == "" || d.GetName() == "json-file" {
 		d.Name = logDriverLocal
 	}
-	f.check(slices.Contains([]string{logDriverLocal, logDriverJournald, logDriverNone}, d.GetName()), "log driver %q: want local, journald or none", truncateQuote(d.GetName()))
-	f.check(d.GetMaxSize() == 0 || d.GetMaxSize() >= minLogSize, "maximum size of a log file %d bytes: want at least 4 KiB", d.GetMaxSize())
-	f.check(d.GetMaxFiles() <= maxLogFiles, "%d log files: want at most %d", d.GetMaxFiles(), maxLogFiles)
-	f.check(len(d.GetLabels()) <= maxLogLabels, "%d labels for the output: want at most %d", len(d.GetLabels()), maxLogLabels)
+	f.Check(slices.Contains([]string{logDriverLocal, logDriverJournald, LogDriverNone}, d.GetName()), "log driver %q: want local, journald or none", faults.Truncate(d.GetName()))
+	f.Check(d.GetMaxSize() == 0 || d.GetMaxSize() >= minLogSize, "maximum size of a log file %d bytes: want at least 4 KiB", d.GetMaxSize())
+	f.Check(d.GetMaxFiles() <= maxLogFiles, "%d log files: want at most %d", d.GetMaxFiles(), maxLogFiles)
+	f.Check(len(d.GetLabels()) <= maxLogLabels, "%d labels for the output: want at most %d", len(d.GetLabels()), maxLogLabels)
 	options := d.GetMaxSize() != 0 || d.GetMaxFiles() != 0 || d.GetTag() != "" || len(d.GetLabels()) > 0
-	f.check(d.GetName() != logDriverNone || !options, "log driver none: it has no options")
+	f.Check(d.GetName() != LogDriverNone || !options, "log driver none: it has no options")
 }

@@ -4,9 +4,22 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"time"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
+
+// restartWarnings returns a warning if the restart window ends before all attempts are
+// possible. The limit of attempts then has no effect. Docker Swarm accepts such a policy,
+// so this is not an error.
+func restartWarnings(r *modelv1.RestartPolicy) []string {
+	most, delay, window := r.GetMaxAttempts(), r.GetDelay(), r.GetWindow()
+	if most == 0 || window == 0 || float64(window) > float64(most)*float64(delay) { // as floats, because the product can overflow an int64
+		return nil
+	}
+	return []string{fmt.Sprintf("restart window %v: failed tasks are restarted without limit, because the window is too short for %d attempts with a delay of %v; "+
+		"use a longer window, or no window", time.Duration(window), most, time.Duration(delay))}
+}
 
 // dockerSockets are the paths at which programs expect the socket of Docker's daemon.
 var dockerSockets = []string{"/var/run/docker.sock", "/run/docker.sock"}

@@ -1,4 +1,12 @@
-package control
+// Package template checks the spec and the task template of a service, and fills in their defaults. Complete does both,
+// and returns copies or one error with all faults.
+//
+// It checks only what needs no state. Package control checks the feature level, the published ports and the references
+// to networks, secrets and configs. Package agent/exec has the rules that agents check too.
+//
+// Invariants: it is pure, so clients get the same result as the managers. A completed service does not change if it is
+// completed again.
+package template
 
 import (
 	"fmt"
@@ -14,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/schedule"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,7 +34,7 @@ const (
 )
 
 // template validates t and fills in defaults. The caller must own t.
-func (f *validationErrors) template(t *modelv1.TaskTemplate) {
+func (f *findings) template(t *modelv1.TaskTemplate) {
 	if t.GetContainer() == nil {
 		t.Container = &modelv1.ContainerSpec{}
 	}
@@ -35,17 +44,17 @@ func (f *validationErrors) template(t *modelv1.TaskTemplate) {
 	f.logDriver(t.GetLogDriver())
 	for _, c := range t.GetPlacement().GetConstraints() {
 		_, err := schedule.ParseConstraint(c)
-		f.check(err == nil, "%v", err)
+		f.Check(err == nil, "%v", err)
 	}
 	for _, p := range t.GetPlacement().GetSpread() {
 		_, err := schedule.ParseSpread(p)
-		f.check(err == nil, "%v", err)
+		f.Check(err == nil, "%v", err)
 	}
 	size := proto.Size(t)
-	f.check(size <= maxTemplateBytes, "the template takes %d bytes: at most %d", size, maxTemplateBytes)
+	f.Check(size <= maxTemplateBytes, "the template takes %d bytes: at most %d", size, maxTemplateBytes)
 }
 
-func (f *validationErrors) container(c *modelv1.ContainerSpec) {
+func (f *findings) container(c *modelv1.ContainerSpec) {
 	c.Image = f.image(c.GetImage())
 	if c.GetStopGracePeriod() == 0 {
 		c.StopGracePeriod = int64(defaultGrace)
@@ -53,17 +62,17 @@ func (f *validationErrors) container(c *modelv1.ContainerSpec) {
 	f.duration("stop grace period", c.GetStopGracePeriod())
 	if sig := c.GetStopSignal(); sig != "" {
 		_, err := signal.ParseSignal(sig)
-		f.addError("stop signal", err)
+		f.AddError("stop signal", err)
 	}
-	f.check(c.GetDir() == "" || path.IsAbs(c.GetDir()) || hasPlaceholders(c.GetDir()), "working directory %q: want an absolute path", c.GetDir())
-	f.check(c.GetHostname() == "" || hasPlaceholders(c.GetHostname()) || hostPattern.MatchString(c.GetHostname()), "hostname %q: want letters, digits, -, _ and dots", truncateQuote(c.GetHostname()))
+	f.Check(c.GetDir() == "" || path.IsAbs(c.GetDir()) || HasPlaceholders(c.GetDir()), "working directory %q: want an absolute path", c.GetDir())
+	f.Check(c.GetHostname() == "" || HasPlaceholders(c.GetHostname()) || IsHostName(c.GetHostname()), "hostname %q: want letters, digits, -, _ and dots", faults.Truncate(c.GetHostname()))
 	for _, kv := range c.GetEnv() {
 		key, _, _ := strings.Cut(kv, "=")
-		f.check(key != "" && !strings.ContainsRune(kv, 0), "environment %q: want KEY=value", truncateQuote(key))
+		f.Check(key != "" && !strings.ContainsRune(kv, 0), "environment %q: want KEY=value", faults.Truncate(key))
 	}
-	f.check(c.GetOomScoreAdj() >= -1000 && c.GetOomScoreAdj() <= 1000, "oom score %d: want -1000 to 1000", c.GetOomScoreAdj())
-	f.labels("container label", c.GetLabels())
-	f.labels("sysctl", c.GetSysctls())
+	f.Check(c.GetOomScoreAdj() >= -1000 && c.GetOomScoreAdj() <= 1000, "oom score %d: want -1000 to 1000", c.GetOomScoreAdj())
+	f.Labels("container label", c.GetLabels())
+	f.Labels("sysctl", c.GetSysctls())
 	c.CapAdd, c.CapDrop = f.capabilities("add", c.GetCapAdd()), f.capabilities("drop", c.GetCapDrop())
 	f.ulimits(c.GetUlimits())
 	f.mounts(c.GetMounts())
@@ -75,28 +84,28 @@ func (f *validationErrors) container(c *modelv1.ContainerSpec) {
 // checked after the placeholders are filled in.
 var hostPattern = regexp.MustCompile(`^[a-zA-Z0-9_]([a-zA-Z0-9_.-]*[a-zA-Z0-9_])?$`)
 
-// hasPlaceholders reports whether text contains placeholders that the agent fills in for each
-// task.
-func hasPlaceholders(text string) bool { return strings.Contains(text, "{{") }
+// IsHostName reports whether text has the form of a host name or an alias. It does not check the length.
+func IsHostName(text string) bool { return hostPattern.MatchString(text) }
 
-// truncateQuote limits a quoted text to 60 bytes.
-func truncateQuote(text string) string { return text[:min(len(text), 60)] }
+// HasPlaceholders reports whether text contains placeholders that the agent fills in for each
+// task.
+func HasPlaceholders(text string) bool { return strings.Contains(text, "{{") }
 
 // image returns the complete image reference, with registry and tag.
-func (f *validationErrors) image(typed string) string {
+func (f *findings) image(typed string) string {
 	if typed == "" {
-		f.check(false, "image: missing")
+		f.Check(false, "image: missing")
 		return ""
 	}
 	named, err := reference.ParseNormalizedNamed(typed)
 	if err != nil {
-		f.check(false, "image %q: %v", truncateQuote(typed), err)
+		f.Check(false, "image %q: %v", faults.Truncate(typed), err)
 		return typed
 	}
 	return reference.TagNameOnly(named).String()
 }
 
-func (f *validationErrors) resources(reserved *modelv1.Resources, limits *modelv1.Limits) {
+func (f *findings) resources(reserved *modelv1.Resources, limits *modelv1.Limits) {
 	for _, r := range []struct {
 		what              string
 		cpu, memory, pids int64
@@ -104,27 +113,27 @@ func (f *validationErrors) resources(reserved *modelv1.Resources, limits *modelv
 		{"reserved", reserved.GetNanoCpus(), reserved.GetMemoryBytes(), 0},
 		{"limit of", limits.GetNanoCpus(), limits.GetMemoryBytes(), limits.GetPids()},
 	} {
-		f.check(r.cpu == 0 || r.cpu >= minCPU, "%s cpu %.4g: at least 0.001", r.what, float64(r.cpu)/1e9)
-		f.check(r.memory == 0 || r.memory >= minMemory, "%s memory %d bytes: at least 4 MiB", r.what, r.memory)
-		f.check(r.pids >= 0, "%s pids %d: want 0 or more", r.what, r.pids)
+		f.Check(r.cpu == 0 || r.cpu >= minCPU, "%s cpu %.4g: at least 0.001", r.what, float64(r.cpu)/1e9)
+		f.Check(r.memory == 0 || r.memory >= minMemory, "%s memory %d bytes: at least 4 MiB", r.what, r.memory)
+		f.Check(r.pids >= 0, "%s pids %d: want 0 or more", r.what, r.pids)
 	}
-	f.check(limits.GetSwapBytes() >= -1, "limit of swap space %d bytes: want 0 or more, or -1 for no limit", limits.GetSwapBytes())
-	f.check(limits.GetSwapBytes() == 0 || limits.GetMemoryBytes() > 0, "limit of swap space: it needs a limit of memory")
-	f.check(limits.GetSwapBytes() <= math.MaxInt64-max(0, limits.GetMemoryBytes()), "limit of swap space %d bytes: too large", limits.GetSwapBytes())
-	f.check(limits.GetSwappiness() <= 100, "swappiness %d: want 0 to 100", limits.GetSwappiness())
+	f.Check(limits.GetSwapBytes() >= -1, "limit of swap space %d bytes: want 0 or more, or -1 for no limit", limits.GetSwapBytes())
+	f.Check(limits.GetSwapBytes() == 0 || limits.GetMemoryBytes() > 0, "limit of swap space: it needs a limit of memory")
+	f.Check(limits.GetSwapBytes() <= math.MaxInt64-max(0, limits.GetMemoryBytes()), "limit of swap space %d bytes: too large", limits.GetSwapBytes())
+	f.Check(limits.GetSwappiness() <= 100, "swappiness %d: want 0 to 100", limits.GetSwappiness())
 	for _, kind := range slices.Sorted(maps.Keys(reserved.GetGeneric())) {
-		f.check(exec.ValidResourceKind(kind) && reserved.GetGeneric()[kind] > 0, "generic resource %q=%d: want a name and a number above 0", truncateQuote(kind), reserved.GetGeneric()[kind])
+		f.Check(exec.ValidResourceKind(kind) && reserved.GetGeneric()[kind] > 0, "generic resource %q=%d: want a name and a number above 0", faults.Truncate(kind), reserved.GetGeneric()[kind])
 	}
-	f.check(limits.GetNanoCpus() == 0 || reserved.GetNanoCpus() <= limits.GetNanoCpus(), "reserved cpu is more than its limit")
-	f.check(limits.GetMemoryBytes() == 0 || reserved.GetMemoryBytes() <= limits.GetMemoryBytes(), "reserved memory is more than its limit")
+	f.Check(limits.GetNanoCpus() == 0 || reserved.GetNanoCpus() <= limits.GetNanoCpus(), "reserved cpu is more than its limit")
+	f.Check(limits.GetMemoryBytes() == 0 || reserved.GetMemoryBytes() <= limits.GetMemoryBytes(), "reserved memory is more than its limit")
 }
 
 // capabilities returns the kernel's names of the capabilities; "ALL" stays as it is.
-func (f *validationErrors) capabilities(what string, names []string) []string {
+func (f *findings) capabilities(what string, names []string) []string {
 	out := slices.Clone(names)
 	for i, name := range out {
 		_, known := exec.Capability(name)
-		f.check(known, "capability to %s %q: want a name like NET_ADMIN, or ALL", what, name)
+		f.Check(known, "capability to %s %q: want a name like NET_ADMIN, or ALL", what, name)
 		out[i] = exec.CapabilityName(name)
 	}
 	return out
@@ -136,22 +145,22 @@ var ulimitNames = []string{
 	"nice", "nofile", "nproc", "rss", "rtprio", "rttime", "sigpending", "stack",
 }
 
-func (f *validationErrors) ulimits(limits []*modelv1.Ulimit) {
+func (f *findings) ulimits(limits []*modelv1.Ulimit) {
 	for _, l := range limits {
-		f.check(slices.Contains(ulimitNames, l.GetName()), "ulimit %q: want one of %s", l.GetName(), strings.Join(ulimitNames, ", "))
-		f.check(l.GetSoft() >= -1 && l.GetHard() >= -1 && (l.GetHard() == -1 || l.GetSoft() != -1 && l.GetSoft() <= l.GetHard()),
+		f.Check(slices.Contains(ulimitNames, l.GetName()), "ulimit %q: want one of %s", l.GetName(), strings.Join(ulimitNames, ", "))
+		f.Check(l.GetSoft() >= -1 && l.GetHard() >= -1 && (l.GetHard() == -1 || l.GetSoft() != -1 && l.GetSoft() <= l.GetHard()),
 			"ulimit %s %d:%d: want a soft limit up to the hard limit; -1 means unlimited", l.GetName(), l.GetSoft(), l.GetHard())
 	}
 }
 
-func (f *validationErrors) mounts(mounts []*modelv1.Mount) {
+func (f *findings) mounts(mounts []*modelv1.Mount) {
 	targets := make(map[string]bool)
 	for _, m := range mounts {
 		target := m.GetTarget()
-		f.check(path.IsAbs(target) && path.Clean(target) != "/", "mount target %q: want an absolute path that is not /", target)
-		f.check(!targets[path.Clean(target)], "mount target %s: it is mounted twice", target)
+		f.Check(path.IsAbs(target) && path.Clean(target) != "/", "mount target %q: want an absolute path that is not /", target)
+		f.Check(!targets[path.Clean(target)], "mount target %s: it is mounted twice", target)
 		targets[path.Clean(target)] = true
-		f.addError("mount at "+target, validateMount(m))
+		f.AddError("mount at "+target, validateMount(m))
 	}
 }
 
@@ -161,7 +170,7 @@ const maxTmpfsMode = 0o7777
 func validateMount(m *modelv1.Mount) error {
 	switch m.GetType() {
 	case modelv1.MountType_MOUNT_TYPE_BIND:
-		if !path.IsAbs(m.GetSource()) && !hasPlaceholders(m.GetSource()) {
+		if !path.IsAbs(m.GetSource()) && !HasPlaceholders(m.GetSource()) {
 			return fmt.Errorf("bind source %q: want an absolute path", m.GetSource())
 		}
 		if err := validateRecursion(m); err != nil {
