@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/manager/auditor"
 	"github.com/skep-project/skep/manager/consensus/wire"
 	"github.com/skep-project/skep/manager/control"
+	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/dispatch"
 	"github.com/skep-project/skep/manager/identity"
 	"github.com/skep-project/skep/manager/keys/compromise"
@@ -84,8 +85,8 @@ func (m *Manager) newComponents() (r components, err error) {
 }
 
 // openNode returns a function that opens a stream to a node.
-func openNode(s *streams.Server) func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (control.NodeStream, error) {
-	return func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (control.NodeStream, error) {
+func openNode(s *streams.Server) func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (nodes.Stream, error) {
+	return func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (nodes.Stream, error) {
 		x, err := s.Open(ctx, node, kind, request)
 		if err != nil {
 			return nil, err // not a nil pointer in an interface

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/control"
+	controlnodes "github.com/skep-project/skep/manager/control/nodes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -40,7 +40,7 @@ func (n nodes) call(_ context.Context, node id.ID, _ dispatchv1.StreamKind, requ
 }
 
 // openNode opens a stream to the agent of any node, which sends the usage of the requested tasks once.
-func openNode(ctx context.Context, _ id.ID, kind dispatchv1.StreamKind, request proto.Message) (control.NodeStream, error) {
+func openNode(ctx context.Context, _ id.ID, kind dispatchv1.StreamKind, request proto.Message) (controlnodes.Stream, error) {
 	tasks, ok := request.(*controlv1.NodeStatsRequest)
 	if !ok {
 		return nil, fmt.Errorf("unexpected stream %v", kind)

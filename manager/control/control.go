@@ -27,6 +27,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -87,7 +88,7 @@ type Config struct {
 	CallNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error
 	// OpenNode opens a stream to the agent of a node, which ends with ctx. Nil disables the
 	// methods that need it.
-	OpenNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (NodeStream, error)
+	OpenNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (nodes.Stream, error)
 	// RecordUse writes to the audit trail. Nil disables the methods that need it.
 	RecordUse request.UseRecorder
 	// CheckRecipients returns an error unless backups can be encrypted for the keys. If nil, only their form is checked.
@@ -103,17 +104,28 @@ func (c Config) check() error {
 
 // A Server serves the API on one manager. It has no state of its own.
 type Server struct {
-	controlv1.UnimplementedControlServer
+	// UnsafeControlServer has no default methods, so the compiler finds a method of the API that no part has.
+	controlv1.UnsafeControlServer
+	*nodeServer
 
 	cfg Config
 }
+
+// The aliases give the embedded servers different names.
+type (
+	nodeServer = nodes.Server
+)
+
+var _ controlv1.ControlServer = (*Server)(nil)
 
 // New returns a Server, or an error if cfg lacks a required field.
 func New(cfg Config) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	return &Server{cfg: cfg}, nil
+	s := &Server{cfg: cfg}
+	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
+	return s, nil
 }
 
 func (s *Server) snapshot() *store.Snapshot { return s.cfg.DB.Snapshot() }

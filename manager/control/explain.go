@@ -12,8 +12,10 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -33,7 +35,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case v != nil:
 		resp.Object = "service " + v.GetSpec().GetName()
 		tasks := e.currentTasks(v)
-		s.askNodes(ctx, e, retryingTasks(snap, idOf(v.GetId())), nodesWithNetworks(snap, tasks))
+		s.askNodes(ctx, e, unsettledTasks(snap, idOf(v.GetId())), nodesWithNetworks(snap, tasks))
 		e.service(v, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
@@ -57,7 +59,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 // the quorum, a manager reaches no nodes and would wait until its timeout.
 func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, connected []id.ID) {
 	if s.cfg.Group.Contact() == nil {
-		e.pulls = s.pullsOf(ctx, pulling)
+		e.pulls = s.Pulls(ctx, pulling)
 		e.faults, e.silent = s.networkFaults(ctx, connected)
 	}
 }
@@ -134,7 +136,7 @@ func (s *Server) networkFaults(ctx context.Context, nodes []id.ID) (faults map[i
 type explainer struct {
 	snap    *store.Snapshot
 	preview *reconcile.Preview
-	pulls   pullProgress
+	pulls   nodes.Progress
 	faults  map[id.ID][]string // of the container networks, by node
 	silent  map[id.ID]string   // errors of the nodes that did not answer
 	found   []finding
@@ -216,3 +218,14 @@ func (e *explainer) duration(at int64) string {
 
 // formatTime formats a log time in UTC.
 func formatTime(at int64) string { return time.Unix(0, at).UTC().Format("2006-01-02 15:04 MST") }
+
+// unsettledTasks returns the tasks of a service that are on their way to run or to end.
+func unsettledTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskView) {
+	for t := range snap.TasksByService(service) {
+		if t.Terminal() || t.Observed == taskstate.Running && t.Desired <= taskstate.Complete {
+			continue
+		}
+		tasks = append(tasks, display.Task(snap, t))
+	}
+	return tasks
+}

@@ -17,7 +17,7 @@ const commitTimesTimeout = 2 * time.Second
 // explainCommits adds that the leader is slow, if something is on its way that waits for no image.
 func (s *Server) explainCommits(ctx context.Context, e *explainer) {
 	waits := slices.ContainsFunc(e.found, func(f finding) bool { return f.rank == rankWaiting })
-	if !waits || len(e.pulls.images) > 0 || s.cfg.Group.Contact() != nil {
+	if !waits || e.pulls.IsPulling() || s.cfg.Group.Contact() != nil {
 		return
 	}
 	ctx, stop := context.WithTimeout(ctx, commitTimesTimeout)

@@ -102,12 +102,12 @@ web.1: task: non-zero exit (1)
   web is exclusive: its next task starts when the container there has surely ended, in 4 seconds at the earliest
   next: ctl explain dev01`},
 		{question: "why is it slow?", ref: "web", fault: func(w *world) {
-			w.cfg.CallNode = func(_ context.Context, _ id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
+			w.setCallNode(func(_ context.Context, _ id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
 				if kind == dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS {
 					proto.Merge(resp, &dispatchv1.ListPullsResponse{Pulls: []*dispatchv1.Pull{{Image: swarmtest.WebImage, Progress: &modelv1.PullProgress{Received: 3e6, Total: 30e6}}}})
 				}
 				return nil
-			}
+			})
 			w.OneWeb(nil)
 			w.Settle(swarmtest.Ends(taskstate.Preparing, ""))
 			w.Raft.Advance(3 * time.Minute)

@@ -90,8 +90,8 @@ func (e *explainer) reason(t *store.Task) reason {
 			evidence: []string{e.successorStart(t, n)}}
 	case display.EndedByReboot(t, display.LastReboot(e.snap, n)):
 		return reason{rank: rankFailing, text: fmt.Sprintf("its node %s was restarted, and has not reported its tasks yet", node), command: "ctl explain " + e.nodeRef(t.Node)}
-	case e.pulls.retries[nodeTask{t.Node, t.ID}] != "" && len(n.GetStatus().GetConditions()) == 0:
-		return reason{rank: rankFailing, text: e.pulls.retries[nodeTask{t.Node, t.ID}], command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
+	case e.pulls.Retry(t.Node, t.ID) != "" && len(n.GetStatus().GetConditions()) == 0:
+		return reason{rank: rankFailing, text: e.pulls.Retry(t.Node, t.ID), command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
 	case t.Desired > taskstate.Running:
 		return reason{rank: rankWaiting, text: fmt.Sprintf("its last task has been stopping on %s for %s", node, e.duration(t.DesiredAt)), command: "ctl explain " + e.nodeRef(t.Node)}
 	case t.Observed < taskstate.Running:
@@ -205,7 +205,7 @@ func (e *explainer) startingStep(t *store.Task) reason {
 		return reason{rank: rankWaiting, text: fmt.Sprintf("%s got it %s ago, but has not begun to prepare it", node, since), command: "ctl explain " + e.nodeRef(t.Node)}
 	case t.Observed == taskstate.Preparing:
 		r := reason{rank: rankWaiting, text: fmt.Sprintf("%s has been preparing its container for %s", node, since), command: "ctl service ps " + shortServiceName(e.snap, t)}
-		if p := e.pulls.images[nodeImage{t.Node, tpl.GetImage()}]; p != nil {
+		if p := e.pulls.Image(t.Node, tpl.GetImage()); p != nil {
 			r.evidence = []string{fmt.Sprintf("image %s: %s of %s received", tpl.GetImage(), units.HumanSize(float64(p.GetReceived())), units.HumanSize(float64(p.GetTotal())))}
 		}
 		return r

@@ -34,12 +34,12 @@ func (w *world) certify(n byte, c *modelv1.Certificate, revoked uint64) {
 
 // silence makes node n leave every question unanswered, while the state still shows it as ready.
 func (w *world) silence(n byte) {
-	w.cfg.CallNode = func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
+	w.setCallNode(func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
 		if node == num(n) {
 			return rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has not answered for 4s", display.NodeName(w.snapshot().Node(node)))
 		}
 		return nil
-	}
+	})
 }
 
 func TestExplainNamesTheLastFailureWhileTheNextTaskIsPrepared(t *testing.T) {
@@ -191,12 +191,12 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 				w.Network("front", "10.0.1.0/24")
 				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Networks = []*controlv1.NetworkRef{{Ref: "front"}} })
 				w.Settle(nil)
-				w.cfg.CallNode = func(_ context.Context, node id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
+				w.setCallNode(func(_ context.Context, node id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
 					if node == num(2) && kind == dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK {
 						proto.Merge(resp, &localv1.CheckNetworkResponse{Faults: []string{"no route to 10.0.1.2"}})
 					}
 					return nil
-				}
+				})
 			}},
 
 		{name: "usable node", ref: "dev01", fault: func(*world) {}},
@@ -266,10 +266,10 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 		{name: "unreachable manager", ref: "dev02", cause: "dev02: the other managers do not reach it", command: "journalctl -u skep",
 			fault: func(w *world) {
 				w.Group.Unreachable[2] = true
-				w.cfg.CallNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+				w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 					w.Error("the node was asked, although it cannot answer")
 					return nil
-				}
+				})
 			}},
 		{name: "host that was lost a moment ago", ref: "dev02", cause: "dev02: it does not answer the managers", command: "journalctl -u skep",
 			fault: func(w *world) { w.silence(2) }},
@@ -336,10 +336,10 @@ func TestExplainAsksNoNodeWithoutAQuorum(t *testing.T) {
 	w := newWorld(t, 1)
 	lost := errors.New("dev02 does not respond")
 	w.Group.ContactErr.Store(&lost)
-	w.cfg.CallNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+	w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 		t.Error("a node was asked, although it cannot answer")
 		return lost
-	}
+	})
 	if _, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: "dev01"}); err != nil {
 		t.Error(err)
 	}

@@ -43,14 +43,6 @@ func TestRequestsNameALimitedNumberOfObjects(t *testing.T) {
 			_, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{Services: refs, DryRun: true})
 			return err
 		},
-		"statistics": func(refs []string) error {
-			_, err := statsTasks(w.snapshot(), refs)
-			return err
-		},
-		"logs": func(refs []string) error {
-			_, err := selectTasks(w.snapshot(), refs)
-			return err
-		},
 	} {
 		refs := slices.Repeat([]string{"web"}, lookup.MaxValues)
 		if err := ask(refs); err != nil {

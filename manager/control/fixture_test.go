@@ -52,6 +52,14 @@ func (w *world) serve(cfg Config) {
 	w.Server, w.API = s, s
 }
 
+// setCallNode replaces the server by one whose agents answer with call.
+func (w *world) setCallNode(call swarmtest.Call) {
+	w.Helper()
+	cfg := w.cfg
+	cfg.CallNode = call
+	w.serve(cfg)
+}
+
 // newWorld returns a swarm with the given number of managers, see [swarmtest.World.Init].
 func newWorld(t *testing.T, managers byte) *world {
 	t.Helper()

@@ -41,7 +41,7 @@ func TestListTasksReturnsTheProgressOfPulls(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	var calls atomic.Int32
-	w.cfg.CallNode = nodePulls(&calls)
+	w.setCallNode(nodePulls(&calls))
 	x := w.Create(web())
 	w.Task(101, x, 1, 2, taskstate.Preparing)
 	w.Task(102, x, 2, 2, taskstate.Running)
@@ -79,12 +79,12 @@ func TestTheErrorOfARetriedStepIsListedAndExplained(t *testing.T) {
 	const want = "mount :/media (type nfs): connection refused"
 	for _, step := range [][2]taskstate.State{{taskstate.Running, taskstate.Preparing}, {taskstate.Running, taskstate.Starting}, {taskstate.Shutdown, taskstate.Running}} {
 		w := newWorld(t, 3)
-		w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
+		w.setCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 			if answer, is := resp.(*dispatchv1.ListPullsResponse); is { // the second task is on another node
 				answer.Retries = []*dispatchv1.Retry{{Task: num(101).Bytes(), Reason: strings.ReplaceAll(want, " ", "\n")}, {Task: num(102).Bytes(), Reason: "wrong"}}
 			}
 			return nil
-		}
+		})
 		x := w.Create(web())
 		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(101).Bytes(), Service: x.Bytes(), Revision: 1, Slot: 1, Node: num(2).Bytes(), Desired: step[0],
@@ -108,7 +108,7 @@ func TestWatchServiceSendsTheProgressOfPulls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
 		var calls atomic.Int32
-		w.cfg.CallNode = nodePulls(&calls)
+		w.setCallNode(nodePulls(&calls))
 		x := w.Create(web())
 		ctx, cancel := context.WithCancel(w.Ctx())
 		s := &stream{ctx: ctx, sent: make(chan *controlv1.WatchServiceResponse)}

@@ -49,8 +49,6 @@ func TestAnAmbiguousPrefixIsAnsweredWithItsMatches(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "service 00000 is ambiguous", " (b, being removed)")
 	_, err = user(snap, zeros)
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", num(31).String()+" (a), "+num(32).String()+" (b)")
-	_, err = selectTasks(snap, []string{zeros})
-	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
 	_, err = lookup.RunningTask(snap, "web.1")
 	w.WantRefusal(err, errdefs.IsInvalidArgument, "is ambiguous", tasks)
 	for n := range byte(display.MaxNames + 1) {

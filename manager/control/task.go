@@ -61,7 +61,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		resp.Tasks = append(resp.Tasks, v)
 	}
 	if msg.GetPulls() && !mayOnlyDiscover(ctx) {
-		s.pullsOf(ctx, resp.GetTasks()).addTo(resp.GetTasks())
+		s.Pulls(ctx, resp.GetTasks()).AddTo(resp.GetTasks())
 	}
 	resp.NextPage = p.next
 	return resp, nil

@@ -120,12 +120,12 @@ func TestOnlyANewPinOffersTheNodeAnID(t *testing.T) {
 	w, _ := pinnedWorld(t)
 	onNode := &modelv1.NodeVolume{Name: "db", Id: num(90).Bytes()}
 	var offered []byte
-	w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.setCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, req, resp proto.Message) error {
 		if create, ok := req.(*dispatchv1.CreateVolumeRequest); ok {
 			offered, resp.(*dispatchv1.CreateVolumeResponse).Volume = create.GetId(), onNode
 		}
 		return nil
-	}
+	})
 	create := func() error {
 		_, err := w.CreateVolume(w.Ctx(), &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev01", Options: map[string]string{"pin": "true"}})
 		return err

@@ -42,12 +42,12 @@ func (w pinWorld) reportData(n byte) {
 
 // moveData moves the volume data to dev02.
 func (w pinWorld) moveData() error {
-	w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 		if progress, ok := resp.(*dispatchv1.ReceiveVolumeResponse); ok {
 			progress.Done = true
 		}
 		return w.nodes.Call(ctx, node, kind, req, resp)
-	}
+	})
 	_, err := w.MoveVolume(w.Ctx(), &controlv1.MoveVolumeRequest{RequestId: newRequestID(), Ref: "data", Node: "dev02"})
 	if err == nil {
 		w.reportData(2)

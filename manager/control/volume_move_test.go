@@ -37,7 +37,7 @@ func newMoveWorld(t *testing.T) *moveWorld {
 	t.Helper()
 	w := &moveWorld{nodes: swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes(), Tasks: [][]byte{num(91).Bytes()}}}, 2: nil, 3: nil}, requests: 1, beside: func() {}}
 	w.world = volumeWorld(t, w.nodes)
-	w.cfg.CallNode = w.call
+	w.setCallNode(w.call)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
 			Hostname: "dev01", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})

@@ -35,13 +35,13 @@ func newRejoinWorld(t *testing.T, moved bool) pinWorld {
 	w.wantPlaces("dev03*")
 	delete(w.nodes, 3)
 	w.nodes[4] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
-	w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 		if created, ok := resp.(*dispatchv1.CreateVolumeResponse); ok && node == num(4) { // an agent returns the volume that exists
 			created.Volume = w.nodes[4][0]
 			return nil
 		}
 		return w.nodes.Call(ctx, node, kind, req, resp)
-	}
+	})
 	return w
 }
 

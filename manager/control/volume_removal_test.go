@@ -54,13 +54,13 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 		w.PutVolume(90, "db", 1, true)
 		w.PutVolume(91, "deleted", 2, true)
 		w.PutVolume(92, "silent", 3, true)
-		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if node == num(3) {
 				<-ctx.Done()
 				return ctx.Err()
 			}
 			return nodes.Call(ctx, node, kind, req, resp)
-		}
+		})
 		w.endVolumeRemovals() // the requests may still run
 		w.wantVolume("db", "removing")
 		w.wantVolume("deleted", "removing")
@@ -74,7 +74,7 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 			t.Error("the leader has deleted the data of db")
 		}
 
-		w.cfg.CallNode = nodes.Call
+		w.setCallNode(nodes.Call)
 		w.endVolumeRemovals()
 		w.wantVolume("silent", "gone")
 	})
@@ -85,10 +85,10 @@ func TestTheLeaderKeepsAVolumeThatWasPinnedAgainWhileItAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := pinnedWorld(t)
 		w.PutVolume(90, "db", 1, true)
-		w.cfg.CallNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+		w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 			w.PutVolume(90, "db", 1, false)
 			return nil
-		}
+		})
 		w.Pass(2 * removalTime)
 		w.endVolumeRemovals()
 		w.wantVolume("db", "usable")
@@ -99,14 +99,14 @@ func TestASlowRemovalEndsThePin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, nodes := pinnedWorld(t)
-		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if kind == dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME {
 				w.Pass(2 * removalTime)
 				w.endVolumeRemovals()
 				w.wantVolume("db", "usable")
 			}
 			return nodes.Call(ctx, node, kind, req, resp)
-		}
+		})
 		if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 			t.Error(err)
 		}

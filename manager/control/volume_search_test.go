@@ -34,7 +34,7 @@ func newSearchWorld(t *testing.T, data swarmtest.NodeVolumes) searchWorld {
 			w.nodes[n] = append(w.nodes[n], proto.CloneOf(v))
 		}
 	}
-	w.cfg.CallNode = w.call
+	w.setCallNode(w.call)
 	return w
 }
 

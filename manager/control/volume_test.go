@@ -31,7 +31,7 @@ func volumeWorld(t *testing.T, volumes swarmtest.NodeVolumes) *world {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
 			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+n), FeatureLevel: featurelevel.Second}}}})
 	}
-	w.cfg.CallNode = volumes.Call
+	w.setCallNode(volumes.Call)
 	return w
 }
 
@@ -77,7 +77,7 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 func TestVolumesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.cfg.CallNode = swarmtest.NodeVolumes{1: nil}.Call
+	w.setCallNode(swarmtest.NodeVolumes{1: nil}.Call)
 	_, err := w.CreateService(w.Ctx(), pinnedService("db", "db"))
 	if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
 		t.Errorf("a service with a volume at level 1: %v", err)
@@ -226,7 +226,7 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 		nodes := swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
 		w := volumeWorld(t, nodes)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
-		w.cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			switch req.(type) {
 			case *dispatchv1.RemoveVolumeRequest:
 				return rpc.Errorf(tt.kind, "volume db is in use by task 7")
@@ -235,7 +235,7 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 				return nil
 			}
 			return nodes.Call(ctx, node, kind, req, resp)
-		}
+		})
 		if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil {
 			t.Errorf("%s: the removal succeeded, want an error", tt.name)
 		}
@@ -257,10 +257,10 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 		want byte // id of the data on the node; an earlier move can have left a copy with the same id
 	}{{"dev01", 81}, {"dev02", 82}, {"dev02", 81}} {
 		w := volumeWorld(t, swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil})
-		w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
+		w.setCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 			resp.(*dispatchv1.CreateVolumeResponse).Volume = &modelv1.NodeVolume{Name: "db", Id: num(tt.want).Bytes()}
 			return nil
-		}
+		})
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{
 			Id: num(81).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true, Found: true, AlsoOn: [][]byte{num(2).Bytes()}}}})
 		choose := func(node string) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/internal/parts"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -29,18 +30,18 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	// to the node was lost, so changes of nodes matter too.
 	w := s.cfg.DB.Store().Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode})
 	defer w.Close()
-	pulls := make(chan pullProgress)
+	pulls := make(chan nodes.Progress)
 	if msg.GetPulls() {
-		defer s.startPullWatch(stream.Context(), x, pulls)()
+		defer s.WatchPulls(stream.Context(), x, pulls)()
 	}
-	var progress pullProgress
+	var progress nodes.Progress
 	snap := s.snapshot()
 	resp := fullUpdate(snap, x)
 	ticker := time.NewTicker(contactInterval)
 	defer ticker.Stop()
 	for {
 		if resp != nil {
-			progress.addTo(resp.GetTasks())
+			progress.AddTo(resp.GetTasks())
 			if err := sendWatch(stream, resp, msg.GetParts()); err != nil || resp.GetRemoved() {
 				return err
 			}
@@ -148,4 +149,14 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 		return nil
 	}
 	return resp
+}
+
+// pullUpdate returns the message with the tasks whose progress may have changed, or nil if there are
+// none. snap is the state that the caller has.
+func pullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResponse {
+	tasks := nodes.PullingTasks(snap, service)
+	if len(tasks) == 0 {
+		return nil
+	}
+	return &controlv1.WatchServiceResponse{Index: snap.Index(), Now: now(snap), Tasks: tasks}
 }

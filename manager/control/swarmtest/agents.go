@@ -71,6 +71,9 @@ func (w *World) RunFor(d time.Duration, fails func(*store.Task) string) {
 	}
 }
 
+// A Call answers a request of a manager in place of the agent of a node.
+type Call = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error
+
 // NodeVolumes has the volumes of each node, by the number of the node. A missing node does not answer.
 type NodeVolumes map[byte][]*modelv1.NodeVolume
 

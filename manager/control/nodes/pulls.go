@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -28,8 +28,8 @@ const (
 	maxRetryReason = 1200
 )
 
-// pullProgress contains the progress of image pulls on several nodes, and why they retry steps of tasks.
-type pullProgress struct {
+// A Progress contains the progress of image pulls on several nodes, and why they retry steps of tasks.
+type Progress struct {
 	images  map[nodeImage]*modelv1.PullProgress
 	retries map[nodeTask]string
 }
@@ -41,8 +41,19 @@ type nodeImage struct {
 	image string
 }
 
-// addTo adds the progress to the tasks whose images are being pulled, and the reason to those with a retried step.
-func (p pullProgress) addTo(tasks []*controlv1.TaskView) {
+// Image returns the progress of a node that pulls an image, or nil.
+func (p Progress) Image(node id.ID, image string) *modelv1.PullProgress {
+	return p.images[nodeImage{node, image}]
+}
+
+// IsPulling reports whether a node pulls an image.
+func (p Progress) IsPulling() bool { return len(p.images) > 0 }
+
+// Retry returns why a node retries a step of a task, or "".
+func (p Progress) Retry(node, task id.ID) string { return p.retries[nodeTask{node, task}] }
+
+// AddTo adds the progress to the tasks whose images are being pulled, and the reason to those with a retried step.
+func (p Progress) AddTo(tasks []*controlv1.TaskView) {
 	for _, v := range tasks {
 		node := idOf(v.GetTask().GetNode())
 		if mayPull(v) {
@@ -65,9 +76,9 @@ func mayPull(v *controlv1.TaskView) bool {
 	return v.GetTask().GetStatus().GetState() == taskstate.Preparing && v.GetUnknownSince() == 0
 }
 
-// pullsOf asks the nodes of tasks for the images that they are pulling and the steps that they retry. Nodes that do
+// Pulls asks the nodes of tasks for the images that they are pulling and the steps that they retry. Nodes that do
 // not answer, for example because they run an older version, are missing in the result.
-func (s *Server) pullsOf(ctx context.Context, tasks []*controlv1.TaskView) pullProgress {
+func (s *Server) Pulls(ctx context.Context, tasks []*controlv1.TaskView) Progress {
 	var nodes []id.ID
 	for _, v := range tasks {
 		if node := idOf(v.GetTask().GetNode()); mayRetry(v) && len(nodes) < pullNodes && !slices.Contains(nodes, node) {
@@ -75,7 +86,7 @@ func (s *Server) pullsOf(ctx context.Context, tasks []*controlv1.TaskView) pullP
 		}
 	}
 	if s.cfg.CallNode == nil || len(nodes) == 0 {
-		return pullProgress{}
+		return Progress{}
 	}
 	ctx, stop := context.WithTimeout(ctx, pullTimeout)
 	defer stop()
@@ -94,8 +105,8 @@ func (s *Server) pullsOf(ctx context.Context, tasks []*controlv1.TaskView) pullP
 }
 
 // progressOf returns the content of the nodes' answers.
-func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) pullProgress {
-	found := pullProgress{images: map[nodeImage]*modelv1.PullProgress{}, retries: map[nodeTask]string{}}
+func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) Progress {
+	found := Progress{images: map[nodeImage]*modelv1.PullProgress{}, retries: map[nodeTask]string{}}
 	for i, node := range nodes {
 		for _, p := range answers[i].GetPulls() {
 			if p.GetProgress().GetTotal() > 0 { // the node can be compromised
@@ -109,17 +120,16 @@ func progressOf(nodes []id.ID, answers []*dispatchv1.ListPullsResponse) pullProg
 	return found
 }
 
-// startPullWatch runs watchPulls until the caller calls stop.
-func (s *Server) startPullWatch(ctx context.Context, service id.ID, to chan<- pullProgress) (stop func()) {
+// WatchPulls sends the progress of a service's image pulls until the caller calls stop, but nothing while no task can pull.
+func (s *Server) WatchPulls(ctx context.Context, service id.ID, to chan<- Progress) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	running.Go(func() { s.watchPulls(ctx, service, to) })
+	running.Go(func() { s.sendPulls(ctx, service, to) })
 	return func() { cancel(); running.Wait() }
 }
 
-// watchPulls sends the progress of a service's image pulls until ctx ends, but nothing while no task
-// can pull.
-func (s *Server) watchPulls(ctx context.Context, service id.ID, to chan<- pullProgress) {
+// sendPulls is the loop of WatchPulls. It runs until ctx ends.
+func (s *Server) sendPulls(ctx context.Context, service id.ID, to chan<- Progress) {
 	tick := time.NewTicker(pullInterval)
 	defer tick.Stop()
 	for {
@@ -128,20 +138,20 @@ func (s *Server) watchPulls(ctx context.Context, service id.ID, to chan<- pullPr
 			return
 		case <-tick.C:
 		}
-		tasks := pullingTasks(s.snapshot(), service)
+		tasks := PullingTasks(s.snapshot(), service)
 		if len(tasks) == 0 {
 			continue
 		}
 		select {
-		case to <- s.pullsOf(ctx, tasks):
+		case to <- s.Pulls(ctx, tasks):
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// pullingTasks returns the tasks of a service whose images may be pulled now.
-func pullingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskView) {
+// PullingTasks returns the tasks of a service whose images may be pulled now.
+func PullingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskView) {
 	for t := range snap.TasksByService(service) {
 		if t.Observed != taskstate.Preparing {
 			continue
@@ -151,27 +161,4 @@ func pullingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskV
 		}
 	}
 	return tasks
-}
-
-// retryingTasks returns the tasks of a service of which a node may retry a step now.
-func retryingTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.TaskView) {
-	for t := range snap.TasksByService(service) {
-		if t.Terminal() || t.Observed == taskstate.Running && t.Desired <= taskstate.Complete {
-			continue
-		}
-		if v := display.Task(snap, t); mayRetry(v) {
-			tasks = append(tasks, v)
-		}
-	}
-	return tasks
-}
-
-// pullUpdate returns the message with the tasks whose progress may have changed, or nil if there are
-// none. snap is the state that the caller has.
-func pullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResponse {
-	tasks := pullingTasks(snap, service)
-	if len(tasks) == 0 {
-		return nil
-	}
-	return &controlv1.WatchServiceResponse{Index: snap.Index(), Now: now(snap), Tasks: tasks}
 }

@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -70,8 +70,8 @@ func (s *Server) networkCheck(ctx context.Context, snap *store.Snapshot, msg *co
 		return id.ID{}, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "check network: want a node, or both a task and a destination")
 	}
 	if msg.GetFrom() == "" {
-		x, err := idOrError(lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetRef()))
-		return x, req, err
+		n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetRef())
+		return idOf(n.GetId()), req, err
 	}
 	t := connectedTask(snap, msg.GetFrom())
 	if t == nil {

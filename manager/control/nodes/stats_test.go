@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -48,7 +48,7 @@ func TestValuesDoNotRebuildTheTaskList(t *testing.T) {
 
 // oneValue is the stream of a node that sends the usage of its host once, in the name of another node.
 type oneValue struct {
-	NodeStream
+	Stream
 	done <-chan struct{}
 	sent bool
 }
@@ -72,7 +72,7 @@ func TestEachReadyNodeIsAskedForItsHostAndSpeaksOnlyForItself(t *testing.T) {
 	w := &statsWatcher{
 		request: &controlv1.WatchStatsRequest{Nodes: true, Interval: int64(time.Minute)},
 		values:  make(chan *controlv1.NodeStatsResponse), nodes: map[id.ID]*watchedNode{},
-		open: func(ctx context.Context, _ id.ID, _ dispatchv1.StreamKind, req proto.Message) (NodeStream, error) {
+		open: func(ctx context.Context, _ id.ID, _ dispatchv1.StreamKind, req proto.Message) (Stream, error) {
 			if want := (&controlv1.NodeStatsRequest{Node: true, Interval: int64(time.Minute)}); !proto.Equal(req, want) {
 				t.Errorf("got the request %v, want %v", req, want)
 			}

@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func TestNoNodeIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	w.RaiseToLevelTwo()
-	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
+	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		t.Error("a stream to the node was opened")
 		return nil, rpc.Errorf(errdefs.ErrInternal, "must not be called")
 	}

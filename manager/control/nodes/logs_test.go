@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -74,7 +74,7 @@ func (*nodeWithLogs) Send(proto.Message) error { return errors.New("a reader of 
 func newLogNodes(t *testing.T) *logNodes {
 	t.Helper()
 	n := &logNodes{world: newWorld(t, 3), away: map[id.ID]bool{}, lines: map[id.ID][]*localv1.LogLine{}, later: map[id.ID]chan []*localv1.LogLine{}}
-	n.cfg.OpenNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req proto.Message) (NodeStream, error) {
+	n.cfg.OpenNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req proto.Message) (Stream, error) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.requests = append(n.requests, req.(*localv1.ReadLogsRequest))
@@ -132,7 +132,7 @@ func (n *logNodes) read(req *controlv1.ReadServiceLogsRequest) (string, error) {
 func TestLogsOfAllNodesAreMergedByTime(t *testing.T) {
 	t.Parallel()
 	n := newLogNodes(t)
-	web, db := n.Create(web()), n.Create(serviceNamed("db"))
+	web, db := n.PutService(web()), n.PutService(serviceNamed("db"))
 	n.Task(50, web, 1, 1, taskstate.Running)
 	n.Task(51, web, 2, 2, taskstate.Complete)
 	n.Task(52, db, 1, 2, taskstate.Running)
@@ -166,7 +166,7 @@ func TestLogTasksHaveTheTagAndTheLabels(t *testing.T) {
 	req := web()
 	req.Template.Container.Labels = map[string]string{"tier": "front, main", "other": "x"}
 	req.Template.LogDriver = &modelv1.LogDriver{Tag: "{{.Service.Name}}.{{.Task.Slot}}", Labels: []string{"tier", "none"}}
-	n.Task(50, n.Create(req), 1, 1, taskstate.Running)
+	n.Task(50, n.PutService(req), 1, 1, taskstate.Running)
 	if got, want := logTask(n.snapshot(), num(50)).GetAttributes(), "tag=web.1,tier=front%2C+main"; got != want {
 		t.Errorf("attributes %q, want %q", got, want)
 	}
@@ -184,7 +184,7 @@ func TestLogsAreRefusedWithAReason(t *testing.T) {
 	n.RaiseToLevelTwo()
 	silent := web()
 	silent.Template.LogDriver = &modelv1.LogDriver{Name: "none"}
-	n.Task(50, n.Create(silent), 1, 1, taskstate.Running)
+	n.Task(50, n.PutService(silent), 1, 1, taskstate.Running)
 	for ref, want := range map[string]string{"web": "log driver none", "nope": "no service or task nope found", "web.x": "no service or task", "": "must be named"} {
 		if _, err := n.read(&controlv1.ReadServiceLogsRequest{Refs: []string{ref}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("logs of %q: %v, want %q", ref, err, want)
@@ -198,7 +198,7 @@ func TestLogsAreRefusedWithAReason(t *testing.T) {
 func TestFollowedLogsContinueWithNewTasksAndAfterAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newLogNodes(t)
-		web := n.Create(web())
+		web := n.PutService(web())
 		n.Task(50, web, 1, 1, taskstate.Running)
 		n.lines[num(1)] = []*localv1.LogLine{logLine(50, 10)}
 		n.later[num(1)], n.later[num(2)] = make(chan []*localv1.LogLine), make(chan []*localv1.LogLine)
@@ -252,7 +252,7 @@ func TestFollowedLogsContinueWithNewTasksAndAfterAFailure(t *testing.T) {
 func TestFollowedLogsEndWithTheService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newLogNodes(t)
-		x := n.Create(web())
+		x := n.PutService(web())
 		ended := make(chan error, 1)
 		go func() {
 			ended <- n.ReadServiceLogs(&controlv1.ReadServiceLogsRequest{Refs: []string{"web"}, Follow: true}, &logCaller{ctx: n.Ctx()})
@@ -270,7 +270,7 @@ func TestFollowedLogsEndWithTheService(t *testing.T) {
 func TestLinesOfATaskThatThisManagerLearnsOfLateAreSent(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	service := w.Create(web())
+	service := w.PutService(web())
 	tasks, err := selectTasks(w.snapshot(), []string{"web"})
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -48,7 +48,7 @@ func (s *Server) ReadNodeReport(msg *controlv1.ReadNodeReportRequest, client grp
 }
 
 // useNode records the use of a node in the audit trail, and opens a stream to it.
-func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref, use string) (NodeStream, error) {
+func (s *Server) useNode(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref, use string) (Stream, error) {
 	snap := s.snapshot()
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
 		return nil, request.RefuseLevel("streams to nodes need", featurelevel.Second, has)

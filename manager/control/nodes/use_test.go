@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -41,8 +41,8 @@ func TestNoContainerIsUsedWithoutARecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	w.RaiseToLevelTwo()
-	w.Task(21, w.Create(web()), 1, 2, taskstate.Running)
-	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
+	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
+	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		t.Error("a stream to the node was opened")
 		return nil, rpc.Errorf(errdefs.ErrInternal, "must not be called")
 	}
@@ -73,8 +73,8 @@ func TestTheTrailDoesNotSayThatAUseSucceeded(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 2)
 	w.RaiseToLevelTwo()
-	w.Task(21, w.Create(web()), 1, 2, taskstate.Running)
-	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
+	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
+	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node is down")
 	}
 	var use *logv1.AuditEvent

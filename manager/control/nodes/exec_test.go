@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -88,11 +88,11 @@ func TestExecConnectsTheClientWithTheNodeOfTheTask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	w.RaiseToLevelTwo()
-	service := w.Create(web())
+	service := w.PutService(web())
 	w.Task(21, service, 1, 2, taskstate.Running)
 	node := &catNode{received: make(chan *controlv1.ExecRequest, 10)}
 	var start *controlv1.ExecStart
-	w.cfg.OpenNode = func(_ context.Context, x id.ID, kind dispatchv1.StreamKind, request proto.Message) (NodeStream, error) {
+	w.cfg.OpenNode = func(_ context.Context, x id.ID, kind dispatchv1.StreamKind, request proto.Message) (Stream, error) {
 		if start = request.(*controlv1.ExecStart); x != num(2) || kind != dispatchv1.StreamKind_STREAM_KIND_EXEC {
 			t.Errorf("opened a stream of kind %v to node %s, want the node of the task", kind, x)
 		}
@@ -126,8 +126,8 @@ func TestExecConnectsTheClientWithTheNodeOfTheTask(t *testing.T) {
 func TestExecRefusesInvalidRequests(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.Task(21, w.Create(web()), 1, 1, taskstate.Running)
-	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error) {
+	w.Task(21, w.PutService(web()), 1, 1, taskstate.Running)
+	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
 		return nil, errors.New("must not be called")
 	}
 	ls := &controlv1.ExecStart{Ref: "web.1", Command: []string{"ls"}}

@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -26,6 +26,8 @@ import (
 const (
 	// logRetryInterval is the time between two attempts to reach a node whose logs are followed.
 	logRetryInterval = 2 * time.Second
+	// contactInterval is the interval at which followed logs check the contact with the quorum.
+	contactInterval = time.Second
 	// maxLogText is the size of the text after which a response is sent.
 	maxLogText = 32 << 10
 )
@@ -50,19 +52,19 @@ func (s *Server) ReadServiceLogs(msg *controlv1.ReadServiceLogsRequest, stream g
 		return err
 	}
 	ctx, stop := context.WithCancelCause(stream.Context())
-	r := &logStream{
-		Server: s, req: msg, tasks: tasks, send: stream.Send, fail: stop, began: now(snap),
+	out := &logStream{
+		Server: s, req: msg, tasks: tasks, send: stream.Send, fail: stop, began: snap.Now().UnixNano(),
 		merged: make(chan struct{}), nodes: map[id.ID]*nodeLogs{}, sent: map[id.ID]bool{}, after: map[id.ID]int64{},
 	}
 	for _, p := range msg.GetPositions() {
 		if t := snap.Task(idOf(p.GetTask())); t != nil && tasks.has(t) { // others would only use memory while the caller follows
-			r.after[t.ID] = p.GetAfter()
+			out.after[t.ID] = p.GetAfter()
 		}
 	}
 	msg.Positions = nil
-	defer r.running.Wait()
+	defer out.running.Wait()
 	defer stop(nil)
-	if err := r.run(ctx); err != nil {
+	if err := out.run(ctx); err != nil {
 		return err
 	}
 	return context.Cause(ctx)
@@ -85,20 +87,20 @@ type logStream struct {
 	after map[id.ID]int64 // time of the last line of each task
 }
 
-func (r *logStream) run(ctx context.Context) error {
-	watch := r.cfg.DB.Store().Watch(r.tasks.keys()...)
+func (s *logStream) run(ctx context.Context) error {
+	watch := s.cfg.DB.Store().Watch(s.tasks.keys()...)
 	defer watch.Close()
 	// The first message shows the client that this manager answers, also if there are no lines yet.
-	if err := r.send(&controlv1.ReadServiceLogsResponse{}); err != nil {
+	if err := s.send(&controlv1.ReadServiceLogsResponse{}); err != nil {
 		return err
 	}
-	r.addNodes(ctx, false)
-	if err := r.mergeOlder(ctx); err != nil {
+	s.addNodes(ctx, false)
+	if err := s.mergeOlder(ctx); err != nil {
 		return err
 	}
-	close(r.merged)
-	if !r.canGrow() {
-		r.running.Wait()
+	close(s.merged)
+	if !s.canGrow() {
+		s.running.Wait()
 		return nil
 	}
 	ticker := time.NewTicker(contactInterval)
@@ -108,49 +110,49 @@ func (r *logStream) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-ticker.C:
-			if until := r.req.GetUntil(); until != 0 && time.Now().UnixNano() > until+int64(2*contactInterval) {
+			if until := s.req.GetUntil(); until != 0 && time.Now().UnixNano() > until+int64(2*contactInterval) {
 				return nil
 			}
-			if err := r.cfg.Group.Contact(); err != nil {
+			if err := s.cfg.Contact(); err != nil {
 				return err
 			}
 		case <-watch.C():
 			watch.Take()
-			if !r.tasks.exist(r.snapshot()) {
+			if !s.tasks.exist(s.snapshot()) {
 				return nil
 			}
-			r.addNodes(ctx, true)
+			s.addNodes(ctx, true)
 		}
 	}
 }
 
 // canGrow reports whether other tasks can be selected later.
-func (r *logStream) canGrow() bool { return r.req.GetFollow() && len(r.tasks.services) > 0 }
+func (s *logStream) canGrow() bool { return s.req.GetFollow() && len(s.tasks.services) > 0 }
 
 // addNodes starts to read the logs of the nodes that have got their first selected task. later is
 // true after the older lines were merged.
-func (r *logStream) addNodes(ctx context.Context, later bool) {
-	snap := r.snapshot()
-	for t := range r.tasks.all(snap) {
-		if t.Node.IsZero() || r.nodes[t.Node] != nil {
+func (s *logStream) addNodes(ctx context.Context, later bool) {
+	snap := s.snapshot()
+	for t := range s.tasks.all(snap) {
+		if t.Node.IsZero() || s.nodes[t.Node] != nil {
 			continue
 		}
-		n := &nodeLogs{logStream: r, node: t.Node, older: make(chan []*localv1.LogLine), current: later, selected: map[id.ID]bool{}}
-		r.nodes[t.Node] = n
-		r.running.Go(func() { n.run(ctx) })
+		n := &nodeLogs{logStream: s, node: t.Node, older: make(chan []*localv1.LogLine), current: later, selected: map[id.ID]bool{}}
+		s.nodes[t.Node] = n
+		s.running.Go(func() { n.run(ctx) })
 	}
 }
 
 // mergeOlder sends the lines that exist already.
-func (r *logStream) mergeOlder(ctx context.Context) error {
+func (s *logStream) mergeOlder(ctx context.Context) error {
 	var sources []logs.Source
-	for _, n := range r.nodes {
+	for _, n := range s.nodes {
 		sources = append(sources, &olderLines{ctx: ctx, node: n})
 	}
 	var lines []*localv1.LogLine
 	size := 0
 	flush := func() error {
-		err := r.sendLines(lines)
+		err := s.sendLines(lines)
 		lines, size = nil, 0
 		return err
 	}
@@ -171,22 +173,22 @@ func (r *logStream) mergeOlder(ctx context.Context) error {
 const maxLogLines = 1024
 
 // sendLines sends lines, and before them the tasks that the caller does not know yet.
-func (r *logStream) sendLines(lines []*localv1.LogLine) error {
+func (s *logStream) sendLines(lines []*localv1.LogLine) error {
 	if len(lines) == 0 {
 		return nil
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	resp := &controlv1.ReadServiceLogsResponse{Lines: lines}
 	for _, l := range lines {
 		task := idOf(l.GetTask())
-		r.after[task] = max(r.after[task], l.GetTime(), 1)
-		if !r.sent[task] {
-			r.sent[task] = true
-			resp.Tasks = append(resp.Tasks, logTask(r.snapshot(), task))
+		s.after[task] = max(s.after[task], l.GetTime(), 1)
+		if !s.sent[task] {
+			s.sent[task] = true
+			resp.Tasks = append(resp.Tasks, logTask(s.snapshot(), task))
 		}
 	}
-	return r.send(resp)
+	return s.send(resp)
 }
 
 // logTask describes a task for the caller.
@@ -200,10 +202,10 @@ func logTask(snap *store.Snapshot, task id.ID) *controlv1.LogTask {
 	return out
 }
 
-func (r *logStream) warn(text string) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.send(&controlv1.ReadServiceLogsResponse{Warnings: []string{text}})
+func (s *logStream) warn(text string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.send(&controlv1.ReadServiceLogsResponse{Warnings: []string{text}})
 }
 
 // nodeLogs reads the logs of one node.

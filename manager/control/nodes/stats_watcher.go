@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -22,7 +22,7 @@ import (
 // A statsWatcher has a stream to each node with one of the tasks, or to each ready one. One goroutine reads each stream,
 // until its context ends.
 type statsWatcher struct {
-	open     func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (NodeStream, error)
+	open     func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error)
 	request  *controlv1.WatchStatsRequest
 	values   chan *controlv1.NodeStatsResponse
 	failures chan nodeFailure

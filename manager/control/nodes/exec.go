@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -20,14 +20,6 @@ import (
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
-
-// A NodeStream is a connection to the agent of a node. One goroutine may call Send while another
-// one calls Recv. Recv returns io.EOF when the agent has sent everything.
-type NodeStream interface {
-	Send(m proto.Message) error
-	Recv(m proto.Message) error
-	Close()
-}
 
 // maxExecBytes limits the command line and the environment of a program, as Linux does by default
 // for all its strings together.
@@ -75,7 +67,7 @@ func (s *Server) checkUse(snap *store.Snapshot) error {
 
 // openTask records the use of the container of a running task, and opens a stream to its node. It
 // replaces *ref, which names the task in req, with the task's id.
-func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref *string, use string) (NodeStream, error) {
+func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req proto.Message, ref *string, use string) (Stream, error) {
 	snap := s.snapshot()
 	if err := s.checkUse(snap); err != nil {
 		return nil, err
@@ -98,7 +90,7 @@ func (s *Server) openTask(ctx context.Context, kind dispatchv1.StreamKind, req p
 func forward[M any, P interface {
 	*M
 	proto.Message
-}](recv func() (P, error), node NodeStream) {
+}](recv func() (P, error), node Stream) {
 	for {
 		m, err := recv()
 		if errors.Is(err, io.EOF) {
@@ -115,7 +107,7 @@ func forward[M any, P interface {
 func forwardBack[M any, P interface {
 	*M
 	proto.Message
-}](node NodeStream, send func(P) error) error {
+}](node Stream, send func(P) error) error {
 	for {
 		m := P(new(M))
 		if err := node.Recv(m); errors.Is(err, io.EOF) {

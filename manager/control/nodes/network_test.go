@@ -1,4 +1,4 @@
-package control
+package nodes
 
 import (
 	"context"
@@ -77,7 +77,8 @@ func TestCheckNodeNetworkFindsTheNodeOfATask(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	w.RaiseToLevelTwo()
-	service, network := w.Create(web()), w.Network("front", "10.0.1.0/24")
+	service, network := w.PutService(web()), num(80)
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{Id: network.Bytes(), Spec: &modelv1.NetworkSpec{Name: "front"}, Subnets: []string{"10.0.1.0/24"}}}})
 	connected := func(x byte, slot uint64, node byte, state modelv1.TaskState) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: num(x).Bytes(), Service: service.Bytes(), Revision: 1, Slot: slot, Node: num(node).Bytes(), Desired: modelv1.TaskState_TASK_STATE_RUNNING,
