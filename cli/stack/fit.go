@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -55,7 +56,7 @@ func (d *deployment) checkNewNetworks(ctx context.Context) error {
 func (d *deployment) checkVolumes(ctx context.Context) error {
 	var names []string
 	for _, v := range d.Services {
-		names = append(names, control.VolumesToCheck(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate())...)
+		names = append(names, volumes.NamesToCheck(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate())...)
 	}
 	if len(names) == 0 {
 		return nil
@@ -65,7 +66,7 @@ func (d *deployment) checkVolumes(ctx context.Context) error {
 		return err
 	}
 	for _, v := range d.Services {
-		if err := control.CheckVolumes(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate(), found); err != nil {
+		if err := volumes.CheckMounts(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate(), found); err != nil {
 			d.addRefusal(v.Path.With("volumes"), err)
 		}
 	}
@@ -74,7 +75,7 @@ func (d *deployment) checkVolumes(ctx context.Context) error {
 
 // checkNewPins adds a fault for each service that would pin a volume for which several nodes have data.
 func (d *deployment) checkNewPins(ctx context.Context) error {
-	pinning := slices.DeleteFunc(slices.Clone(d.Services), func(v stackspec.Service) bool { return !control.PinsVolumes(d.change(v)) })
+	pinning := slices.DeleteFunc(slices.Clone(d.Services), func(v stackspec.Service) bool { return !volumes.MayPin(d.change(v)) })
 	if len(pinning) == 0 {
 		return nil
 	}
@@ -82,13 +83,13 @@ func (d *deployment) checkNewPins(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	volumes, silent, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{}, false)
+	found, silent, err := conn.ListVolumes(ctx, d.api, &controlv1.Filter{}, false)
 	if err != nil {
 		return err
 	}
 	for _, v := range pinning {
 		old, next := d.change(v)
-		if err := control.CheckNewPins(old, next, services, volumes, silent); err != nil {
+		if err := volumes.CheckNewPins(old, next, services, found, silent); err != nil {
 			d.fault(v.Path.With("volumes"), fmt.Errorf("%w; %s", err, rpc.HintOf(err)))
 		}
 	}

@@ -2,7 +2,6 @@ package control
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/featurelevel"
-	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -68,58 +66,6 @@ func CheckServiceNetworks(service string, refs []*controlv1.NetworkRef) error {
 // CheckServiceFiles returns one error with all faults of the references of a template to secrets and configs, by name.
 func CheckServiceFiles(service string, tpl *modelv1.TaskTemplate) error {
 	return checkFiles(service, proto.CloneOf(tpl), func(fileType, *modelv1.FileReference) error { return nil })
-}
-
-// VolumesToCheck returns the names of the volumes that CheckVolumes needs. running is nil for a new service.
-func VolumesToCheck(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) (names []string) {
-	for _, m := range append(newOptions(next, running), newGlobalVolumes(spec, next, running)...) {
-		names = append(names, m.GetSource())
-	}
-	return names
-}
-
-// CheckVolumes returns an error if the template next of a service does not fit the volumes of the swarm, which are in found.
-func CheckVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate, found []*controlv1.VolumeView) error {
-	for _, m := range newGlobalVolumes(spec, next, running) {
-		for _, v := range found {
-			if v.GetPinned() && v.GetVolume().GetName() == m.GetSource() {
-				return refuseGlobalPin(spec.GetName(), m.GetSource(), v.GetNodeName())
-			}
-		}
-	}
-	return refuseOtherOptions(spec.GetName(), newOptions(next, running), found)
-}
-
-// PinsVolumes reports whether a change of a service can pin volumes, so that CheckNewPins is necessary. old is nil for a
-// new service. Both need only the service and its template.
-func PinsVolumes(old, next *controlv1.ServiceView) bool { return len(pinsOfChange(old, next)) > 0 }
-
-// CheckNewPins returns an error if a change of a service pins a volume for which several nodes have data, or only a silent
-// one can. services and volumes are all those of the swarm, and silent has the warnings of the list of volumes.
-func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.ServiceView, volumes []*controlv1.VolumeView, silent []string) error {
-	pins := pinsOfChange(old, next)
-	if keepsPlaces(old, next) { // the only user of a volume keeps the data of its last task
-		own, all := countSlots([]*controlv1.ServiceView{old}), countSlots(services)
-		maps.DeleteFunc(pins, func(name string, p newPin) bool { return !p.known && own[name] == 1 && all[name] == 1 })
-	}
-	for _, v := range services {
-		pins.addUser(v)
-	}
-	found, _, err := chooseData(pins, volumes)
-	for _, name := range slices.Sorted(maps.Keys(pins)) {
-		pinned := slices.ContainsFunc(volumes, func(v *controlv1.VolumeView) bool { return v.GetPinned() && v.GetVolume().GetName() == name })
-		if err == nil && !pinned {
-			err = pins[name].checkFound(name, found, silent)
-		}
-	}
-	return err
-}
-
-// newGlobalVolumes returns the mounts of the named volumes that next adds to a global service or job.
-func newGlobalVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) []*modelv1.Mount {
-	return slices.DeleteFunc(slices.Clone(next.GetContainer().GetMounts()), func(m *modelv1.Mount) bool {
-		return !orchestrate.HasNodeSlots(spec) || !featurelevel.IsVolume(m) || m.GetSource() == "" || mountOf(running, m) != nil
-	})
 }
 
 // CheckNewNetwork returns an error if a swarm with these networks would refuse another one, which CheckNetwork has accepted.

@@ -29,6 +29,7 @@ import (
 	"github.com/skep-project/skep/manager/control/events"
 	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -107,13 +108,15 @@ type Server struct {
 	// UnsafeControlServer has no default methods, so the compiler finds a method of the API that no part has.
 	controlv1.UnsafeControlServer
 	*nodeServer
+	*volumeServer
 
 	cfg Config
 }
 
 // The aliases give the embedded servers different names.
 type (
-	nodeServer = nodes.Server
+	nodeServer   = nodes.Server
+	volumeServer = volumes.Server
 )
 
 var _ controlv1.ControlServer = (*Server)(nil)
@@ -125,6 +128,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg}
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
+	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
 	return s, nil
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/internal/taskstate"
 	backups "github.com/skep-project/skep/manager/backup"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/networks"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -115,7 +116,13 @@ func TestNoInterruptedOperationLeavesAMark(t *testing.T) {
 // interruptAfter reports whether the operation writes more than the given number of entries.
 func interruptAfter(t *testing.T, op operation, entries int64) (interrupted bool) {
 	t.Helper()
-	w, _ := pinnedWorld(t)
+	w := newWorld(t, 3)
+	w.RaiseToLevelTwo()
+	w.setCallNode(swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}.Call)
+	for n := range byte(3) {
+		w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
+	}
+	w.PutVolume(90, "db", 1, false)
 	w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
 	w.Network("front")
 	w.secret("key", "one")
@@ -185,7 +192,7 @@ func (w *world) leadOnce() error {
 	})
 	log := slog.New(slog.DiscardHandler)
 	ctx, db := w.Context(), w.DB
-	return errors.Join(RotateSecrets(ctx, db, log), RotateConfigs(ctx, db, log), GrowNetworks(ctx, db), networks.Step(ctx, db), w.EndVolumeRemovals(ctx))
+	return errors.Join(RotateSecrets(ctx, db, log), RotateConfigs(ctx, db, log), GrowNetworks(ctx, db), networks.Step(ctx, db), w.KeepVolumes(ctx))
 }
 
 // leadRounds rounds with leadPause between them are enough for each operation.

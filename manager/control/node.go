@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -339,9 +340,8 @@ func (s *Server) RemoveNode(ctx context.Context, msg *controlv1.RemoveNodeReques
 
 func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNodeRequest) (warnings []string, err error) {
 	x, ref := idOf(n.GetId()), msg.GetRef()
-	if names := volumesOn(snap, x); len(names) > 0 {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)),
-			keepDataHint(snap, names))
+	if err := volumes.CheckNodeRemoval(snap, x, ref); err != nil {
+		return nil, err
 	}
 	if store.IsWitness(snap.MemberByNode(x)) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is the witness: its vote must be removed first", ref), "ctl node demote "+ref)

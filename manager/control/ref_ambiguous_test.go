@@ -28,9 +28,6 @@ func TestNodesWithOneNameAreListedAndNoneIsRemoved(t *testing.T) {
 	if w.snapshot().Node(num(2)) == nil || w.snapshot().Node(num(3)) == nil {
 		t.Error("a node was removed, want both")
 	}
-	volume := &modelv1.NodeVolume{Name: "data"}
-	_, err = singleVolume("data", []*controlv1.VolumeView{{Volume: volume, Node: num(2).Bytes(), NodeName: "dev03"}, {Volume: volume, Node: num(3).Bytes(), NodeName: "dev03"}}, nil)
-	w.WantRefusal(err, errdefs.IsInvalidArgument, "ambiguous", num(2).String()+"/data, "+num(3).String()+"/data")
 }
 
 func TestAnAmbiguousPrefixIsAnsweredWithItsMatches(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/template"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -118,9 +119,9 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateServiceRequest) (*controlv1.CreateServiceResponse, error) {
 	var warnings []string
 	newID := func(snap *store.Snapshot) (id.ID, error) {
-		return id.New(), s.checkVolumeOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
+		return id.New(), s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
 	}
-	a, aboutData, err := s.changeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
+	a, aboutData, err := s.ChangeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
 		name := msg.GetSpec().GetName()
 		if name == "" {
 			name = randomServiceName(tx.Snapshot)
@@ -169,8 +170,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	}
 	tpl.Defaults = swarmDefaults(tx.Snapshot)
 	omitNoNewPrivileges(tx.FeatureLevel(), tpl, nil)
-	checkChangedOptions(tx.FeatureLevel(), tpl, nil)
-	if err := joinRefusals(followPins(tx.Snapshot, v, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
+	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, v, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
 	}
 	if err := putRevision(tx, x, 1, tpl); err != nil {
@@ -194,12 +194,12 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		v, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
-			err = s.checkVolumeOptions(ctx, snap, v, templateToCheck(snap, v, msg))
+			err = s.CheckOptions(ctx, snap, v, templateToCheck(snap, v, msg))
 		}
 		return idOf(v.GetId()), err
 	}
 	var changed, warnings []string
-	a, aboutData, err := s.changeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
+	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
 		changed, warnings, err = applyUpdate(tx, x, msg)
 		return err
 	})
@@ -294,11 +294,10 @@ func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceR
 		return err
 	}
 	keepChosenPorts(v.GetSpec().GetPorts(), spec.GetPorts())
-	if err := joinRefusals(followPins(tx.Snapshot, v, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
+	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, v, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
 		return err
 	}
 	omitNoNewPrivileges(tx.FeatureLevel(), next, running)
-	checkChangedOptions(tx.FeatureLevel(), next, running)
 	same, old := proto.Equal(v.GetSpec(), spec), v.GetSpec()
 	v.Spec = spec
 	if next == nil || proto.Equal(running, next) {
@@ -427,3 +426,14 @@ var (
 		"meadow", "nectar", "nurse", "orchard", "pollen", "queen", "scout", "skep", "smoker", "sorrel", "swarm", "thyme", "wax", "willow", "wing",
 	}
 )
+
+// templateToCheck returns the template whose volume options an update gives to a service. For a rollback, it has only the
+// mounts that agents check: the tasks of a revision that an older version has accepted start with any options.
+func templateToCheck(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) *modelv1.TaskTemplate {
+	if !msg.GetRollback() {
+		return msg.GetTemplate()
+	}
+	mounts := slices.Clone(snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate().GetContainer().GetMounts())
+	mounts = slices.DeleteFunc(mounts, func(m *modelv1.Mount) bool { return !m.GetCheckOptions() })
+	return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: mounts}}
+}

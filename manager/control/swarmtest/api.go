@@ -48,7 +48,7 @@ func (w *World) Create(req *controlv1.CreateServiceRequest) id.ID {
 	if err != nil {
 		w.Fatal(err)
 	}
-	return idOf(resp.GetId())
+	return ID(resp.GetId())
 }
 
 // ThreeWebs creates the service web with three tasks.
@@ -117,7 +117,7 @@ func (w *World) SetNetworks(s *modelv1.NetworkSettings) error {
 // TryNetwork is Network for a request that may be refused.
 func (w *World) TryNetwork(name string, subnets ...string) (id.ID, error) {
 	resp, err := w.API.CreateNetwork(w.Ctx(), &controlv1.CreateNetworkRequest{RequestId: NewRequestID(), Spec: &modelv1.NetworkSpec{Name: name, Subnets: subnets}})
-	return idOf(resp.GetId()), err
+	return ID(resp.GetId()), err
 }
 
 // Network creates a network and returns its id.
@@ -135,7 +135,8 @@ func (w *World) ReportCompromised(ref string, remove bool) (*controlv1.CondemnNo
 	return w.API.CondemnNode(w.Ctx(), &controlv1.CondemnNodeRequest{RequestId: NewRequestID(), Ref: ref, Remove: remove})
 }
 
-func idOf(b []byte) id.ID {
-	x, _ := id.FromBytes(b) // zero for the answer to a refused request
+// ID converts the id in an answer or an object. It is zero if there is none.
+func ID(b []byte) id.ID {
+	x, _ := id.FromBytes(b)
 	return x
 }

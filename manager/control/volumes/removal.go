@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -27,20 +27,20 @@ const removalTime = 30 * time.Second
 
 // KeepVolumes corrects the records of pinned volumes that no request will change. The leader calls it.
 func (s *Server) KeepVolumes(ctx context.Context) error {
-	return errors.Join(s.mergeVolumeCopies(ctx), s.EndVolumeRemovals(ctx))
+	return errors.Join(s.mergeVolumeCopies(ctx), s.endVolumeRemovals(ctx))
 }
 
-// EndVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.
+// endVolumeRemovals ends removals of pinned volumes whose requests were interrupted, for example by the loss of the leader.
 // If the node has deleted the data, the pin ends. Otherwise tasks can use the volume again. If the node does not answer,
 // the volume stays as it is until a later call.
 //
 // It never deletes data. The operator has got an error and may want to keep the volume, and the mark can be old: from a
 // backup, or from a version that kept it after a refusal.
-func (s *Server) EndVolumeRemovals(ctx context.Context) error {
+func (s *Server) endVolumeRemovals(ctx context.Context) error {
 	snap := s.snapshot()
 	var due []*modelv1.Volume
 	for v := range snap.Volumes() {
-		if v.GetRemoving() && lookup.IsReady(snap.Node(idOf(v.GetNode()))) && now(snap)-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
+		if v.GetRemoving() && lookup.IsReady(snap.Node(idOf(v.GetNode()))) && snap.Now().UnixNano()-v.GetMeta().GetUpdatedAt() >= int64(removalTime) {
 			due = append(due, v)
 		}
 	}

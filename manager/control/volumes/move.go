@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -213,10 +213,10 @@ func isMeantToStop(snap *store.Snapshot, t *store.Task) bool {
 // A stoppingTaskError delays a move. Its text names what the move waits for.
 type stoppingTaskError string
 
-func (e stoppingTaskError) Error() string { return string(e) }
+func (s stoppingTaskError) Error() string { return string(s) }
 
 func awaitTask(snap *store.Snapshot, t *store.Task) error {
-	return stoppingTaskError(fmt.Sprintf("task %s of service %s to stop", t.ID.Short(), shortServiceName(snap, t)))
+	return stoppingTaskError(fmt.Sprintf("task %s of service %s to stop", t.ID.Short(), snap.Service(t.Service).GetSpec().GetName()))
 }
 
 // refuseMoving returns the error for a volume that another command moves.
@@ -238,7 +238,7 @@ func refuseRunning(snap *store.Snapshot, volume string, t *store.Task) error {
 // silentNode is the error of a node that has not answered. It may continue the transfer.
 type silentNode struct{ error }
 
-func (e silentNode) Unwrap() error { return e.error }
+func (s silentNode) Unwrap() error { return s.error }
 
 // ask sends a request to a node.
 func (m *volumeMove) ask(ctx context.Context, n *modelv1.Node, kind dispatchv1.StreamKind, req, resp proto.Message) error {
@@ -345,7 +345,7 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 // finish pins the volume to the new node and deletes the original.
 func (m *volumeMove) finish(ctx context.Context) (warnings []string, err error) {
 	find := func(*store.Snapshot) (id.ID, error) { return idOf(m.volume.GetId()), nil }
-	_, err = m.change(ctx, m.msg, find, func(tx *store.Tx, x id.ID) error {
+	_, err = request.Change(ctx, m.cfg.DB, m.msg, find, func(tx *store.Tx, x id.ID) error {
 		v := proto.CloneOf(tx.Volume(x))
 		if !m.isCurrent(v) || !store.IsMoving(v, tx.Now()) || len(v.GetAlsoOn()) > 0 {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the move of volume %s was interrupted: its data is still on node %s", m.volume.GetName(), display.NodeName(m.from)),

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"testing"
@@ -8,6 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -64,11 +67,11 @@ func TestAPinThatIsAddedAgainGetsTheDataOfTheEarlierOne(t *testing.T) {
 func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.Node(4, worker)
+		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
-		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING, LostSince: w.snapshot().Now().UnixNano()})
+		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Farewell: modelv1.Farewell_FAREWELL_LEAVING, LostSince: w.Snapshot().Now().UnixNano()})
 		w.wantPlaces("pending")
 		refusal := w.Update("db", pinInsteadOfConstraint)
 		w.wantPlaces("pending")
@@ -80,8 +83,8 @@ func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 		_, _ = w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: num(4).String()})
 		w.Pass(time.Minute)
 		w.Settle(nil)
-		if v := w.snapshot().VolumeByName("data"); idOf(v.GetNode()) != num(5) {
-			t.Errorf("the volume is pinned to %s, want dev04, which has the data", volumeNode(w.snapshot(), v))
+		if v := w.Snapshot().VolumeByName("data"); swarmtest.ID(v.GetNode()) != num(5) {
+			t.Errorf("the volume is pinned to %s, want dev04, which has the data", display.NodeNameOf(w.Snapshot(), swarmtest.ID(v.GetNode())))
 		}
 	})
 }
@@ -89,7 +92,7 @@ func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 func TestTheCheckOfAStackRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
-		w.Node(4, worker)
+		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
@@ -100,7 +103,7 @@ func TestTheCheckOfAStackRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		check := CheckNewPins(old, next, []*controlv1.ServiceView{old}, list.GetVolumes(), list.GetWarnings())
+		check := volumes.CheckNewPins(old, next, []*controlv1.ServiceView{old}, list.GetVolumes(), list.GetWarnings())
 		if update := w.Update("db", pinInsteadOfConstraint); check == nil || update == nil {
 			t.Errorf("check: %v, update: %v; want two refusals", check, update)
 		}

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -35,14 +35,14 @@ func (w pinWorld) runBeforePin() {
 // reportData lets node n report that it has the pinned volume data.
 func (w pinWorld) reportData(n byte) {
 	w.Helper()
-	d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
-	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.snapshot().VolumeByName("data").GetId()}
+	d := proto.CloneOf(w.Snapshot().Node(num(n)).GetDescription())
+	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.Snapshot().VolumeByName("data").GetId()}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }
 
 // moveData moves the volume data to dev02.
 func (w pinWorld) moveData() error {
-	w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.SetCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 		if progress, ok := resp.(*dispatchv1.ReceiveVolumeResponse); ok {
 			progress.Done = true
 		}
@@ -93,7 +93,7 @@ func TestAServiceThatRanBeforeThePinFollowsItsHostToANewNode(t *testing.T) {
 		w := newPinWorld(t)
 		w.upgrade()
 		w.runBeforePin()
-		w.MarkDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.wantPlaces("pending")
 		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.reportData(4)
@@ -129,7 +129,7 @@ func TestTasksWithoutAContainerDoNotHideWhereTheDataIs(t *testing.T) {
 				w.Pass(time.Hour)
 				w.Settle(nil)
 				kept := 0
-				for range w.snapshot().Tasks() {
+				for range w.Snapshot().Tasks() {
 					kept++
 				}
 				if kept != reap.DefaultHistory {

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"strings"
@@ -20,7 +20,7 @@ import (
 // old copy.
 func withAbsentData(t *testing.T) searchWorld {
 	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
-	w.Node(4, worker)
+	w.Node(4, modelv1.Role_ROLE_WORKER)
 	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 	others := func(a modelv1.Availability) {
 		for _, name := range []string{"dev01", "dev02", "dev03"} {
@@ -40,7 +40,7 @@ func (w searchWorld) pinAndLose() {
 	if err := w.Update("db", addPin); err != nil {
 		w.Fatal(err)
 	}
-	w.MarkDown(4, w.snapshot().Now().UnixNano())
+	w.MarkDown(4, w.Snapshot().Now().UnixNano())
 	w.wantPlaces("pending")
 }
 
@@ -58,7 +58,7 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 		},
 		"another service pins the name": func(w searchWorld) { w.Create(pinnedService("backup", "data")) },
 		"it is scaled down and up":      func(w searchWorld) { w.scale(0); w.Pass(time.Minute); w.scale(1) },
-		"a day passes":                  func(w searchWorld) { w.Pass(25 * time.Hour); w.Node(5, worker) },
+		"a day passes":                  func(w searchWorld) { w.Pass(25 * time.Hour); w.Node(5, modelv1.Role_ROLE_WORKER) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,7 +66,7 @@ func TestAPinThatIsAddedWhileItsNodeIsLostWaitsForIt(t *testing.T) {
 				w.pinAndLose()
 				meanwhile(w)
 				w.wantPlaces("pending")
-				w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+				w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.Snapshot().Now().UnixNano()})
 				w.Pass(time.Minute)
 				w.wantPlaces("dev04*")
 			})
@@ -86,8 +86,8 @@ func TestAPinThatWaitsGoesToItsHostAfterItHasJoinedAgain(t *testing.T) {
 		if err := w.removeVolume("dev04/data"); err == nil {
 			t.Fatal("volume rm has deleted the data for which the service waits")
 		}
-		if err := w.createPin("dev04"); err != nil || idOf(w.snapshot().VolumeByName("data").GetNode()) != num(5) {
-			t.Errorf("got %v and the pin %v, want it on the new node", err, w.snapshot().VolumeByName("data"))
+		if err := w.createPin("dev04"); err != nil || swarmtest.ID(w.Snapshot().VolumeByName("data").GetNode()) != num(5) {
+			t.Errorf("got %v and the pin %v, want it on the new node", err, w.Snapshot().VolumeByName("data"))
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestAPinIsRefusedIfOnlyASilentNodeCanHaveTheDataOfTheService(t *testing.T) 
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := withAbsentData(t)
-				if err := pin(w); !strings.Contains(rpc.HintOf(err), "ctl volume create") || w.snapshot().VolumeByName("data") != nil {
+				if err := pin(w); !strings.Contains(rpc.HintOf(err), "ctl volume create") || w.Snapshot().VolumeByName("data") != nil {
 					t.Errorf("got %v, want a refusal that leaves no pin", err)
 				}
 			})
@@ -132,9 +132,9 @@ func TestAMoveFromANodeThatIsDownLeavesNoMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newPinWorld(t)
 		w.pin("data")
-		w.MarkDown(3, w.snapshot().Now().UnixNano())
-		if err := w.moveData(); !errdefs.IsFailedPrecondition(err) || w.snapshot().VolumeByName("data").GetMoved() {
-			t.Errorf("got %v and the pin %v, want a refusal before the move begins", err, w.snapshot().VolumeByName("data"))
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
+		if err := w.moveData(); !errdefs.IsFailedPrecondition(err) || w.Snapshot().VolumeByName("data").GetMoved() {
+			t.Errorf("got %v and the pin %v, want a refusal before the move begins", err, w.Snapshot().VolumeByName("data"))
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestTheDataOfAPinExistsBeforeItsFirstTask(t *testing.T) {
 	t.Parallel()
 	w := newSearchWorld(t, swarmtest.NodeVolumes{3: {{Name: "data"}}})
 	for _, used := range []bool{false, true} {
-		if exists, _ := w.nodeHasData(t.Context(), &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: used}); exists == used {
+		if exists, _ := w.NodeHasData(t.Context(), &modelv1.Volume{Id: num(90).Bytes(), Name: "data", Node: num(3).Bytes(), Used: used}); exists == used {
 			t.Errorf("used: %v: got %v for data without an id", used, exists)
 		}
 	}

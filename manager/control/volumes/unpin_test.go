@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"slices"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -52,7 +53,7 @@ func TestAServiceWithoutTheOptionFollowsTheNewPinAfterTheLossOfItsNode(t *testin
 		w.pin("data")
 		w.Create(plainService("data", 1))
 		w.wantPlaces("dev03*")
-		w.MarkDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.scale(0)
 		w.unpin()
 		if err := w.createPin("dev02"); err != nil {
@@ -78,7 +79,7 @@ func TestTheHintForAnUnusedPinAgainstAConstraintWorks(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		got := pinWarnings(w.snapshot(), w.snapshot().Service(x))
+		got := volumes.PinWarnings(w.Snapshot(), w.Snapshot().Service(x))
 		if !slices.ContainsFunc(got, func(text string) bool { return strings.HasSuffix(text, "ctl volume unpin data") }) {
 			t.Errorf("warnings %q, want the hint to unpin", got)
 		}
@@ -97,7 +98,7 @@ func TestTheHintForAnUnusedPinKeepsOlderData(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "ctl volume create --opt pin=true --node dev01 data, then ctl service scale db=0, then ctl volume move --to NODE data"
-	if got := moveHint(w.snapshot(), w.snapshot().Service(x), w.snapshot().VolumeByName("data")); !strings.HasSuffix(got, want) {
+	if got := volumes.MoveHint(w.Snapshot(), w.Snapshot().Service(x), w.Snapshot().VolumeByName("data")); !strings.HasSuffix(got, want) {
 		t.Errorf("hint %q, want %q", got, want)
 	}
 	if err := w.createPin("dev01"); err != nil {

@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -50,7 +50,7 @@ func (s *Server) ListVolumes(ctx context.Context, msg *controlv1.ListVolumesRequ
 	}
 	var nodes []*modelv1.Node
 	for n := range snap.Nodes() {
-		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || !oneOf(idOf(n.GetId()), wanted) {
+		if bytes.Compare(n.GetId(), msg.GetPage().GetAfter()) <= 0 || len(wanted) > 0 && !slices.Contains(wanted, idOf(n.GetId())) {
 			continue
 		}
 		if len(nodes) == volumeNodes {

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -100,7 +100,7 @@ func TestExplainNamesTheWayToAPinnedVolume(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, _ := pinnedWorld(t)
 				if tt.hasData {
-					d := proto.CloneOf(w.snapshot().Node(num(1)).GetDescription())
+					d := proto.CloneOf(w.Snapshot().Node(num(1)).GetDescription())
 					d.Volumes = map[string][]byte{"db": num(90).Bytes()}
 					w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
 				}
@@ -120,7 +120,7 @@ func TestOnlyANewPinOffersTheNodeAnID(t *testing.T) {
 	w, _ := pinnedWorld(t)
 	onNode := &modelv1.NodeVolume{Name: "db", Id: num(90).Bytes()}
 	var offered []byte
-	w.setCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.SetCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, req, resp proto.Message) error {
 		if create, ok := req.(*dispatchv1.CreateVolumeRequest); ok {
 			offered, resp.(*dispatchv1.CreateVolumeResponse).Volume = create.GetId(), onNode
 		}

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"testing"
@@ -18,7 +18,7 @@ import (
 func (w pinWorld) Restore() {
 	w.Helper()
 	for _, history := range []string{"former", "restored"} {
-		c := proto.CloneOf(w.snapshot().Cluster())
+		c := proto.CloneOf(w.Snapshot().Cluster())
 		c.History = []byte(history)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	}
@@ -28,8 +28,8 @@ func (w pinWorld) Restore() {
 func (w pinWorld) rejoin(x id.ID, nodes ...byte) {
 	w.Helper()
 	for _, n := range nodes {
-		d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
-		d.History, d.Volumes = w.snapshot().Cluster().GetHistory(), nil
+		d := proto.CloneOf(w.Snapshot().Node(num(n)).GetDescription())
+		d.History, d.Volumes = w.Snapshot().Cluster().GetHistory(), nil
 		if !x.IsZero() {
 			d.Volumes = map[string][]byte{"data": x.Bytes()}
 		}
@@ -54,7 +54,7 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 			w.Restore()
 			w.Create(plainService("data", 1))
 			w.rejoin(none, 1, 2)
-			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.Pass(clusterspec.DefaultLease + time.Second)
 			w.wantPlaces("dev01")
 		},
@@ -70,7 +70,7 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 		"the volume was moved, and the task is older than the pin": func(w pinWorld) {
 			w.runBeforePin()
 			w.Restore()
-			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 2)
+			w.rejoin(swarmtest.ID(w.Snapshot().VolumeByName("data").GetId()), 2)
 			w.rejoin(none, 1, 3)
 			w.restart()
 			w.wantPlaces("dev02*")
@@ -79,7 +79,7 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 			w.Create(plainService("data", 0))
 			w.Restore()
 			w.rejoin(none, 1, 2)
-			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.Pass(time.Minute)
 			w.scale(1)
 			w.rejoin(num(90), 3)
@@ -97,7 +97,7 @@ func TestAfterARestoreAServiceFollowsAPinThatIsNewerThanTheBackup(t *testing.T) 
 			w.pin("data")
 			w.Restore()
 			w.rejoin(none, 1, 2)
-			w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
+			w.rejoin(swarmtest.ID(w.Snapshot().VolumeByName("data").GetId()), 3)
 			w.restart()
 			w.wantPlaces("dev01")
 		},
@@ -123,7 +123,7 @@ func TestAfterARestoreAnOperatorChoosesBetweenTheOldPinAndANewOne(t *testing.T) 
 		w.pin("data")
 		w.Restore()
 		w.rejoin(id.ID{}, 1)
-		w.rejoin(idOf(w.snapshot().VolumeByName("data").GetId()), 3)
+		w.rejoin(swarmtest.ID(w.Snapshot().VolumeByName("data").GetId()), 3)
 		w.rejoin(num(90), 2)
 		w.Create(pinnedService("db", "data"))
 		w.wantPlaces("pending")

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -20,9 +21,9 @@ import (
 // joinAs adds the ready node n with a host name. It lists the pinned volume data with the id x.
 func (w *world) joinAs(n byte, host string, x id.ID) {
 	w.Helper()
-	w.Node(n, worker)
+	w.Node(n, modelv1.Role_ROLE_WORKER)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: &modelv1.NodeDescription{
-		Hostname: host, FeatureLevel: featurelevel.Second, WireguardKey: []byte{n}, History: w.snapshot().Cluster().GetHistory(), Volumes: map[string][]byte{"data": x.Bytes()},
+		Hostname: host, FeatureLevel: featurelevel.Second, WireguardKey: []byte{n}, History: w.Snapshot().Cluster().GetHistory(), Volumes: map[string][]byte{"data": x.Bytes()},
 	}}}})
 }
 
@@ -35,7 +36,7 @@ func newRejoinWorld(t *testing.T, moved bool) pinWorld {
 	w.wantPlaces("dev03*")
 	delete(w.nodes, 3)
 	w.nodes[4] = []*modelv1.NodeVolume{{Name: "data", Id: num(90).Bytes()}}
-	w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+	w.SetCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 		if created, ok := resp.(*dispatchv1.CreateVolumeResponse); ok && node == num(4) { // an agent returns the volume that exists
 			created.Volume = w.nodes[4][0]
 			return nil
@@ -47,7 +48,7 @@ func newRejoinWorld(t *testing.T, moved bool) pinWorld {
 
 func (w pinWorld) wantPinOn(n byte) {
 	w.Helper()
-	if v := w.snapshot().VolumeByName("data"); idOf(v.GetNode()) != num(n) || idOf(v.GetId()) != num(90) {
+	if v := w.Snapshot().VolumeByName("data"); swarmtest.ID(v.GetNode()) != num(n) || swarmtest.ID(v.GetId()) != num(90) {
 		w.Errorf("volume %v, want its data on node %d", v, n)
 	}
 }
@@ -78,7 +79,7 @@ func TestAfterARestoreTwoRecordsOfOneHostAreOneCopy(t *testing.T) {
 				}
 				w.rejoin(id.ID{}, 1, 2)
 				if tt.down {
-					w.MarkDown(3, w.snapshot().Now().UnixNano())
+					w.MarkDown(3, w.Snapshot().Now().UnixNano())
 					w.Pass(time.Minute)
 				}
 				if err := w.KeepVolumes(w.Ctx()); err != nil {
@@ -97,7 +98,7 @@ func TestAMovedVolumeReturnsToItsHostByName(t *testing.T) {
 	for _, unpin := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newRejoinWorld(t, true)
-			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.joinAs(4, "dev03", num(90))
 			w.Pass(time.Minute)
 			w.wantPlaces("pending")
@@ -130,7 +131,7 @@ func TestANameMeansTheOnlyNodeThatCanAnswer(t *testing.T) {
 	if resp, err := w.move(newRequestID(), "dev02"); err != nil || !resp.GetDone() {
 		t.Fatalf("move: %v, %v, want done", resp, err)
 	}
-	if resp, err := w.GetVolume(w.Ctx(), &controlv1.GetVolumeRequest{Ref: "dev02/db"}); err != nil || idOf(resp.GetVolume().GetNode()) != num(2) {
+	if resp, err := w.GetVolume(w.Ctx(), &controlv1.GetVolumeRequest{Ref: "dev02/db"}); err != nil || swarmtest.ID(resp.GetVolume().GetNode()) != num(2) {
 		t.Errorf("dev02/db: %v, %v, want the volume of node 2", resp, err)
 	}
 	if resp, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: []string{"dev02"}}}); err != nil || len(resp.GetVolumes()) != 1 {

@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -8,8 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
@@ -83,14 +86,14 @@ func withoutFormerNodes(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Volume
 	return merged
 }
 
-// rejoinedNode returns the node that succeeds the node of v and has its data, or nil.
-func rejoinedNode(snap *store.Snapshot, v *modelv1.Volume) *modelv1.Node {
+// Rejoined returns the node that is the host of v as a new node and has its data, or nil. command pins v to it.
+func Rejoined(snap *store.Snapshot, v *modelv1.Volume) (node *modelv1.Node, command string) {
 	for n := range snap.Nodes() {
 		if succeedsNodeOf(snap, n, v) {
-			return n
+			return n, repinCommand(snap, v, n)
 		}
 	}
-	return nil
+	return nil, ""
 }
 
 // hasOtherCopy reports whether another host than that of n keeps data of v when an operator chooses n.
@@ -110,11 +113,20 @@ func repinCommand(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) stri
 
 // rejoinedHint returns the next step if the host of v has joined again with the data, or "".
 func rejoinedHint(snap *store.Snapshot, v *modelv1.Volume) string {
-	n := rejoinedNode(snap, v)
+	n, command := Rejoined(snap, v)
 	if n == nil {
 		return ""
 	}
-	return fmt.Sprintf("a ready node with the same host name has volume %s; pin it there first: %s", v.GetName(), repinCommand(snap, v, n))
+	return fmt.Sprintf("a ready node with the same host name has volume %s; pin it there first: %s", v.GetName(), command)
+}
+
+// CheckNodeRemoval returns an error if a node has the data of pinned volumes. ref names the node in the error.
+func CheckNodeRemoval(snap *store.Snapshot, node id.ID, ref string) error {
+	names := volumesOn(snap, node)
+	if len(names) == 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has the data of %s", ref, volumeNames(names)), keepDataHint(snap, names))
 }
 
 // keepDataHint returns the next step for a node that cannot be removed because of the pinned volumes with these names.

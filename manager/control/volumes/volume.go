@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -104,7 +104,7 @@ func randomVolumeName() string {
 // pinVolume stores the pin of a volume that a node has. The id is the one beside the data.
 func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.Node, found *modelv1.NodeVolume) error {
 	prepare := func(*store.Snapshot) (id.ID, error) { return id.FromBytes(found.GetId()) }
-	_, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
+	_, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
@@ -253,7 +253,7 @@ func refuseUsedVolume(snap *store.Snapshot, name string, services []string) erro
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
 func (s *Server) markVolumeRemoving(ctx context.Context, msg request.Message, name string) error {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOf(snap.VolumeByName(name).GetId()), nil }
-	_, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Volume(x)
 		if v == nil || v.GetRemoving() {
 			return nil
@@ -307,7 +307,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		}
 		return idOf(v.GetId()), nil
 	}
-	_, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		resp.Warnings = nil
 		v := tx.Volume(x)
 		if v == nil {

@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"slices"
@@ -22,22 +22,22 @@ import (
 
 // addUser marks the pins whose volumes a service has without a pin, and returns their names. Whoever asks for the pin, that
 // service follows it and must find its data.
-func (pins newPins) addUser(v *controlv1.ServiceView) (names []string) {
+func (n newPins) addUser(v *controlv1.ServiceView) (names []string) {
 	for name, m := range slotMounts(v, slotCount(v.GetService())) {
-		if p, asked := pins[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
+		if p, asked := n[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
 			p.hadData = true
-			pins[name], names = p, append(names, name)
+			n[name], names = p, append(names, name)
 		}
 	}
 	return names
 }
 
 // addLastNodes sets the last nodes of some pins. Of several users of a volume, one whose node is away counts.
-func (pins newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
+func (n newPins) addLastNodes(snap *store.Snapshot, names []string, nodes map[string]id.ID) {
 	for _, name := range names {
-		if p, node := pins[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !lookup.IsReady(snap.Node(node))) {
+		if p, node := n[name], nodes[name]; !node.IsZero() && (p.lastNode.IsZero() || !lookup.IsReady(snap.Node(node))) {
 			p.lastNode = node
-			pins[name] = p
+			n[name] = p
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"context"
@@ -47,26 +47,15 @@ func newOptions(next, running *modelv1.TaskTemplate) (mounts []*modelv1.Mount) {
 	return mounts
 }
 
-// templateToCheck returns the template whose volume options an update gives to a service. For a rollback, it has only the
-// mounts that agents check: the tasks of a revision that an older version has accepted start with any options.
-func templateToCheck(snap *store.Snapshot, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) *modelv1.TaskTemplate {
-	if !msg.GetRollback() {
-		return msg.GetTemplate()
-	}
-	mounts := slices.Clone(snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate().GetContainer().GetMounts())
-	mounts = slices.DeleteFunc(mounts, func(m *modelv1.Mount) bool { return !m.GetCheckOptions() })
-	return &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: mounts}}
-}
-
 // visibleOptions returns the options of a mount as the list of volumes would show them.
 func visibleOptions(m *modelv1.Mount) map[string]string {
 	return sanitizeVolume(&modelv1.NodeVolume{Options: exec.VisibleVolumeOptions(exec.DriverOptions(m))}).GetOptions()
 }
 
-// checkVolumeOptions returns an error if next gives a service other options for a volume than its data has. An
+// CheckOptions returns an error if next gives a service other options for a volume than its data has. An
 // update would stop a task for a successor that its node rejects. It asks the nodes of the service's tasks and of
 // pinned volumes; the other nodes, and those that do not answer, check the options when they get a task.
-func (s *Server) checkVolumeOptions(ctx context.Context, snap *store.Snapshot, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
+func (s *Server) CheckOptions(ctx context.Context, snap *store.Snapshot, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
 	running := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
 	mounts := newOptions(next, running)
 	if len(mounts) == 0 || s.cfg.CallNode == nil {

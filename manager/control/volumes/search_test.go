@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -13,8 +13,10 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -34,7 +36,7 @@ func newSearchWorld(t *testing.T, data swarmtest.NodeVolumes) searchWorld {
 			w.nodes[n] = append(w.nodes[n], proto.CloneOf(v))
 		}
 	}
-	w.setCallNode(w.call)
+	w.SetCallNode(w.call)
 	return w
 }
 
@@ -50,7 +52,7 @@ func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Strea
 		v.Id = create.GetId()
 	}
 	resp.(*dispatchv1.CreateVolumeResponse).Volume = v
-	d := proto.CloneOf(w.snapshot().Node(node).GetDescription())
+	d := proto.CloneOf(w.Snapshot().Node(node).GetDescription())
 	if d.Volumes == nil {
 		d.Volumes = make(map[string][]byte)
 	}
@@ -61,7 +63,7 @@ func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Strea
 // wantPin checks the node of a pinned volume, and that the node has the id beside its data. "" means no pin.
 func (w searchWorld) wantPin(name, node string) {
 	w.Helper()
-	v := w.snapshot().VolumeByName(name)
+	v := w.Snapshot().VolumeByName(name)
 	if v == nil || node == "" {
 		if v != nil || node != "" {
 			w.Errorf("volume %s has the pin %v, want one to %q", name, v, node)
@@ -69,7 +71,7 @@ func (w searchWorld) wantPin(name, node string) {
 		return
 	}
 	marked := slices.ContainsFunc(w.nodes[v.GetNode()[15]], func(data *modelv1.NodeVolume) bool { return slices.Equal(data.GetId(), v.GetId()) })
-	if got := volumeNode(w.snapshot(), v); got != node || !v.GetUsed() || !marked {
+	if got := display.NodeNameOf(w.Snapshot(), swarmtest.ID(v.GetNode())); got != node || !v.GetUsed() || !marked {
 		w.Errorf("volume %s is pinned to %s, used %v, marked %v; want %s, used and marked", name, got, v.GetUsed(), marked, node)
 	}
 }
@@ -100,7 +102,9 @@ func TestEachNewSlotGetsItsData(t *testing.T) {
 	w.wantPin("db-1", "dev03")
 	w.wantPin("db-2", "dev03")
 	w.wantPin("db-3", "")
-	if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = 2 * maxSearchedNames }); err != nil {
+	if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
+		req.Spec.GetReplicated().Replicas = 2 * volumes.MaxSearchedNames
+	}); err != nil {
 		t.Fatal(err)
 	}
 	w.wantPin("db-3", "dev02")
@@ -278,7 +282,7 @@ func TestAVolumeCanBeCreatedForAPinThatNoTaskHasUsed(t *testing.T) {
 // reportVolumes lets node n report the ids of its volumes.
 func (w searchWorld) reportVolumes(n byte) {
 	w.Helper()
-	d := proto.CloneOf(w.snapshot().Node(num(n)).GetDescription())
+	d := proto.CloneOf(w.Snapshot().Node(num(n)).GetDescription())
 	d.Volumes = make(map[string][]byte)
 	for _, v := range w.nodes[n] {
 		d.Volumes[v.GetName()] = v.GetId()

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -28,7 +29,7 @@ func pinnedWorld(t *testing.T) (*world, swarmtest.NodeVolumes) {
 
 func (w *world) endVolumeRemovals() {
 	w.Helper()
-	if err := w.EndVolumeRemovals(w.Context()); err != nil {
+	if err := w.KeepVolumes(w.Context()); err != nil {
 		w.Error(err)
 	}
 }
@@ -37,7 +38,7 @@ func (w *world) endVolumeRemovals() {
 func (w *world) wantVolume(name, want string) {
 	w.Helper()
 	got := "usable"
-	if v := w.snapshot().VolumeByName(name); v == nil {
+	if v := w.Snapshot().VolumeByName(name); v == nil {
 		got = "gone"
 	} else if v.GetRemoving() {
 		got = "removing"
@@ -54,7 +55,7 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 		w.PutVolume(90, "db", 1, true)
 		w.PutVolume(91, "deleted", 2, true)
 		w.PutVolume(92, "silent", 3, true)
-		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.SetCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if node == num(3) {
 				<-ctx.Done()
 				return ctx.Err()
@@ -65,7 +66,7 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 		w.wantVolume("db", "removing")
 		w.wantVolume("deleted", "removing")
 
-		w.Pass(2 * removalTime)
+		w.Pass(2 * volumes.RemovalTime)
 		w.endVolumeRemovals()
 		w.wantVolume("db", "usable")
 		w.wantVolume("deleted", "gone")
@@ -74,7 +75,7 @@ func TestTheLeaderEndsAnInterruptedRemovalAndDeletesNoData(t *testing.T) {
 			t.Error("the leader has deleted the data of db")
 		}
 
-		w.setCallNode(nodes.Call)
+		w.SetCallNode(nodes.Call)
 		w.endVolumeRemovals()
 		w.wantVolume("silent", "gone")
 	})
@@ -85,11 +86,11 @@ func TestTheLeaderKeepsAVolumeThatWasPinnedAgainWhileItAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := pinnedWorld(t)
 		w.PutVolume(90, "db", 1, true)
-		w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+		w.SetCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 			w.PutVolume(90, "db", 1, false)
 			return nil
 		})
-		w.Pass(2 * removalTime)
+		w.Pass(2 * volumes.RemovalTime)
 		w.endVolumeRemovals()
 		w.wantVolume("db", "usable")
 	})
@@ -99,9 +100,9 @@ func TestASlowRemovalEndsThePin(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, nodes := pinnedWorld(t)
-		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.SetCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			if kind == dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME {
-				w.Pass(2 * removalTime)
+				w.Pass(2 * volumes.RemovalTime)
 				w.endVolumeRemovals()
 				w.wantVolume("db", "usable")
 			}

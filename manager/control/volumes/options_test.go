@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"testing"
@@ -40,8 +40,8 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { tt.change(req.GetTemplate().GetContainer()) }); err != nil {
 			t.Fatal(err)
 		}
-		v := w.snapshot().ServiceByName("web")
-		checked := w.snapshot().Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions()
+		v := w.Snapshot().ServiceByName("web")
+		checked := w.Snapshot().Revision(swarmtest.ID(v.GetId()), v.GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions()
 		if v.GetTarget() != tt.revision || checked != tt.checked {
 			t.Errorf("%s: revision %d, checked %v; want %d, %v", tt.name, v.GetTarget(), checked, tt.revision, tt.checked)
 		}

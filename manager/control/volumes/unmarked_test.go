@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"testing"
@@ -18,7 +18,7 @@ func TestARepeatedPinDoesNotTakeTheVolumeOfAReplacementAfterARestore(t *testing.
 		w.upgrade()
 		w.Restore()
 		w.rejoin(id.ID{}, 1, 2, 3)
-		w.MarkDown(4, w.snapshot().Now().UnixNano())
+		w.MarkDown(4, w.Snapshot().Now().UnixNano())
 		w.Pass(time.Minute)
 		w.wantPlaces("dev01")
 		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data"}}
@@ -41,7 +41,7 @@ func withUnmarkedData(t *testing.T) searchWorld {
 	w.pinAndLose()
 	w.scale(0)
 	w.nodes[3], w.nodes[4] = nil, []*modelv1.NodeVolume{{Name: "data"}}
-	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.snapshot().Now().UnixNano()})
+	w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: w.Snapshot().Now().UnixNano()})
 	w.Pass(time.Minute)
 	w.Settle(nil)
 	return w
@@ -67,8 +67,8 @@ func TestAPinThatNoTaskHasUsedIsOneVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.Settle(nil)
-		if err := w.removeVolume("data"); err != nil || w.snapshot().VolumeByName("data") != nil {
-			t.Errorf("volume rm: %v, and the pin is %v", err, w.snapshot().VolumeByName("data"))
+		if err := w.removeVolume("data"); err != nil || w.Snapshot().VolumeByName("data") != nil {
+			t.Errorf("volume rm: %v, and the pin is %v", err, w.Snapshot().VolumeByName("data"))
 		}
 	})
 }

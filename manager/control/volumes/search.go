@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"bytes"
@@ -52,9 +52,9 @@ type newPin struct {
 	labels   map[string]string
 }
 
-// changeService is change for a request that creates or updates a service. The same transaction pins the new pinned
+// ChangeService is [request.Change] for a request that creates or updates a service. The same transaction pins the new pinned
 // volumes of the service to the nodes that have their data. The warnings are about these volumes.
-func (s *Server) changeService(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
+func (s *Server) ChangeService(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
 	revised := false
 	a, aboutData, err := s.changeAndPin(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		err := fn(tx, x)
@@ -68,11 +68,11 @@ func (s *Server) changeService(ctx context.Context, msg request.Message, prepare
 	return a, aboutData, err
 }
 
-// changeAndPin makes the change of changeService. The warnings are those of the search for data.
+// changeAndPin makes the change of ChangeService. The warnings are those of the search for data.
 func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare func(*store.Snapshot) (id.ID, error), fn func(*store.Tx, id.ID) error) (request.Answer, []string, error) {
 	var service id.ID
 	var pins, located newPins
-	a, err := s.change(ctx, msg, prepare, func(tx *store.Tx, x id.ID) error {
+	a, err := request.Change(ctx, s.cfg.DB, msg, prepare, func(tx *store.Tx, x id.ID) error {
 		if err := fn(tx, x); err != nil || s.cfg.CallNode == nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare 
 		return request.Answer{}, nil, err
 	}
 	var pinned []*modelv1.Volume
-	a, err = s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return service, nil }, func(tx *store.Tx, x id.ID) (err error) {
+	a, err = request.Change(ctx, s.cfg.DB, msg, func(*store.Snapshot) (id.ID, error) { return service, nil }, func(tx *store.Tx, x id.ID) (err error) {
 		if pinned, err = pinToData(tx, found); err != nil {
 			return err
 		}

@@ -1,4 +1,4 @@
-package control
+package volumes
 
 import (
 	"fmt"
@@ -25,6 +25,14 @@ func mountOf(t *modelv1.TaskTemplate, m *modelv1.Mount) *modelv1.Mount {
 		}
 	}
 	return nil
+}
+
+// PrepareMounts sets what the managers decide about the volumes in next, the new template of a service: which wait for a
+// pin, and whose options the agents check. It returns an error if the service cannot follow a pin. running is nil for a
+// new service. The caller owns next, which may be nil.
+func PrepareMounts(snap *store.Snapshot, svc *modelv1.Service, spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) error {
+	checkChangedOptions(snap.FeatureLevel(), next, running)
+	return followPins(snap, svc, spec, next, running)
 }
 
 // followPins prepares the volumes that next adds to a service: its tasks wait for the node of one that is pinned, now or
@@ -75,22 +83,22 @@ func checkEarlierUsers(snap *store.Snapshot, v *modelv1.Volume) error {
 	return nil
 }
 
-// An ownVolume is the volume of a task on one node, while a volume with its name is pinned to another node.
-type ownVolume struct {
-	pinned *modelv1.Volume
-	tasks  []*store.Task
-	// left means that the successors of the tasks get the pinned volume.
-	left bool
+// An OwnVolume is the volume of a task on one node, while a volume with its name is pinned to another node.
+type OwnVolume struct {
+	Pinned *modelv1.Volume
+	Tasks  []*store.Task
+	// Left means that the successors of the tasks get the pinned volume.
+	Left bool
 }
 
-// leaving describes a volume that is left.
-func (o ownVolume) leaving(snap *store.Snapshot) string {
+// Leaving describes a volume that is left.
+func (o OwnVolume) Leaving(snap *store.Snapshot) string {
 	return fmt.Sprintf("its next task leaves the data of volume %s on %s, and gets the volume that is pinned to %s",
-		o.pinned.GetName(), display.NodeName(snap.Node(o.tasks[0].Node)), volumeNode(snap, o.pinned))
+		o.Pinned.GetName(), display.NodeName(snap.Node(o.Tasks[0].Node)), volumeNode(snap, o.Pinned))
 }
 
-// ownVolumes returns the volumes that tasks of a service use in place of pinned ones. It ignores tasks that have ended.
-func ownVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task) (out []ownVolume) {
+// OwnVolumes returns the volumes that tasks of a service use in place of pinned ones. It ignores tasks that have ended.
+func OwnVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task) (out []OwnVolume) {
 	for _, t := range tasks {
 		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
 			v := reconcile.NamedVolume(snap, svc, m, t.Slot)
@@ -101,12 +109,12 @@ func ownVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task)
 			if left && t.Desired > taskstate.Running { // it has its successor, for example on a node that is lost
 				continue
 			}
-			i := slices.IndexFunc(out, func(o ownVolume) bool { return o.pinned == v && o.left == left })
+			i := slices.IndexFunc(out, func(o OwnVolume) bool { return o.Pinned == v && o.Left == left })
 			if i < 0 {
-				i, out = len(out), append(out, ownVolume{pinned: v, left: left})
+				i, out = len(out), append(out, OwnVolume{Pinned: v, Left: left})
 			}
-			if !slices.Contains(out[i].tasks, t) {
-				out[i].tasks = append(out[i].tasks, t)
+			if !slices.Contains(out[i].Tasks, t) {
+				out[i].Tasks = append(out[i].Tasks, t)
 			}
 		}
 	}
@@ -119,14 +127,14 @@ func ownVolumeWarnings(snap *store.Snapshot, name string) (warnings []string) {
 		if !mayMount(snap, idOf(svc.GetId()), name) {
 			continue
 		}
-		for _, o := range ownVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
+		for _, o := range OwnVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
 			switch service := svc.GetSpec().GetName(); {
-			case o.pinned.GetName() != name:
-			case o.left:
-				warnings = append(warnings, fmt.Sprintf("service %s still runs: %s; see: ctl explain %[1]s", service, o.leaving(snap)))
+			case o.Pinned.GetName() != name:
+			case o.Left:
+				warnings = append(warnings, fmt.Sprintf("service %s still runs: %s; see: ctl explain %[1]s", service, o.Leaving(snap)))
 			default:
 				warnings = append(warnings, fmt.Sprintf("service %s keeps its own volume %s on node %s, and does not use the pinned one; see: ctl explain %s",
-					service, name, display.NodeName(snap.Node(o.tasks[0].Node)), service))
+					service, name, display.NodeName(snap.Node(o.Tasks[0].Node)), service))
 			}
 		}
 	}
@@ -139,10 +147,10 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 		if !mayMount(snap, idOf(svc.GetId()), v.GetName()) {
 			continue
 		}
-		for _, o := range ownVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
-			if o.left && o.pinned == v {
+		for _, o := range OwnVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
+			if o.Left && o.Pinned == v {
 				warnings = append(warnings, fmt.Sprintf("service %s runs with the volume %s on node %s; keep that data with: ctl volume create --opt pin=true --node %[3]s %[2]s",
-					svc.GetSpec().GetName(), v.GetName(), display.NodeName(snap.Node(o.tasks[0].Node))))
+					svc.GetSpec().GetName(), v.GetName(), display.NodeName(snap.Node(o.Tasks[0].Node))))
 			}
 		}
 	}
@@ -164,28 +172,8 @@ func lostPinWarnings(snap *store.Snapshot, name string) []string {
 		"pin it to the node of the next task with: ctl volume create --opt pin=true --node NODE %s", name, display.ServiceNames(services), name)}
 }
 
-// ownVolumes adds the volumes that tasks of a service use in place of pinned ones.
-func (e *explainer) ownVolumes(svc *modelv1.Service, tasks []*store.Task) {
-	name := svc.GetSpec().GetName()
-	for _, o := range ownVolumes(e.snap, svc, tasks) {
-		if o.left {
-			volume, node := o.pinned.GetName(), e.nodeRef(o.tasks[0].Node)
-			e.add(rankDegraded, name+": "+o.leaving(e.snap), "ctl volume unpin "+volume, append(e.places(o.tasks),
-				fmt.Sprintf(`to keep that data, end the pin and run "ctl volume create --opt pin=true --node %s %s"; to leave it, restart the service`, node, volume))...)
-			continue
-		}
-		text := fmt.Sprintf("%s: it has its own volume %s, and does not use the one that is pinned to %s", name, o.pinned.GetName(), volumeNode(e.snap, o.pinned))
-		command, evidence := "ctl volume ls", e.places(o.tasks)
-		if svc.GetSpec().GetReplicated() != nil {
-			command = "ctl service scale " + name + "=0"
-			evidence = append(evidence, "to use the pinned volume, scale the service to 0 and up again; its own data stays on its node")
-		}
-		e.add(rankNoted, text, command, evidence...)
-	}
-}
-
-// taskVolumes returns the pinned volumes that a task without a node needs, if they exist.
-func taskVolumes(snap *store.Snapshot, t *store.Task) []*modelv1.Volume {
+// NeededBy returns the pinned volumes that a task without a node needs, if they exist.
+func NeededBy(snap *store.Snapshot, t *store.Task) []*modelv1.Volume {
 	svc := snap.Service(t.Service)
 	return slotVolumes(snap, svc, reconcile.NewFollower(snap, svc), t.Revision, t.Slot)
 }
@@ -198,23 +186,4 @@ func slotVolumes(snap *store.Snapshot, svc *modelv1.Service, follower *reconcile
 		}
 	}
 	return append(out, follower.Volumes(number, slot)...)
-}
-
-// awaitedRemoval completes the reason of a task that waits because one of its volumes is being removed. It reports
-// whether that is so.
-func (e *explainer) awaitedRemoval(t *store.Task, r *reason) bool {
-	for _, v := range taskVolumes(e.snap, t) {
-		if !v.GetRemoving() {
-			continue
-		}
-		node := volumeNode(e.snap, v)
-		r.evidence = []string{fmt.Sprintf("ctl volume rm %s has not finished; within a minute after %s answers, the task starts: with the data if the node still has it, or else with an empty volume", v.GetName(), node)}
-		if e.snap.Node(idOf(v.GetNode())) == nil {
-			r.command, r.evidence = "ctl volume unpin "+v.GetName(), []string{"its node was removed from the swarm"}
-		} else {
-			r.command = "ctl explain " + e.nodeRef(idOf(v.GetNode()))
-		}
-		return true
-	}
-	return false
 }

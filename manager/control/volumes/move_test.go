@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func newMoveWorld(t *testing.T) *moveWorld {
 	t.Helper()
 	w := &moveWorld{nodes: swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes(), Tasks: [][]byte{num(91).Bytes()}}}, 2: nil, 3: nil}, requests: 1, beside: func() {}}
 	w.world = volumeWorld(t, w.nodes)
-	w.setCallNode(w.call)
+	w.SetCallNode(w.call)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
 			Hostname: "dev01", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
@@ -96,7 +96,7 @@ func (w *moveWorld) receive(node id.ID, req *dispatchv1.ReceiveVolumeRequest, re
 // endMove ends the current move at a log time, as after a lost command.
 func (w *moveWorld) endMove(until int64) {
 	w.Helper()
-	v := proto.CloneOf(w.snapshot().VolumeByName("db"))
+	v := proto.CloneOf(w.Snapshot().VolumeByName("db"))
 	v.Move.Until = until
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
 }
@@ -114,8 +114,8 @@ func (w *moveWorld) move(request []byte, to string) (*controlv1.MoveVolumeRespon
 // its data.
 func (w *moveWorld) wantAt(n byte) {
 	w.Helper()
-	v := w.snapshot().VolumeByName("db")
-	if idOf(v.GetNode()) != num(n) || v.GetMove() != nil {
+	v := w.Snapshot().VolumeByName("db")
+	if swarmtest.ID(v.GetNode()) != num(n) || v.GetMove() != nil {
 		w.Errorf("volume %v, want it on node %d without a move", v, n)
 	}
 	for other, volumes := range w.nodes {
@@ -251,7 +251,7 @@ func TestAnInterruptedMoveStartsAgain(t *testing.T) {
 	t.Parallel()
 	w := newMoveWorld(t)
 	interrupt := func() { // as the store does when it gives the volume to a task after the end of the move
-		v := proto.CloneOf(w.snapshot().VolumeByName("db"))
+		v := proto.CloneOf(w.Snapshot().VolumeByName("db"))
 		v.Move = nil
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
 	}
@@ -302,7 +302,7 @@ func TestOnlyAnUnusedPinnedVolumeMoves(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Task(92, idOf(created.GetId()), 1, 1, taskstate.Running)
+	w.Task(92, swarmtest.ID(created.GetId()), 1, 1, taskstate.Running)
 	w.nodes[1][0].Tasks = append(w.nodes[1][0].Tasks, num(92).Bytes())
 	_, err = w.move(newRequestID(), "dev02")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale backup=0")
@@ -312,7 +312,7 @@ func TestOnlyAnUnusedPinnedVolumeMoves(t *testing.T) {
 func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 	t.Parallel()
 	w, request := newMoveWorld(t), newRequestID()
-	w.Task(92, idOf(w.View("sql").GetService().GetId()), 1, 1, taskstate.Running)
+	w.Task(92, swarmtest.ID(w.View("sql").GetService().GetId()), 1, 1, taskstate.Running)
 	_, err := w.move(request, "dev02")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume db is in use by task", "ctl service scale sql=0")
 	if err := w.Update("sql", func(req *controlv1.UpdateServiceRequest) {

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"slices"
@@ -18,7 +18,7 @@ import (
 func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newRejoinWorld(t, true)
-		w.MarkDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.joinAs(4, "dev03", num(90))
 		w.Pass(time.Minute)
 		w.wantPlaces("pending")
@@ -40,7 +40,7 @@ func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 // dev02 has joined again while it had the volume, which then moved to dev01. Now it moves back.
 func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 	w := newMoveWorld(t)
-	w.Node(4, worker)
+	w.Node(4, modelv1.Role_ROLE_WORKER)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: "dev02", FeatureLevel: 2, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
 	w.MarkDown(4, 1)
@@ -81,11 +81,11 @@ func TestAMoveFromARejoinedHostLeavesNoServiceBehind(t *testing.T) {
 			w := newPinWorld(t)
 			w.upgrade()
 			w.runBeforePin()
-			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.wantPlaces("pending")
 			w.nodes[4] = slices.Clone(w.nodes[3])
 			delete(w.nodes, 3)
-			w.Node(4, worker)
+			w.Node(4, modelv1.Role_ROLE_WORKER)
 			w.SetAvailability("dev04", modelv1.Availability_AVAILABILITY_DRAIN)
 			w.reportData(4)
 			w.wantPlaces("pending")
@@ -114,7 +114,7 @@ func TestAMoveAgainstAConstraintLetsTheServiceWait(t *testing.T) {
 		w.Create(plainService("data", 1, "node.hostname==dev03"))
 		w.wantPlaces("dev03")
 		w.pin("data")
-		for task := range w.snapshot().Tasks() {
+		for task := range w.Snapshot().Tasks() {
 			w.Do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: task.ID.Bytes(), Node: task.Node.Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Failed}}}})
 		}
 		w.Settle(nil)
@@ -136,7 +136,7 @@ func TestAServiceThatIsOlderThanItsPinStartsAgainAfterItsNodeIsLost(t *testing.T
 		w := newSearchWorld(t, nil)
 		w.upgrade()
 		w.runBeforePin()
-		w.MarkDown(3, w.snapshot().Now().UnixNano())
+		w.MarkDown(3, w.Snapshot().Now().UnixNano())
 		w.wantPlaces("pending")
 		w.scale(0)
 		w.unpin()

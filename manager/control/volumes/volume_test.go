@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"context"
@@ -14,8 +14,10 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -23,15 +25,22 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// world is a swarm with the whole control API.
+type world struct{ *controltest.World }
+
+var num, web, newRequestID = swarmtest.Num, swarmtest.Web, swarmtest.NewRequestID
+
+func newWorld(t *testing.T, managers byte) *world { return &world{controltest.NewWorld(t, managers)} }
+
 // volumeWorld returns a swarm of three nodes at level 2, whose agents are fake.
-func volumeWorld(t *testing.T, volumes swarmtest.NodeVolumes) *world {
+func volumeWorld(t *testing.T, agents swarmtest.NodeVolumes) *world {
 	w := newWorld(t, 3)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	for n := range byte(3) {
 		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
 			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+n), FeatureLevel: featurelevel.Second}}}})
 	}
-	w.setCallNode(volumes.Call)
+	w.SetCallNode(agents.Call)
 	return w
 }
 
@@ -77,7 +86,7 @@ func TestInvalidPinnedVolumesAreRefused(t *testing.T) {
 func TestVolumesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	w.setCallNode(swarmtest.NodeVolumes{1: nil}.Call)
+	w.SetCallNode(swarmtest.NodeVolumes{1: nil}.Call)
 	_, err := w.CreateService(w.Ctx(), pinnedService("db", "db"))
 	if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
 		t.Errorf("a service with a volume at level 1: %v", err)
@@ -99,7 +108,7 @@ func TestThePinnedVolumeOfADownNode(t *testing.T) {
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(2).Bytes(), Used: true}}},
 		&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{Id: num(91).Bytes(), Service: created.GetId(), Revision: 1, Slot: 1,
 			Desired: taskstate.Running, Reason: "volume db is on dev02, which is down"}}})
-	w.MarkDown(2, now(w.snapshot())-int64(3*time.Minute))
+	w.MarkDown(2, w.Snapshot().Now().UnixNano()-int64(3*time.Minute))
 	tasks, err := w.ListTasks(w.Ctx(), &controlv1.ListTasksRequest{})
 	if err != nil || len(tasks.GetTasks()) != 1 || tasks.GetTasks()[0].GetTask().GetReason() != "volume db is on dev02, which is down for 3 minutes" {
 		t.Errorf("tasks %v, %v, want the reason with the duration", tasks, err)
@@ -114,14 +123,14 @@ func TestThePinnedVolumeOfADownNode(t *testing.T) {
 	if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil || !strings.Contains(rpc.HintOf(err), "ctl volume unpin db") {
 		t.Errorf("the removal of a volume on a down node: %v", err)
 	}
-	demoted := proto.CloneOf(w.snapshot().Node(num(2)))
+	demoted := proto.CloneOf(w.Snapshot().Node(num(2)))
 	demoted.Role, demoted.Spec.Role = modelv1.Role_ROLE_WORKER, modelv1.Role_ROLE_WORKER
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: demoted}})
 	if _, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev02", Force: true}); err == nil || !strings.Contains(err.Error(), "node dev02 has the data of volume db") {
 		t.Errorf("the removal of the node: %v", err)
 	}
 	resp, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"})
-	if err != nil || len(resp.GetWarnings()) != 1 || w.snapshot().VolumeByName("db") != nil {
+	if err != nil || len(resp.GetWarnings()) != 1 || w.Snapshot().VolumeByName("db") != nil {
 		t.Errorf("unpin: %v, %v, want a warning and no pin", resp, err)
 	}
 }
@@ -149,7 +158,7 @@ func TestAVolumeIsRemovedOnlyWithoutUsers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Task(91, idOf(created.GetId()), 1, 1, taskstate.Running)
+	w.Task(91, swarmtest.ID(created.GetId()), 1, 1, taskstate.Running)
 	remove := func(ref string) string {
 		_, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: ref})
 		if err == nil {
@@ -210,7 +219,7 @@ func TestCreateAndRemoveAPinnedVolume(t *testing.T) {
 	if _, err := w.CreateVolume(w.Ctx(), elsewhere); !errdefs.IsAlreadyExists(err) {
 		t.Errorf("a volume with the name on another node: %v", err)
 	}
-	if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil || len(nodes[2]) > 0 || w.snapshot().VolumeByName("db") != nil {
+	if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil || len(nodes[2]) > 0 || w.Snapshot().VolumeByName("db") != nil {
 		t.Errorf("rm: %v, the node has %v, want neither data nor pin", err, nodes[2])
 	}
 }
@@ -226,7 +235,7 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 		nodes := swarmtest.NodeVolumes{1: {{Name: "db", Id: num(90).Bytes()}}, 2: nil, 3: nil}
 		w := volumeWorld(t, nodes)
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}})
-		w.setCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
+		w.SetCallNode(func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, req, resp proto.Message) error {
 			switch req.(type) {
 			case *dispatchv1.RemoveVolumeRequest:
 				return rpc.Errorf(tt.kind, "volume db is in use by task 7")
@@ -239,12 +248,12 @@ func TestAPinnedVolumeStaysUsableIfItsRemovalFails(t *testing.T) {
 		if _, err := w.RemoveVolume(w.Ctx(), &controlv1.RemoveVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err == nil {
 			t.Errorf("%s: the removal succeeded, want an error", tt.name)
 		}
-		if got := w.snapshot().VolumeByName("db").GetRemoving(); got != tt.removing {
+		if got := w.Snapshot().VolumeByName("db").GetRemoving(); got != tt.removing {
 			t.Errorf("%s: the volume is being removed: %v, want %v", tt.name, got, tt.removing)
 		}
 		create := &controlv1.CreateVolumeRequest{RequestId: newRequestID(), Name: "db", Node: "dev01", Options: map[string]string{"pin": "true"}}
-		if _, err := w.CreateVolume(w.Ctx(), create); err != nil || w.snapshot().VolumeByName("db").GetRemoving() {
-			t.Errorf("%s: after another pin: %v, the volume is %v, want it usable", tt.name, err, w.snapshot().VolumeByName("db"))
+		if _, err := w.CreateVolume(w.Ctx(), create); err != nil || w.Snapshot().VolumeByName("db").GetRemoving() {
+			t.Errorf("%s: after another pin: %v, the volume is %v, want it usable", tt.name, err, w.Snapshot().VolumeByName("db"))
 		}
 	}
 }
@@ -257,7 +266,7 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 		want byte // id of the data on the node; an earlier move can have left a copy with the same id
 	}{{"dev01", 81}, {"dev02", 82}, {"dev02", 81}} {
 		w := volumeWorld(t, swarmtest.NodeVolumes{1: nil, 2: nil, 3: nil})
-		w.setCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
+		w.SetCallNode(func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 			resp.(*dispatchv1.CreateVolumeResponse).Volume = &modelv1.NodeVolume{Name: "db", Id: num(tt.want).Bytes()}
 			return nil
 		})
@@ -273,7 +282,7 @@ func TestAnOperatorChoosesBetweenTheDataOfTwoNodes(t *testing.T) {
 		if err := choose(tt.node); err != nil {
 			t.Errorf("choose %s: %v", tt.node, err)
 		}
-		if v := w.snapshot().VolumeByName("db"); idOf(v.GetId()) != num(tt.want) || display.NodeName(w.snapshot().Node(idOf(v.GetNode()))) != tt.node || v.GetFound() || len(v.GetAlsoOn()) > 0 {
+		if v := w.Snapshot().VolumeByName("db"); swarmtest.ID(v.GetId()) != num(tt.want) || display.NodeName(w.Snapshot().Node(swarmtest.ID(v.GetNode()))) != tt.node || v.GetFound() || len(v.GetAlsoOn()) > 0 {
 			t.Errorf("after the choice of %s: volume %v, want %s", tt.node, v, num(tt.want))
 		}
 	}
@@ -291,10 +300,17 @@ func TestToUnpinAVolumeGivesUpItsDataAfterARestoreToo(t *testing.T) {
 	if _, err := w.UnpinVolume(w.Ctx(), &controlv1.UnpinVolumeRequest{RequestId: newRequestID(), Ref: "db"}); err != nil {
 		t.Fatal(err)
 	}
-	restored := w.snapshot().Cluster().GetHistoryIndex()
+	restored := w.Snapshot().Cluster().GetHistoryIndex()
 	for name, want := range map[string]map[string]uint64{"old": {"db": restored}, "other": nil, "new": nil} {
 		if got := w.View(name).GetService().GetReleasedVolumes(); !maps.Equal(got, want) {
 			t.Errorf("service %s can start with empty volumes %v, want %v", name, got, want)
 		}
 	}
+}
+
+func TestVolumesOfNodesWithOneNameAreListedByTheirIDs(t *testing.T) {
+	t.Parallel()
+	volume := &modelv1.NodeVolume{Name: "data"}
+	_, err := volumes.SingleVolume("data", []*controlv1.VolumeView{{Volume: volume, Node: num(2).Bytes(), NodeName: "dev03"}, {Volume: volume, Node: num(3).Bytes(), NodeName: "dev03"}}, nil)
+	swarmtest.New(t).WantRefusal(err, errdefs.IsInvalidArgument, "ambiguous", num(2).String()+"/data, "+num(3).String()+"/data")
 }

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -29,7 +30,7 @@ func (w pinWorld) wantUsers(want ...string) {
 
 // tasksOn returns the ids of all tasks of a node, as its agent lists them for a volume.
 func (w pinWorld) tasksOn(node byte) (ids [][]byte) {
-	for t := range w.snapshot().TasksByNode(num(node)) {
+	for t := range w.Snapshot().TasksByNode(num(node)) {
 		ids = append(ids, t.ID.Bytes())
 	}
 	return ids
@@ -68,7 +69,7 @@ func TestTheOldCopyOfAVolumeThatIsPinnedElsewhereCanBeRemoved(t *testing.T) {
 		w.upgrade()
 		w.Create(pinnedDB())
 		w.wantPlaces("dev01*")
-		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.snapshot().VolumeByName("data").GetId(), Tasks: w.tasksOn(1)}}
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Id: w.Snapshot().VolumeByName("data").GetId(), Tasks: w.tasksOn(1)}}
 		w.unpin()
 		w.pin("data")
 		w.wantUsers("dev01/data[db]", "dev03/data[db]")
@@ -156,7 +157,7 @@ func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 					t.Fatal(err)
 				}
 				w.reportVolumes(1)
-				if got := ownVolumeWarnings(w.snapshot(), "data"); len(got) > 0 {
+				if got := volumes.OwnVolumeWarnings(w.Snapshot(), "data"); len(got) > 0 {
 					t.Errorf("warnings %q after the hint was followed, want none", got)
 				}
 				w.restart()

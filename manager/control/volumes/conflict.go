@@ -1,8 +1,6 @@
-package control
+package volumes
 
 import (
-	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,12 +14,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-const (
-	// maxCheckedSlots limits the slots whose volumes pinWarnings checks. "ctl explain" names the conflicts of the others.
-	maxCheckedSlots = 1000
-	// defaultVolumesDir is where a node with the default state directory has its volumes.
-	defaultVolumesDir = "/var/lib/skep/volumes/"
-)
+// maxCheckedSlots limits the slots whose volumes pinWarnings checks. "ctl explain" names the conflicts of the others.
+const maxCheckedSlots = 1000
 
 // pinWarnings returns a warning for each of the first pinned volumes of a service whose node violates a constraint.
 // It is no error, because the labels of the node can change, and the volume can move.
@@ -56,6 +50,16 @@ func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.
 	return out
 }
 
+// Conflict returns the two ways out if the node of v violates a constraint in a revision of a service: the command that
+// removes the constraint, and the hint for moving the data. Otherwise both are empty.
+func Conflict(snap *store.Snapshot, svc *modelv1.Service, revision uint64, v *modelv1.Volume) (command, hint string) {
+	c := constraintAgainst(snap, svc, revision, v)
+	if c == "" {
+		return "", ""
+	}
+	return constraintRemoval(svc.GetSpec().GetName(), c), moveHint(snap, svc, v)
+}
+
 // constraintAgainst returns the first constraint of a revision that the node of v violates, or "".
 func constraintAgainst(snap *store.Snapshot, svc *modelv1.Service, number uint64, v *modelv1.Volume) string {
 	service, node := idOf(svc.GetId()), snap.Node(idOf(v.GetNode()))
@@ -87,38 +91,6 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 		hint += "ctl service scale " + svc.GetSpec().GetName() + "=0, then "
 	}
 	return hint + "ctl volume move --to NODE " + v.GetName()
-}
-
-// volumeRemedy completes the reason of a task if the node of its pinned volume violates a constraint, or has lost the data.
-func (e *explainer) volumeRemedy(t *store.Task, refusals []reconcile.Refusal, r *reason) {
-	svc := e.snap.Service(t.Service)
-	for _, v := range taskVolumes(e.snap, t) {
-		i := slices.IndexFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == idOf(v.GetNode()) })
-		if i < 0 {
-			continue
-		}
-		if n := rejoinedNode(e.snap, v); n != nil {
-			r.command = repinCommand(e.snap, v, n)
-			r.evidence = append(r.evidence, fmt.Sprintf("the ready node %s has the same host name and has volume %s: the host has probably joined again", idOf(n.GetId()).Short(), v.GetName()))
-			return
-		}
-		listed := e.snap.Node(refusals[i].Node).GetDescription().GetVolumes()[v.GetName()]
-		if c := constraintAgainst(e.snap, svc, t.Revision, v); c != "" {
-			r.command = cmp.Or(e.labelCommand(refusals), constraintRemoval(svc.GetSpec().GetName(), c))
-			r.evidence = append(r.evidence, moveHint(e.snap, svc, v))
-			return
-		}
-		if refusals[i].Cause == schedule.OtherVolume && v.GetUsed() && !bytes.Equal(listed, v.GetId()) {
-			path := defaultVolumesDir + v.GetName()
-			r.command, r.evidence = "ls -A "+path+"/_data", []string{
-				fmt.Sprintf("%s expects the data in %s, or in the same place of another state directory: mount its disk, or put the files back", refusals[i].Name, path),
-				"the task starts by itself when the data is back",
-				"to give up the data and start with an empty volume: ctl volume unpin " + v.GetName(),
-				onMachine,
-			}
-			return
-		}
-	}
 }
 
 // faultHint returns the next step for a pinned volume that its node does not offer. A node that does not answer

@@ -1,4 +1,4 @@
-package control
+package volumes_test
 
 import (
 	"slices"
@@ -44,7 +44,7 @@ func (w pinWorld) pin(name string) []string {
 	if err != nil {
 		w.Fatal(err)
 	}
-	d := proto.CloneOf(w.snapshot().Node(num(3)).GetDescription())
+	d := proto.CloneOf(w.Snapshot().Node(num(3)).GetDescription())
 	d.Volumes = map[string][]byte{name: resp.GetVolume().GetVolume().GetId()}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(3).Bytes(), Description: d}}})
 	return resp.GetWarnings()
@@ -84,13 +84,13 @@ func (w pinWorld) wantPlaces(want string) {
 	w.Helper()
 	w.Settle(nil)
 	var got []string
-	for t := range w.snapshot().TasksByService(idOf(w.View("db").GetService().GetId())) {
+	for t := range w.Snapshot().TasksByService(swarmtest.ID(w.View("db").GetService().GetId())) {
 		switch {
 		case t.Desired > taskstate.Complete:
 		case t.Node.IsZero():
 			got = append(got, "pending")
 		default:
-			got = append(got, display.NodeName(w.snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes)))
+			got = append(got, display.NodeName(w.Snapshot().Node(t.Node))+strings.Repeat("*", len(t.Volumes)))
 		}
 	}
 	if strings.Join(got, " ") != want {
@@ -291,7 +291,7 @@ func TestExplainNamesTheNodeThatTheRemovalOfAVolumeWaitsFor(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
 			w.pin("data")
-			v := proto.CloneOf(w.snapshot().VolumeByName("data"))
+			v := proto.CloneOf(w.Snapshot().VolumeByName("data"))
 			v.Removing = true
 			w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: v}})
 			w.Create(req)
