@@ -6,6 +6,9 @@
 // reconcile creates and places tasks, and membership changes the raft group. Package rpc
 // authorizes the callers and selects the manager.
 //
+// The Server embeds those of the packages nodes, volumes and explain. They and this package find objects with package
+// lookup, show them with package display and commit changes with package request. Package template checks services.
+//
 // Invariants:
 //
 //   - Stored objects are complete and valid, so other packages do not check them again.
@@ -27,6 +30,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/volumes"
@@ -109,14 +113,16 @@ type Server struct {
 	controlv1.UnsafeControlServer
 	*nodeServer
 	*volumeServer
+	*explainServer
 
 	cfg Config
 }
 
 // The aliases give the embedded servers different names.
 type (
-	nodeServer   = nodes.Server
-	volumeServer = volumes.Server
+	nodeServer    = nodes.Server
+	volumeServer  = volumes.Server
+	explainServer = explain.Server
 )
 
 var _ controlv1.ControlServer = (*Server)(nil)
@@ -129,6 +135,7 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg}
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
+	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
 	return s, nil
 }
 

@@ -30,16 +30,21 @@ const (
 // nodeView returns a node with its state as a manager, as this manager sees it.
 func (s *Server) nodeView(snap *store.Snapshot, n *modelv1.Node) *controlv1.NodeView {
 	x := idOf(n.GetId())
-	v := &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self}
-	if m := snap.MemberByNode(x); m != nil {
-		v.Manager = &controlv1.ManagerStatus{
-			Leader:       m.GetRaftId() == s.cfg.Group.Leader(),
-			Reachability: s.cfg.Group.Reachability(m.GetRaftId()),
-			Address:      m.GetAddress(), Voter: m.GetVoter(), RaftId: m.GetRaftId(),
-			UnreachableSince: s.cfg.Group.MissedSince(m.GetRaftId()), StateDiffersSince: m.GetStateDiffersSince(), Witness: store.IsWitness(m),
-		}
+	return &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self, Manager: s.managerStatus(snap, x)}
+}
+
+// managerStatus returns the state of a node as a member of the raft group, or nil if it is none.
+func (s *Server) managerStatus(snap *store.Snapshot, node id.ID) *controlv1.ManagerStatus {
+	m := snap.MemberByNode(node)
+	if m == nil {
+		return nil
 	}
-	return v
+	return &controlv1.ManagerStatus{
+		Leader:       m.GetRaftId() == s.cfg.Group.Leader(),
+		Reachability: s.cfg.Group.Reachability(m.GetRaftId()),
+		Address:      m.GetAddress(), Voter: m.GetVoter(), RaftId: m.GetRaftId(),
+		UnreachableSince: s.cfg.Group.MissedSince(m.GetRaftId()), StateDiffersSince: m.GetStateDiffersSince(), Witness: store.IsWitness(m),
+	}
 }
 
 // ListNodes returns the nodes that match the filter, by id.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -116,7 +117,7 @@ func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.
 	// The next task gets its node when this one has ended and left its room.
 	refusals, all := preview.Refusals(step.Service, snap.Service(step.Service).GetTarget(), step.Slot)
 	if all && !slices.ContainsFunc(refusals, func(r reconcile.Refusal) bool { return r.Node == step.Stopped.Node && r.LacksResources }) {
-		return noNode(strings.Join(refusalLines(refusals), "; "))
+		return noNode(strings.Join(explain.RefusalLines(refusals), "; "))
 	}
 	return outcome{one: "stops, and then its next task starts", many: "stop, and then their next tasks start"}
 }

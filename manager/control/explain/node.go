@@ -1,4 +1,4 @@
-package control
+package explain
 
 import (
 	"fmt"
@@ -25,9 +25,9 @@ const daemonLog = "journalctl -u skep -n 50"
 func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	x := idOf(n.GetId())
 	name, ref := display.NodeName(n), e.nodeRef(x)
-	if display.Membership(n) == membershipPending {
+	if display.Membership(n) == modelv1.Membership_MEMBERSHIP_PENDING {
 		e.add(rankStopped, name+": it waits for an operator", "ctl node accept "+ref, n.GetWait().GetReason())
-		if n.GetMembership() == membershipPending {
+		if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
 			return
 		}
 	}
@@ -74,7 +74,7 @@ func (e *explainer) certificate(n *modelv1.Node) {
 	case current == nil, n.GetWait() != nil: // it waits for an operator
 	case current.GetGeneration() <= n.GetRevoked():
 		e.add(rankStopped, name+": its certificates are revoked, and it has not requested a new one", daemonLog, onMachine)
-	case current.GetNotAfter() != 0 && current.GetNotAfter() < now(e.snap):
+	case current.GetNotAfter() != 0 && current.GetNotAfter() < e.snap.Now().UnixNano():
 		e.add(rankStopped, fmt.Sprintf("%s: its certificate expired %s ago", name, e.duration(current.GetNotAfter())), daemonLog,
 			onMachine, "its daemon can renew the certificate within the time of ctl swarm update --expired-grace")
 	}

@@ -1,4 +1,4 @@
-package control
+package explain
 
 import (
 	"fmt"
@@ -62,7 +62,7 @@ func (e *explainer) service(v *modelv1.Service, tasks []*store.Task) {
 		}
 		refusals, _ := e.preview.Refusals(idOf(v.GetId()), v.GetTarget(), 0)
 		refusals = slices.DeleteFunc(slices.Clone(refusals), func(r reconcile.Refusal) bool { return served[r.Node] })
-		e.add(rankFailing, name+": "+text, e.remedy(name, refusals), refusalLines(refusals)...)
+		e.add(rankFailing, name+": "+text, e.remedy(name, refusals), RefusalLines(refusals)...)
 	}
 	e.tasks(tasks)
 	e.ownVolumes(v, tasks)

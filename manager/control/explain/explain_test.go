@@ -1,4 +1,4 @@
-package control
+package explain_test
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/controltest"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/store"
@@ -24,19 +25,26 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// world is a swarm with the whole control API.
+type world struct{ *controltest.World }
+
+var num, web, newRequestID = swarmtest.Num, swarmtest.Web, swarmtest.NewRequestID
+
+func newWorld(t *testing.T, managers byte) *world { return &world{controltest.NewWorld(t, managers)} }
+
 // certify gives node n a certificate, and revokes those up to the generation.
 func (w *world) certify(n byte, c *modelv1.Certificate, revoked uint64) {
 	w.Helper()
-	node := proto.CloneOf(w.snapshot().Node(num(n)))
+	node := proto.CloneOf(w.Snapshot().Node(num(n)))
 	node.Current, node.Revoked = c, revoked
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
 }
 
 // silence makes node n leave every question unanswered, while the state still shows it as ready.
 func (w *world) silence(n byte) {
-	w.setCallNode(func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
+	w.SetCallNode(func(_ context.Context, node id.ID, _ dispatchv1.StreamKind, _, _ proto.Message) error {
 		if node == num(n) {
-			return rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has not answered for 4s", display.NodeName(w.snapshot().Node(node)))
+			return rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s has not answered for 4s", display.NodeName(w.Snapshot().Node(node)))
 		}
 		return nil
 	})
@@ -65,7 +73,7 @@ func TestExplainNamesTheLastFailureWhileTheNextTaskIsPrepared(t *testing.T) {
 func TestExplainNamesTheFaultFirst(t *testing.T) {
 	t.Parallel()
 	ready, drain := modelv1.NodeState_NODE_STATE_READY, modelv1.Availability_AVAILABILITY_DRAIN
-	ago := func(w *world, d time.Duration) int64 { return w.snapshot().Now().Add(-d).UnixNano() }
+	ago := func(w *world, d time.Duration) int64 { return w.Snapshot().Now().Add(-d).UnixNano() }
 	for _, tt := range []struct {
 		name  string
 		fault func(*world)
@@ -191,7 +199,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 				w.Network("front", "10.0.1.0/24")
 				w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Networks = []*controlv1.NetworkRef{{Ref: "front"}} })
 				w.Settle(nil)
-				w.setCallNode(func(_ context.Context, node id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
+				w.SetCallNode(func(_ context.Context, node id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
 					if node == num(2) && kind == dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK {
 						proto.Merge(resp, &localv1.CheckNetworkResponse{Faults: []string{"no route to 10.0.1.2"}})
 					}
@@ -266,7 +274,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 		{name: "unreachable manager", ref: "dev02", cause: "dev02: the other managers do not reach it", command: "journalctl -u skep",
 			fault: func(w *world) {
 				w.Group.Unreachable[2] = true
-				w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+				w.SetCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 					w.Error("the node was asked, although it cannot answer")
 					return nil
 				})
@@ -319,7 +327,7 @@ func TestExplainFindsServicesTasksAndNodes(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", ref, resp.GetObject(), err, want)
 		}
 	}
-	node := proto.CloneOf(w.snapshot().Node(num(2)))
+	node := proto.CloneOf(w.Snapshot().Node(num(2)))
 	node.Spec.Name = service.String()[:3]
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
 	if resp, err := w.Explain(w.Ctx(), &controlv1.ExplainRequest{Ref: node.GetSpec().GetName()}); err != nil || resp.GetObject() != "node "+node.GetSpec().GetName() {
@@ -336,7 +344,7 @@ func TestExplainAsksNoNodeWithoutAQuorum(t *testing.T) {
 	w := newWorld(t, 1)
 	lost := errors.New("dev02 does not respond")
 	w.Group.ContactErr.Store(&lost)
-	w.setCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
+	w.SetCallNode(func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message, proto.Message) error {
 		t.Error("a node was asked, although it cannot answer")
 		return lost
 	})

@@ -1,4 +1,11 @@
-package control
+// Package explain answers why a service, task or node is not as it should be: with causes, their evidence, and the
+// command that helps. The Server of package control embeds the one of New.
+//
+// It decides nothing itself. The preview of package reconcile shows what the loop would do, package nodes asks the
+// agents, and package volumes finds what keeps a task from its data.
+//
+// Invariants: an explanation changes nothing. It reads one snapshot, and a node that does not answer does not fail it.
+package explain
 
 import (
 	"cmp"
@@ -22,9 +29,35 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// Group is this manager's view of the raft group. Package control describes the methods.
+type Group interface {
+	Leader() uint64
+	Contact() error
+	CommitTimes(ctx context.Context) (commit, write time.Duration, err error)
+}
+
+// Config configures a Server. All fields are required.
+type Config struct {
+	// Self is the id of this manager's node.
+	Self id.ID
+	// DB reads the cluster state.
+	DB    *store.DB
+	Group Group
+	// Nodes asks the agents for their image pulls and the faults of their networks.
+	Nodes *nodes.Server
+	// ManagerStatus returns the state of a node as a member of the raft group, or nil if it is none.
+	ManagerStatus func(snap *store.Snapshot, node id.ID) *controlv1.ManagerStatus
+}
+
+// A Server serves the method Explain of the control API. It has no state of its own.
+type Server struct{ cfg Config }
+
+// New returns a Server.
+func New(cfg Config) *Server { return &Server{cfg} }
+
 // Explain returns why a service, task or node is not as it should be.
 func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*controlv1.ExplainResponse, error) {
-	snap := s.snapshot()
+	snap := s.cfg.DB.Snapshot()
 	v, t, n, err := s.explained(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err
@@ -45,7 +78,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		s.explainCommits(ctx, e)
 	default:
 		resp.Object = "node " + display.NodeName(n)
-		manager := s.nodeView(snap, n).GetManager()
+		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
 			s.askNodes(ctx, e, nil, []id.ID{idOf(n.GetId())})
 		}
@@ -59,7 +92,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 // the quorum, a manager reaches no nodes and would wait until its timeout.
 func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, connected []id.ID) {
 	if s.cfg.Group.Contact() == nil {
-		e.pulls = s.Pulls(ctx, pulling)
+		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
 		e.faults, e.silent = s.networkFaults(ctx, connected)
 	}
 }
@@ -116,7 +149,7 @@ func (s *Server) networkFaults(ctx context.Context, nodes []id.ID) (faults map[i
 	var asked sync.WaitGroup
 	for i, node := range nodes {
 		asked.Go(func() {
-			answers[i], errs[i] = s.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{Ref: node.String()})
+			answers[i], errs[i] = s.cfg.Nodes.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{Ref: node.String()})
 		})
 	}
 	asked.Wait()
@@ -213,7 +246,7 @@ func (e *explainer) nodeRef(x id.ID) string {
 
 // duration formats the time since at, in Unix nanoseconds of log time: "3 minutes".
 func (e *explainer) duration(at int64) string {
-	return display.Duration(time.Duration(now(e.snap) - at))
+	return display.Duration(time.Duration(e.snap.Now().UnixNano() - at))
 }
 
 // formatTime formats a log time in UTC.
@@ -228,4 +261,10 @@ func unsettledTasks(snap *store.Snapshot, service id.ID) (tasks []*controlv1.Tas
 		tasks = append(tasks, display.Task(snap, t))
 	}
 	return tasks
+}
+
+// idOf converts the id of a stored object, which the store has validated.
+func idOf(b []byte) id.ID {
+	x, _ := id.FromBytes(b)
+	return x
 }

@@ -1,4 +1,4 @@
-package control
+package explain_test
 
 import (
 	"strings"
@@ -15,7 +15,7 @@ import (
 // arrange gives node n what the words say: "paused", "drained", "down" and labels.
 func (w *world) arrange(n byte, words string) {
 	w.Helper()
-	node := proto.CloneOf(w.snapshot().Node(num(n)))
+	node := proto.CloneOf(w.Snapshot().Node(num(n)))
 	node.Spec.Labels = make(map[string]string)
 	for word := range strings.FieldsSeq(words) {
 		switch key, value, _ := strings.Cut(word, "="); word {
@@ -79,12 +79,17 @@ func TestExplainSuggestsOnlyWhatLetsANodeTakeTheTask(t *testing.T) {
 func TestExplainSuggestsStopFirstIfTheOldTaskHasTheHostPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newNetworkWorld(t)
+		w := newWorld(t, 1)
+		w.RaiseToLevelTwo()
+		if err := w.SetNetworks(&modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}); err != nil {
+			t.Fatal(err)
+		}
 		w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
-		req := serviceIn("web", "isolated")
+		req := web()
+		req.Networks = []*controlv1.NetworkRef{{Ref: "isolated"}}
 		req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}
 		req.Spec.Update = &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
-		req.Template.HostPorts = ports("8080:80")
+		req.Template.HostPorts = []*modelv1.PublishedPort{{Published: 8080, Target: 80}}
 		req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.hostname==dev01"}}
 		w.Create(req)
 		w.Settle(nil)

@@ -1,4 +1,4 @@
-package control
+package explain_test
 
 import (
 	"context"
@@ -31,7 +31,7 @@ func TestExplainAnswersQuestions(t *testing.T) {
 		{question: "why is it pending?", ref: "web", fault: func(w *world) {
 			w.SetAvailability("dev01", modelv1.Availability_AVAILABILITY_PAUSE)
 			w.SetAvailability("dev02", modelv1.Availability_AVAILABILITY_DRAIN)
-			w.MarkDown(3, w.snapshot().Now().UnixNano())
+			w.MarkDown(3, w.Snapshot().Now().UnixNano())
 			w.ThreeWebs(nil)
 			w.Settle(nil)
 		}, want: `web.1, web.2, web.3: no suitable node among 3 (1 is down, 1 is paused, 1 is drained)
@@ -96,13 +96,13 @@ web.1: task: non-zero exit (1)
 		{question: "why does it get no other task, although its node is down?", ref: "web", fault: func(w *world) {
 			w.OneWeb(func(req *controlv1.CreateServiceRequest) { req.Spec.Exclusive = true })
 			w.Settle(nil)
-			w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: w.snapshot().Now().Add(-13 * time.Second).UnixNano()})
+			w.Observe(1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: w.Snapshot().Now().Add(-13 * time.Second).UnixNano()})
 			w.Settle(nil)
 		}, want: `web.1: no contact with its node dev01 for 13 seconds
   web is exclusive: its next task starts when the container there has surely ended, in 4 seconds at the earliest
   next: ctl explain dev01`},
 		{question: "why is it slow?", ref: "web", fault: func(w *world) {
-			w.setCallNode(func(_ context.Context, _ id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
+			w.SetCallNode(func(_ context.Context, _ id.ID, kind dispatchv1.StreamKind, _, resp proto.Message) error {
 				if kind == dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS {
 					proto.Merge(resp, &dispatchv1.ListPullsResponse{Pulls: []*dispatchv1.Pull{{Image: swarmtest.WebImage, Progress: &modelv1.PullProgress{Received: 3e6, Total: 30e6}}}})
 				}
@@ -129,7 +129,7 @@ web.1: dev01 has been preparing its container for about a minute
   next: ctl service ps web`},
 		{question: "why is the node down?", ref: "dev02", fault: func(w *world) {
 			w.Observe(2, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, Message: "no heartbeat for 10s", ObservedAddress: "192.0.2.2:38800",
-				LostSince: w.snapshot().Now().Add(-3 * time.Minute).UnixNano()})
+				LostSince: w.Snapshot().Now().Add(-3 * time.Minute).UnixNano()})
 		}, want: `dev02: it is down for 3 minutes
   no heartbeat for 10s
   run the command on the machine

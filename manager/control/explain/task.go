@@ -1,4 +1,4 @@
-package control
+package explain
 
 import (
 	"cmp"
@@ -236,7 +236,7 @@ func (e *explainer) pending(t *store.Task) reason {
 		if !all {
 			return // it waits for something else, such as an address or the end of another task
 		}
-		r.command, r.evidence = e.remedy(service, refusals), refusalLines(refusals)
+		r.command, r.evidence = e.remedy(service, refusals), RefusalLines(refusals)
 		e.volumeRemedy(t, refusals, r)
 		if old := e.preview.Predecessor(t); old.HoldsReplica() && slices.ContainsFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == old.Node && f.LacksResources }) {
 			r.command = "ctl service update --update-order stop-first " + service
@@ -245,8 +245,8 @@ func (e *explainer) pending(t *store.Task) reason {
 	}}
 }
 
-// refusalLines returns "dev01 is drained" for each of the first nodes.
-func refusalLines(refusals []reconcile.Refusal) (lines []string) {
+// RefusalLines returns "dev01 is drained" for each of the first nodes, the easiest to correct first.
+func RefusalLines(refusals []reconcile.Refusal) (lines []string) {
 	for _, r := range byRemedy(refusals)[:min(len(refusals), display.MaxNames)] {
 		lines = append(lines, r.Name+" "+r.Reason)
 	}
