@@ -108,11 +108,13 @@ type placeholders struct {
 		ID, Name string
 		Labels   map[string]string
 	}
-	Node struct {
-		ID, Hostname string
-		Platform     struct{ OS, Architecture string } // as in the node's description
-	}
+	Node nodePlaceholders
 	Task struct{ ID, Name, Slot string }
+}
+
+type nodePlaceholders struct {
+	ID, Hostname string
+	Platform     struct{ OS, Architecture string } // as in the node's description
 }
 
 func (s Spec) placeholderValues() placeholders {

@@ -152,6 +152,19 @@ func VolumeName(m *modelv1.Mount, service *modelv1.Service, slot uint64) (string
 	return expand(m.GetSource(), slotValues(service, slot))
 }
 
+// VolumeNameOn is VolumeName for a task on a node. It returns an error if the name depends on the id of the task.
+func VolumeNameOn(m *modelv1.Mount, service *modelv1.Service, slot uint64, node *modelv1.Node) (string, error) {
+	values := struct {
+		slotPlaceholders
+		Node nodePlaceholders
+	}{slotPlaceholders: slotValues(service, slot)}
+	x, _ := id.FromBytes(node.GetId()) // zero for a node that was removed
+	description := node.GetDescription()
+	values.Node.ID, values.Node.Hostname = x.String(), description.GetHostname()
+	values.Node.Platform.OS, values.Node.Platform.Architecture = description.GetOs(), description.GetArchitecture()
+	return expand(m.GetSource(), values)
+}
+
 // slotPlaceholders holds the values that are known before a task has a node.
 type slotPlaceholders struct {
 	Service struct {

@@ -30,7 +30,19 @@ func CheckMounts(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate,
 			}
 		}
 	}
-	return refuseOtherOptions(spec.GetName(), newOptions(next, running), found)
+	return refuseOtherOptions(spec.GetName(), newOptions(next, running), withoutIdleCopies(found))
+}
+
+// withoutIdleCopies leaves out the volumes that the list shows with a service only because of their names: those without a task,
+// and the copies of a pinned volume.
+func withoutIdleCopies(found []*controlv1.VolumeView) []*controlv1.VolumeView {
+	pinned := make(map[string]bool)
+	for _, v := range found {
+		pinned[v.GetVolume().GetName()] = pinned[v.GetVolume().GetName()] || v.GetPinned()
+	}
+	return slices.DeleteFunc(slices.Clone(found), func(v *controlv1.VolumeView) bool {
+		return !v.GetPinned() && (len(v.GetVolume().GetTasks()) == 0 || pinned[v.GetVolume().GetName()])
+	})
 }
 
 // MayPin reports whether a change of a service can pin volumes, so that CheckNewPins is necessary. old is nil for a

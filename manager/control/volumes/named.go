@@ -21,39 +21,42 @@ const anySlot uint64 = math.MaxUint64
 // addNamingServices adds to each volume the services whose mounts name it, with or without a task. So "ctl volume prune" keeps
 // the data of a service that is scaled down. The managers still remove such a volume on request, as Docker does.
 func addNamingServices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
+	byNode := make(map[id.ID][]*controlv1.VolumeView)
+	for _, v := range views {
+		// The former copy of a pinned volume needs no service, because prune keeps it.
+		if len(v.GetVolume().GetId()) == 0 || !isPinnedElsewhere(snap, v.GetNode(), v.GetVolume().GetName()) {
+			byNode[idOf(v.GetNode())] = append(byNode[idOf(v.GetNode())], v)
+		}
+	}
 	for svc := range snap.Services() {
-		for _, pattern := range volumePatterns(snap, svc) {
-			for _, v := range views {
-				name := v.GetVolume().GetName()
-				wasPinned := len(v.GetVolume().GetId()) > 0 // prune keeps it for that reason
-				if !matchesVolume(pattern, name, idOf(v.GetNode())) || wasPinned && usesPinElsewhere(snap, svc, v.GetNode(), name) {
-					continue
+		for _, m := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
+			if svc.GetRemoving() || !featurelevel.IsVolume(m) {
+				continue
+			}
+			pattern, err := exec.VolumeName(m, svc, anySlot)
+			for node, found := range byNode {
+				if err != nil { // a name with the id of a task stays empty, and matches no volume
+					pattern, _ = exec.VolumeNameOn(m, svc, anySlot, snap.Node(node))
 				}
-				if at, found := slices.BinarySearch(v.GetServices(), svc.GetSpec().GetName()); !found {
-					v.Services = slices.Insert(v.Services, at, svc.GetSpec().GetName())
-				}
+				addService(found, pattern, svc.GetSpec().GetName())
 			}
 		}
 	}
 }
 
-// volumePatterns returns the names of the volumes of a service in anySlot, except those that depend on a node or a task.
-func volumePatterns(snap *store.Snapshot, svc *modelv1.Service) (patterns []string) {
-	if svc.GetRemoving() {
-		return nil
-	}
-	for _, m := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
-		if !featurelevel.IsVolume(m) {
+// addService adds a service to the volumes that match its pattern.
+func addService(views []*controlv1.VolumeView, pattern, service string) {
+	for _, v := range views {
+		if !matchesVolume(pattern, v.GetVolume().GetName(), idOf(v.GetNode())) {
 			continue
 		}
-		if pattern, err := exec.VolumeName(m, svc, anySlot); err == nil {
-			patterns = append(patterns, pattern)
+		if at, found := slices.BinarySearch(v.GetServices(), service); !found {
+			v.Services = slices.Insert(v.Services, at, service)
 		}
 	}
-	return patterns
 }
 
-// matchesVolume reports whether a result of volumePatterns is the name in some slot. The slot of a global service is the id of its node.
+// matchesVolume reports whether pattern, a name in anySlot, is name in some slot. The slot of a global service is the id of its node.
 func matchesVolume(pattern, name string, node id.ID) bool {
 	mark := strconv.FormatUint(anySlot, 10)
 	before, _, varies := strings.Cut(pattern, mark)
@@ -69,9 +72,15 @@ func matchesVolume(pattern, name string, node id.ID) bool {
 	return strings.ReplaceAll(pattern, mark, node.String()) == name
 }
 
-// usesPinElsewhere reports whether new tasks of a service get a pinned volume of another node instead of the volume with its
-// name on this node. That is open while an operator can still choose this node.
-func usesPinElsewhere(snap *store.Snapshot, svc *modelv1.Service, node []byte, name string) bool {
+// isPinnedElsewhere reports whether the volume with a name is pinned to another node. That is open while an operator can still
+// choose this node.
+func isPinnedElsewhere(snap *store.Snapshot, node []byte, name string) bool {
 	pinned := snap.VolumeByName(name)
-	return pinned != nil && !bytes.Equal(pinned.GetNode(), node) && !mayChoose(snap, pinned, snap.Node(idOf(node))) && needsPinned(snap, svc, name)
+	return pinned != nil && !bytes.Equal(pinned.GetNode(), node) && !mayChoose(snap, pinned, snap.Node(idOf(node)))
+}
+
+// usesPinElsewhere reports whether new tasks of a service get a pinned volume of another node instead of the volume with its
+// name on this node.
+func usesPinElsewhere(snap *store.Snapshot, svc *modelv1.Service, node []byte, name string) bool {
+	return isPinnedElsewhere(snap, node, name) && needsPinned(snap, svc, name)
 }

@@ -45,12 +45,13 @@ func TestAServiceWithoutTasksIsListedWithTheVolumesThatItNames(t *testing.T) {
 		"data1{{.Task.Slot}}":                {"data12"},
 		"d{{.Task.Slot}}0-{{.Task.Slot}}":    {"d30-3"},
 		"data{{.Task.Slot}}{{.Task.ID}}-any": nil,
+		"{{.Node.Hostname}}-{{.Task.Slot}}":  {"dev01-3"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newPinWorld(t)
 			w.Create(plainService(source, 0))
 			var want []string
-			for _, name := range []string{"d30-3", "d30-4", "data", "data12", "data2", "datax", "db-data"} {
+			for _, name := range []string{"d30-3", "d30-4", "data", "data12", "data2", "datax", "db-data", "dev01-3", "dev02-3"} {
 				w.nodes[1] = append(w.nodes[1], &modelv1.NodeVolume{Name: name})
 				want = append(want, "dev01/"+name+map[bool]string{true: "[db]", false: "[]"}[slices.Contains(named, name)])
 			}
@@ -164,5 +165,31 @@ func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 				w.wantPlaces("dev01*")
 			})
 		})
+	}
+}
+
+func TestTheCheckOfAStackIgnoresACopyThatNoTaskHas(t *testing.T) {
+	t.Parallel()
+	dir := func(path string) map[string]string {
+		return map[string]string{"type": "none", "o": "bind", "device": path}
+	}
+	req := plainService("data", 1)
+	req.Template.Container.Mounts[0].VolumeOptions = dir("/srv/right")
+	running := plainService("data", 1).GetTemplate()
+	copyWith := func(tasks ...[]byte) *controlv1.VolumeView {
+		return &controlv1.VolumeView{Services: []string{"db"}, Volume: &modelv1.NodeVolume{Name: "data", Path: "/v/data", Options: dir("/srv/old"), Tasks: tasks}}
+	}
+	pinned := &controlv1.VolumeView{Pinned: true, Volume: &modelv1.NodeVolume{Name: "data", Path: "/v/data", Unused: true}}
+	for name, c := range map[string]struct {
+		found   []*controlv1.VolumeView
+		refused bool
+	}{
+		"without a task":         {found: []*controlv1.VolumeView{copyWith()}},
+		"with a task":            {found: []*controlv1.VolumeView{copyWith(num(91).Bytes())}, refused: true},
+		"beside a pinned volume": {found: []*controlv1.VolumeView{copyWith(num(91).Bytes()), pinned}},
+	} {
+		if err := volumes.CheckMounts(req.GetSpec(), req.GetTemplate(), running, c.found); (err != nil) != c.refused {
+			t.Errorf("a copy %s: got %v, want refused: %t", name, err, c.refused)
+		}
 	}
 }

@@ -107,7 +107,7 @@ func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, display.ServiceNames(services), v.GetNodeName()),
-		"repeat the command when its task runs on another node, or when the service is removed; see: ctl service ps "+services[0])
+		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
 }
 
 // runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.
