@@ -193,3 +193,18 @@ func TestTheCheckOfAStackIgnoresACopyThatNoTaskHas(t *testing.T) {
 		}
 	}
 }
+
+func TestTheHintToRepeatARemovalNamesTheSameCopy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.Create(plainService("data", 1))
+		w.wantPlaces("dev01")
+		w.nodes[1] = []*modelv1.NodeVolume{{Name: "data", Tasks: w.tasksOn(1)}}
+		w.pin("data")
+		if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil }); err != nil {
+			t.Fatal(err)
+		}
+		w.WantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm dev01/data")
+	})
+}

@@ -98,7 +98,7 @@ func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
 	}
 	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
 	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
-		return refuseUsedVolume(snap, name, v.GetServices())
+		return refuseUsedVolume(snap, refOf(v), v.GetServices())
 	}
 	awaited := proto.CloneOf(v.GetVolume())
 	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
@@ -108,6 +108,15 @@ func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, display.ServiceNames(services), v.GetNodeName()),
 		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
+}
+
+// refOf returns the argument of "ctl volume rm" for v. The name alone would be the pinned volume.
+func refOf(v *controlv1.VolumeView) string {
+	name := v.GetVolume().GetName()
+	if v.GetPinned() {
+		return name
+	}
+	return v.GetNodeName() + "/" + name
 }
 
 // runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -238,8 +239,9 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 }
 
 // refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or
-// has lost the mount, uses it until its tasks have ended.
-func refuseUsedVolume(snap *store.Snapshot, name string, services []string) error {
+// has lost the mount, uses it until its tasks have ended. ref is the name, after the node if the volume is not the pinned one.
+func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error {
+	name := path.Base(ref)
 	for _, user := range services {
 		if x, held := snap.Holder(store.ClaimServiceName, user); held && mayMount(snap, x, name) {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s", name, display.ServiceNames(services)),
@@ -247,7 +249,7 @@ func refuseUsedVolume(snap *store.Snapshot, name string, services []string) erro
 		}
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s, whose last tasks with it have not ended yet", name, display.ServiceNames(services)),
-		"try again when they have stopped, which can take their grace period: ctl volume rm "+name)
+		"try again when they have stopped, which can take their grace period: ctl volume rm "+ref)
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
