@@ -22,7 +22,7 @@ func MoveTasks(s *modelv1.Service, moves []*modelv1.TaskMove, now int64) {
 type move struct {
 	*slot
 	to id.ID
-	// successor is a live task of the slot that is newer than the moved one, or nil.
+	// successor is a live task of the slot that is newer than the moved one and does not give way to it, or nil.
 	successor *Task
 }
 
@@ -74,7 +74,7 @@ func (p *planner) findMoves() (moves []move) {
 		m := move{slot: v, to: next[v.moved.ID]}
 		for j := at + 1; j < len(v.tasks); j++ {
 			p.recordAttempt(v, &v.tasks[j])
-			if class, _ := p.classifyTask(&v.tasks[j]); class == live {
+			if class, _ := p.classifyTask(&v.tasks[j]); class == live && !p.givesWay(&v.tasks[j]) {
 				m.successor = &v.tasks[j]
 			}
 		}

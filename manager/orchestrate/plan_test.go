@@ -216,6 +216,10 @@ func TestPlan(t *testing.T) {
 		{name: "parallelism 0 updates all slots together", svc: svc(3, updating(func(c *modelv1.UpdateConfig) { c.Parallelism = 0 })), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 3)}, want: "1: stop 1; 2: stop 2; 3: stop 3"},
 		{name: "start-first creates the new task", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2)}, want: "1: make r2"},
 		{name: "start-first keeps the old task until the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
+		{name: "start-first keeps the old task while the new one has no node", svc: svc(1, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, nowhere)}},
+		{name: "a change to stop-first ends the waiting new tasks, and old ones up to the parallelism", svc: svc(2, updating()), want: "1: stop 1, stop 3; 2: stop 4", tasks: []Task{
+			newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate, nowhere), newTask(4, 2, revision(2), createdDuringUpdate, nowhere)}},
+		{name: "a change to stop-first keeps the old task beside a new one that starts", svc: svc(1, updating()), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
 		{name: "start-first stops the old task when the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "last task is monitored", svc: svc(1, updating(func(c *modelv1.UpdateConfig) { c.Monitor = 30 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, wake: 10},
 		{name: "update completes after the monitoring period", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},

@@ -56,10 +56,19 @@ func (p *planner) classifySlot(v *slot) {
 // older. It prefers the target revision, then the task that has progressed further, then
 // the older.
 func (p *planner) preferred(a, b *Task) bool {
+	if p.givesWay(a) != p.givesWay(b) && a.Node.IsZero() != b.Node.IsZero() {
+		return p.givesWay(b)
+	}
 	if af, bf := p.hasTargetRevision(a), p.hasTargetRevision(b); af != bf {
 		return af
 	}
 	return a.Observed > b.Observed
+}
+
+// givesWay reports whether t leaves its slot to a live task that has a node. So a successor that found no room under
+// start-first ends when the order becomes stop-first, and the slot begins again in that order.
+func (p *planner) givesWay(t *Task) bool {
+	return t.Node.IsZero() && p.updating() && !p.startFirst()
 }
 
 // hasTargetRevision reports whether t belongs to the target revision.

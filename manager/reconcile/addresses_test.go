@@ -414,3 +414,40 @@ func TestFailedUpdateKeepsTheVirtualAddress(t *testing.T) {
 		}
 	})
 }
+
+// fillSubnet creates service 1 with start-first and a task for each address of network 1.
+func (w *testCluster) fillSubnet() {
+	w.network(1, "10.0.1.0/29")
+	w.create(1, 5, func(s *modelv1.Service, tpl *modelv1.TaskTemplate) {
+		s.Spec.EndpointMode, tpl.Networks = dnsrr, inNetworks(1).GetNetworks()
+		s.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, Monitor: 5e9, Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
+	})
+}
+
+func TestStopFirstFreesAnUpdateOrAMoveThatWaitsForAnAddress(t *testing.T) {
+	for message, begin := range map[string]func(*testCluster){
+		"update completed":   func(w *testCluster) { w.edit(1, inNetworks(1), func(*modelv1.Service) {}) },
+		"2 of 2 tasks moved": func(w *testCluster) { w.balance(1) },
+	} {
+		t.Run(message, func(t *testing.T) {
+			runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
+				w.setNodeState(1, modelv1.NodeState_NODE_STATE_DOWN)
+				f.up[1] = false
+				w.fillSubnet()
+				f.settle(synctest.Wait)
+				w.setNodeState(1, modelv1.NodeState_NODE_STATE_READY)
+				f.up[1] = true
+				f.settleFor(time.Minute)
+				begin(w)
+				f.settleFor(time.Minute)
+				w.wantTasks(1, "waiting", w.tasks(1, func(t *store.Task) bool { return t.Node.IsZero() }))
+				w.edit(1, nil, func(s *modelv1.Service) { s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST })
+				f.settleFor(10 * store.AddressQuarantine) // each new task waits for the address of the old one
+				w.wantTasks(5, "running", w.tasks(1, running))
+				if u := w.store.Snapshot().Service(serviceID(1)).GetUpdate(); u.GetMessage() != message {
+					t.Errorf("update %v after the change to stop-first, want %q", u, message)
+				}
+			})
+		})
+	}
+}
