@@ -53,7 +53,7 @@ func (p *planner) advanceMoves() {
 		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, failed))
 		return
 	}
-	p.selectUpdates(p.moveProgress)
+	p.selectUpdates(p.movePace)
 }
 
 // findMoves returns the moves in the wanted slots. Only the successors of moved tasks count as attempts.
@@ -121,6 +121,17 @@ func (p *planner) moveProgress(v *slot) progress {
 		}
 	}
 	return inProgress
+}
+
+// movePace is moveProgress for the parallelism. A move that has failed delays the others until a task runs in its slot
+// again, or the restart policy allows none.
+func (p *planner) movePace(v *slot) progress {
+	if v.failed != nil && !v.running {
+		if _, again := p.restartTime(v, v.newest); again || v.current != nil {
+			return inProgress
+		}
+	}
+	return p.moveProgress(v)
 }
 
 // movesMessage returns the result of the moves. failed is the task that has halted them, or nil.

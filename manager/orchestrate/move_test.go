@@ -119,6 +119,26 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 	}
 }
 
+func TestTheNextMoveWaitsUntilAReturnedTaskRuns(t *testing.T) {
+	t.Parallel()
+	for name, tolerate := range map[string]func(*modelv1.UpdateConfig){
+		"continue": action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE),
+		"ratio":    func(c *modelv1.UpdateConfig) { c.MaxFailureRatio = 0.5 },
+	} {
+		for state, want := range map[taskstate.State]string{taskstate.Starting: "", taskstate.Failed: "", taskstate.Running: "2: stop 2"} {
+			s := movingBoth()
+			tolerate(s.Spec.Update)
+			got := Plan(Situation{Service: s, Nodes: nodes(), Now: epoch, Tasks: []Task{
+				newTask(1, 1, desired(taskstate.Shutdown), observed(taskstate.Shutdown)), newTask(2, 2),
+				newTask(3, 1, on(3), createdDuringUpdate, observed(taskstate.Failed), replaced),
+				newTask(4, 1, createdDuringUpdate, observed(state), observedAgo(1))}})
+			if show(got) != want {
+				t.Errorf("%s, the returned task is %v: plan %q, want %q", name, state, show(got), want)
+			}
+		}
+	}
+}
+
 func TestAnotherUpdateEndsTheMoves(t *testing.T) {
 	t.Parallel()
 	updated, rolledBack := moving(), moving()
@@ -203,10 +223,9 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 // checkCapacity checks that the slots have as many tasks as the order and the parallelism of s allow.
 func checkCapacity(t *rapid.T, s Situation) {
 	p := planner{Situation: s, svc: s.Service}
-	runs, tasks, failed := make(map[uint64]bool), make(map[uint64]int), false
+	runs, tasks := make(map[uint64]bool), make(map[uint64]int)
 	for _, task := range s.Tasks {
 		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
-		failed = failed || task.Observed == taskstate.Failed
 		if !taskstate.Terminal(task.Observed) {
 			tasks[task.Slot]++
 		}
@@ -220,7 +239,7 @@ func checkCapacity(t *rapid.T, s Situation) {
 			t.Fatalf("slot %d has two tasks under stop-first", slot+1)
 		}
 	}
-	if most := p.config().GetParallelism(); down > 0 && p.startFirst() || most > 0 && down > most && !failed {
+	if most := p.config().GetParallelism(); down > 0 && p.startFirst() || most > 0 && down > most {
 		t.Fatalf("%d slots have no running task, with %v", down, p.config())
 	}
 }

@@ -30,7 +30,7 @@
 //     node have (see package exclusive).
 //   - MoveTasks lists tasks that get a successor on another node, with the pace and order of an update. A task
 //     stays if its next node does not accept it any more. If a successor fails, the old node gets the next
-//     one at once, and the other tasks stay.
+//     one at once, and the other tasks stay unless the update policy tolerates the failure.
 //
 // Invariants:
 //
