@@ -98,10 +98,18 @@ func (p *planner) returns(v *slot) bool {
 	return v.moved != nil && v.current == nil && p.failedItself(v.newest) && (v.failed == nil || v.failed == v.newest)
 }
 
-// nextNode returns the node for a new task in the slot of m: the old one after a successor has failed. That can have been
-// before a pause.
+// failedSuccessor returns the first task of m that has failed, or nil. That can have been before a pause. A task from
+// before the moved one was stopped belongs to an earlier update or move.
+func (p *planner) failedSuccessor(m move) *Task {
+	if m.failed == nil && m.newest != m.moved && p.returns(m.slot) && m.newest.CreatedAt >= m.moved.DesiredAt {
+		return m.newest
+	}
+	return m.failed
+}
+
+// nextNode returns the node for a new task in the slot of m: the old one after a successor has failed.
 func (p *planner) nextNode(m move) id.ID {
-	if m.failed != nil || m.newest != m.moved && p.returns(m.slot) {
+	if p.failedSuccessor(m) != nil {
 		return m.moved.Node
 	}
 	return m.to

@@ -154,6 +154,7 @@ func TestAnotherUpdateEndsTheMoves(t *testing.T) {
 func TestThePlanNamesTheNodeOfASuccessor(t *testing.T) {
 	t.Parallel()
 	ended := func(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
+	stoppedNow := func(t *Task) { t.DesiredAt, t.ObservedAt = epoch.UnixNano(), epoch.UnixNano() }
 	for _, tt := range []struct {
 		name  string
 		svc   *modelv1.Service
@@ -163,6 +164,8 @@ func TestThePlanNamesTheNodeOfASuccessor(t *testing.T) {
 		{"the next node", moving(), []Task{newTask(1, 1, ended)}, 3},
 		{"the next node for a successor that waits", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, createdDuringUpdate, nowhere)}, 3},
 		{"the next node after an earlier move has failed", moving(startFirst), []Task{newTask(1, 1), newTask(3, 1, on(2), observed(taskstate.Failed), replaced)}, 3},
+		{"the next node under stop-first after an earlier move has failed", moving(), []Task{newTask(1, 1, ended, stoppedNow), newTask(3, 1, on(2), observed(taskstate.Failed), replaced)}, 3},
+		{"the next node under stop-first after an earlier update has failed", moving(), []Task{newTask(1, 1, ended, stoppedNow), newTask(3, 1, revision(2), observed(taskstate.Failed), replaced)}, 3},
 		{"the old node after a failure", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, on(3), createdDuringUpdate, observed(taskstate.Failed))}, 1},
 		{"the old node after a failure before a pause", moving(), []Task{newTask(1, 1, ended), newTask(3, 1, on(3), observed(taskstate.Failed))}, 1},
 	} {
