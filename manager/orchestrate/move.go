@@ -18,6 +18,10 @@ func MoveTasks(s *modelv1.Service, moves []*modelv1.TaskMove, now int64) {
 		State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: now, Message: "moving tasks to other nodes"}
 }
 
+// failedMoveReason marks a task that has failed on the next node of a move, so that it uses no restart attempt after the
+// move has ended. Stored tasks have this text: it must not change.
+const failedMoveReason = "the move to this node has failed"
+
 // A move replaces the task moved of a slot by one on the node to.
 type move struct {
 	*slot
@@ -36,6 +40,9 @@ func (p *planner) advanceMoves() {
 	moved, ended, last := 0, true, int64(0)
 	p.result.Nodes = make(map[uint64]id.ID, len(moves))
 	for _, m := range moves {
+		if t := p.failedSuccessor(m); t != nil && t.Node != m.moved.Node {
+			m.failedMove = t
+		}
 		if p.stays(m, halted) {
 			m.moved, m.triedAt = nil, 0
 			continue

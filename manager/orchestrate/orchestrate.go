@@ -72,6 +72,8 @@ type Task struct {
 	HostLost bool
 	// MayRun is true for a task of an exclusive service that has not ended, until the leases of its node have.
 	MayRun bool
+	// Reason is that of the last TaskUpdate that had one, or why the task waits for a node.
+	Reason string
 }
 
 // A Node is the state of one member of the cluster.

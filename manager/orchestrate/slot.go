@@ -37,6 +37,8 @@ type slot struct {
 	failed *Task
 	// moved is the task that moves to another node, or nil.
 	moved *Task
+	// failedMove is the successor of the moved task that has failed on another node, or nil.
+	failedMove *Task
 	// onFaultyNode is true if a task that has not ended is on a node with a condition.
 	onFaultyNode bool
 	// mayUpdate is true if the update may change this slot now.

@@ -43,7 +43,11 @@ func (p *planner) shutdownReplaced(v *slot) []TaskUpdate {
 	var out []TaskUpdate
 	for i := range v.tasks {
 		if t := &v.tasks[i]; t.Desired <= taskstate.Running && taskstate.Terminal(t.Observed) {
-			out = append(out, p.shutdown(t, ""))
+			why := ""
+			if t == v.failedMove {
+				why = failedMoveReason
+			}
+			out = append(out, p.shutdown(t, why))
 		}
 	}
 	return out
@@ -151,11 +155,12 @@ func (p *planner) restartTime(v *slot, t *Task) (at int64, again bool) {
 // countEnds counts the tasks in the slot that ended by themselves, including t. It starts
 // after the last task of another revision. If window is not 0,
 // it counts only ends within window before the end of t. The number of restarts is one less.
+// A failed move does not count.
 func (p *planner) countEnds(v *slot, t *Task, window int64) int {
 	n := 0
 	for i := len(v.tasks) - 1; i >= 0; i-- {
 		o := &v.tasks[i]
-		if o.Desired == taskstate.Remove {
+		if o.Desired == taskstate.Remove || o.Reason == failedMoveReason {
 			continue
 		}
 		if o.Revision != t.Revision {

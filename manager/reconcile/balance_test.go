@@ -164,3 +164,30 @@ func TestBalanceSkipsServicesWhoseTasksMustStay(t *testing.T) {
 		}
 	})
 }
+
+func TestAFailedMoveUsesNoRestartAttempt(t *testing.T) {
+	for _, order := range []modelv1.UpdateOrder{modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST} {
+		t.Run(order.String(), func(t *testing.T) {
+			runWithReturnedNode(t, func(t *testing.T, w *testCluster, f *fakeAgents) {
+				w.edit(1, nil, func(s *modelv1.Service) {
+					s.Spec.Restart = &modelv1.RestartPolicy{Delay: 5e9, MaxAttempts: 1}
+					s.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, Monitor: 5e9, Order: order}
+				})
+				f.crash = func(t *store.Task) bool { return t.Node == nodeID(2) }
+				w.balance(1)
+				f.settleFor(time.Minute)
+				w.wantTasks(1, "failed on the next node", w.tasks(1, onNode(2, (*store.Task).Terminal)))
+				for _, want := range []int{3, 0} { // the one attempt, and no other
+					before := w.tasks(1, running)
+					w.wantTasks(3, "running before they crash", before)
+					f.crash = func(t *store.Task) bool {
+						return slices.ContainsFunc(before, func(o *store.Task) bool { return o.ID == t.ID })
+					}
+					f.settleFor(time.Minute)
+					w.wantTasks(0, "running that should have crashed", w.tasks(1, func(t *store.Task) bool { return running(t) && f.crash(t) }))
+					w.wantTasks(want, "running after they have crashed", w.tasks(1, running))
+				}
+			})
+		})
+	}
+}

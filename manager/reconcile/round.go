@@ -152,7 +152,7 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 		Desired: t.Desired, Observed: t.Observed,
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt,
-		HostLost: r.hostLost(t), MayRun: r.snap.MayRun(t),
+		HostLost: r.hostLost(t), MayRun: r.snap.MayRun(t), Reason: t.Reason,
 	}
 }
 
