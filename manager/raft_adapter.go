@@ -223,7 +223,9 @@ func (o raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
 	var voters []membership.Voter
 	for _, v := range s.Voters {
 		p := s.Progress[v]
-		voters = append(voters, membership.Voter{RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, Witness: o.isWitness(v)})
+		voters = append(voters, membership.Voter{
+			RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, OnTrial: p.OnTrial, Witness: o.isWitness(v),
+		})
 	}
 	var learners []membership.Learner
 	for _, l := range s.Learners {

@@ -105,7 +105,7 @@ func NewCore(cfg CoreConfig) (*Core, error) {
 	storage.c = &Core{
 		cfg: cfg, term: hs.GetTerm(), vote: hs.GetVote(), commit: hs.GetCommit(), last: last,
 		conf: proto.CloneOf(conf), applied: cfg.Applied,
-		contact: contact{lastMessage: map[uint64]uint64{}, since: map[uint64]uint64{}, timeout: cfg.ContactTicks},
+		contact: contact{lastMessage: map[uint64]uint64{}, since: map[uint64]uint64{}, unproven: map[uint64]bool{}, timeout: cfg.ContactTicks},
 		reads:   reads{incarnation: cfg.Incarnation},
 	}
 	c := storage.c

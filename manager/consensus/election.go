@@ -22,6 +22,7 @@ type contact struct {
 	leader      uint64            // tick of the leader's last message; 0 means never
 	lastMessage map[uint64]uint64 // tick of each member's last message
 	since       map[uint64]uint64 // tick since which each member has sent messages without a gap
+	unproven    map[uint64]bool   // voters that this member has promoted, and that have never been steady
 	timeout     int               // ticks for which a message counts as contact
 	leading     uint64            // tick at which this member became the leader
 }
@@ -182,6 +183,21 @@ func (c *Core) recordContact(m *raftpb.Message) {
 		c.contact.since[from] = c.now
 	}
 	c.contact.lastMessage[from] = c.now
+	if c.contact.unproven[from] && c.steady(from) {
+		delete(c.contact.unproven, from)
+	}
+}
+
+// steady reports whether a member has been active for the contact time.
+func (c *Core) steady(peer uint64) bool {
+	return c.active(peer) && c.now-c.contact.since[peer] >= uint64(c.contact.timeout)
+}
+
+// onTrial reports whether a voter was promoted before it was steady, and has not been steady since. A voter that has been
+// silent for the contact time is not on trial until its next message: it counts as unreachable, like any other.
+func (c *Core) onTrial(peer uint64) bool {
+	at, ok := c.contact.lastMessage[peer]
+	return c.contact.unproven[peer] && ok && c.now-at <= uint64(c.contact.timeout)
 }
 
 // active reports whether a member sent a message within an election timeout.

@@ -81,6 +81,9 @@ func (c *Core) ProposeChange(ch Change, nonce []byte, p *Proposal, clock int64) 
 		return
 	}
 	c.ownChange = c.last
+	if ch.Kind == Promote && !c.steady(ch.RaftID) {
+		c.contact.unproven[ch.RaftID] = true
+	}
 }
 
 func hasChange(entries []*raftpb.Entry) bool {
@@ -134,11 +137,15 @@ func (c *Core) checkChange(ch Change, p *Proposal) error {
 	default:
 		return fmt.Errorf("%s: unknown kind of change: %w", ch.Kind, errdefs.ErrInvalidArgument)
 	}
-	return c.checkQuorum(ch)
+	if err := c.checkQuorum(ch); err != nil || ch.Kind == AddLearner || ch.Kind == Remove && learner {
+		return err
+	}
+	return c.checkTrials(ch)
 }
 
 // checkCaughtUp returns an error if a learner is not ready to vote. Its log must be near the
-// end, and it must have been active for the contact time.
+// end. If its vote raises the quorum, it must also have been active for the contact time. Beside an even
+// number of voters the quorum stays, so the group does not depend on the new voter (see checkTrials).
 func (c *Core) checkCaughtUp(peer uint64) error {
 	var match uint64
 	var state tracker.StateType
@@ -150,8 +157,19 @@ func (c *Core) checkCaughtUp(peer uint64) error {
 	if match+maxLearnerLag < c.commit || state != tracker.StateReplicate {
 		return fmt.Errorf("promote %016x: it has received entries up to %d of %d: %w", peer, match, c.commit, ErrRefused)
 	}
-	if !c.active(peer) || c.now-c.contact.since[peer] < uint64(c.contact.timeout) {
+	if raisesQuorum := len(c.conf.GetVoters())%2 == 1; !c.active(peer) || raisesQuorum && !c.steady(peer) {
 		return fmt.Errorf("promote %016x: it has not been in contact for 2 s without a gap: %w", peer, ErrRefused)
+	}
+	return nil
+}
+
+// checkTrials returns an error while another voter is on trial. Any further change of the voters makes their number even,
+// and the group could then depend on that voter.
+func (c *Core) checkTrials(ch Change) error {
+	for _, v := range c.conf.GetVoters() {
+		if v != ch.RaftID && c.onTrial(v) {
+			return fmt.Errorf("the new voter %016x has not been in contact for 2 s without a gap: %w", v, ErrChangePending)
+		}
 	}
 	return nil
 }

@@ -69,6 +69,8 @@ type Progress struct {
 	// Unjudged is true if the member is not active, but the leader has led for less than an election
 	// timeout.
 	Unjudged bool
+	// OnTrial is true if the member votes and has not yet been active for 2 s. Changes of other voters wait for that.
+	OnTrial bool
 	// Present is true if the member sent a message within 20 election timeouts, 12 s with
 	// the default timing. The log keeps the entries that a present member needs, because
 	// packet loss can silence a member for longer than an election timeout.
@@ -102,7 +104,8 @@ func (c *Core) Status() Status {
 	c.raw.WithProgress(func(p uint64, kind raft.ProgressType, pr tracker.Progress) {
 		s.Progress[p] = Progress{
 			Match: pr.Match, Pending: pr.PendingSnapshot, State: pr.State.String(),
-			Active: c.active(p), Unjudged: c.unjudged(p), Present: c.activeWithin(p, presentTimeouts), Learner: kind == raft.ProgressTypeLearner,
+			Active: c.active(p), Unjudged: c.unjudged(p), OnTrial: c.onTrial(p),
+			Present: c.activeWithin(p, presentTimeouts), Learner: kind == raft.ProgressTypeLearner,
 		}
 	})
 	return s

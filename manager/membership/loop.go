@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -138,6 +140,9 @@ func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
 		return err
 	}
 	if m.GetRaftId() == s.cfg.Group.Self() {
+		if err := s.awaitTrials(ctx); err != nil {
+			return err
+		}
 		if err := s.cfg.Group.TransferLeadership(ctx, "it is being demoted"); err != nil {
 			return fmt.Errorf("transfer leadership before leaving the raft group: %w", err)
 		}
@@ -148,6 +153,21 @@ func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
 	}
 	s.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "member removed", slog.String("addr", m.GetAddress()), slog.Bool("witness", store.IsWitness(m)))
 	return nil
+}
+
+// awaitTrials waits up to changeTimeout until no voter is on trial. The next leader would remove this one without that wait.
+func (s *Server) awaitTrials(ctx context.Context) error {
+	ctx, stop := context.WithTimeout(ctx, changeTimeout)
+	defer stop()
+	for {
+		voters, _ := s.cfg.Group.Members()
+		if !slices.ContainsFunc(voters, func(v Voter) bool { return v.OnTrial }) {
+			return nil
+		}
+		if !wait.Sleep(ctx, checkInterval) {
+			return rpc.Errorf(errdefs.ErrUnavailable, "the newest voter has not been in contact for 2 s without a gap")
+		}
+	}
 }
 
 // removeMember removes a member from the group and makes its node a worker in one entry.

@@ -53,6 +53,8 @@ type Voter struct {
 	// Unjudged is true if the voter is not active, but the leader is so new that the voter may
 	// respond at any moment.
 	Unjudged bool
+	// OnTrial is true if the voter is new and has not yet been active for 2 s. Only this leader has that information.
+	OnTrial bool
 	// Witness is true if the voter is the witness and not a manager.
 	Witness bool
 }
@@ -60,8 +62,7 @@ type Voter struct {
 // A Learner is a member that is not yet a voter.
 type Learner struct {
 	RaftID uint64
-	// CaughtUp is true if the learner has been active for 2 s and its log is near the
-	// commit index.
+	// CaughtUp is true if the learner is active and its log is near the commit index.
 	CaughtUp bool
 }
 

@@ -301,6 +301,18 @@ func TestADemotedMemberIsRemoved(t *testing.T) {
 	}
 }
 
+func TestTheLeaderStaysWhileAVoterIsOnTrial(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newFixture(t)
+		w.group.voters = append(w.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true, OnTrial: true})
+		_, err := w.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{})
+		if !errdefs.IsUnavailable(err) || w.group.transfers != 0 {
+			t.Errorf("leave of the leader = %v after %d transfers, want Unavailable after none", err, w.group.transfers)
+		}
+	})
+}
+
 func TestTheLeaderTransfersLeadershipBeforeItsRemoval(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
