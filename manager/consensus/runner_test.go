@@ -178,7 +178,7 @@ func TestASingleMemberKeepsItsStateAfterRestarts(t *testing.T) {
 }
 
 // TestASingleMemberTicksLessOften checks that a leader without other members receives its
-// ticks in batches, and singly after a learner is added.
+// ticks in batches, and once for each heartbeat after a learner is added.
 func TestASingleMemberTicksLessOften(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -211,8 +211,8 @@ func TestASingleMemberTicksLessOften(t *testing.T) {
 		if err := r.ChangeMembership(t.Context(), Change{Kind: AddLearner, RaftID: 77}, []byte("learner")); err != nil {
 			t.Fatal(err)
 		}
-		if wakes, ticks := lived(); wakes < 58 || ticks < 57 || ticks > 63 {
-			t.Errorf("in 3 s a leader with a learner woke up %d times for %d ticks, want 60 and 60", wakes, ticks)
+		if wakes, ticks := lived(); wakes < 29 || wakes > 31 || ticks < 57 || ticks > 63 {
+			t.Errorf("in 3 s a leader with a learner woke up %d times for %d ticks, want 30 and 60", wakes, ticks)
 		}
 	})
 }

@@ -18,6 +18,9 @@ func (r *Runner) step(ctx context.Context) error {
 	last := time.Now()
 	for {
 		if now := r.tickInterval(); now != pace {
+			if now > pace && time.Since(last) < now { // a longer time is a pause, which tick must see
+				last = time.Now() // each interval then contains the same number of ticks
+			}
 			pace = now
 			ticker.Reset(pace)
 		}
@@ -29,7 +32,7 @@ func (r *Runner) step(ctx context.Context) error {
 		case <-ticker.C:
 			now := time.Now()
 			r.stats.lastTick.Store(now.UnixNano())
-			last = r.tick(last, now)
+			last = r.tick(last, now, pace)
 			ticked = true
 		}
 		r.processInbox(r.inbox.take(r.core.Full()))
@@ -42,7 +45,7 @@ func (r *Runner) step(ctx context.Context) error {
 		}
 		r.queueOutput(out)
 		if ticked {
-			r.published.ticks++
+			r.published.ticks += min(int(pace/r.cfg.Tick), heartbeatTicks)
 		}
 		if out.StatusChanged || r.published.ticks >= publishTicks || r.core.digest() != r.published.digest {
 			r.publishStatus(r.core)
@@ -50,12 +53,15 @@ func (r *Runner) step(ctx context.Context) error {
 	}
 }
 
-// tickInterval returns the interval at which the core receives ticks. A leader without other
-// members has no heartbeats to send, so it receives several ticks at once. This saves
-// about a third of its CPU time.
+// tickInterval returns the interval at which the core receives ticks. Each wake-up costs CPU time. A leader
+// acts only when a heartbeat is due, so it receives the ticks of one heartbeat at once. Without other members it has no
+// heartbeats to send, and receives more.
 func (r *Runner) tickInterval() time.Duration {
-	if r.core.soleMember() {
+	switch {
+	case r.core.soleMember():
 		return maxLateTicks * r.cfg.Tick
+	case r.core.leaderReady():
+		return heartbeatTicks * r.cfg.Tick
 	}
 	return r.cfg.Tick
 }
@@ -71,8 +77,8 @@ type publishedStatus struct {
 }
 
 // tick delivers the ticks that are due since last, and returns the time of the newest
-// one.
-func (r *Runner) tick(last, now time.Time) time.Time {
+// one. pace is the interval of the calls: only what exceeds it is late.
+func (r *Runner) tick(last, now time.Time, pace time.Duration) time.Time {
 	if r.logErr.Load() != nil {
 		return now
 	}
@@ -80,11 +86,11 @@ func (r *Runner) tick(last, now time.Time) time.Time {
 	if late > contactTimeout {
 		r.core.ResetContact()
 	}
-	n := int(late / r.cfg.Tick)
-	for range min(n, maxLateTicks) {
+	n, most := int(late/r.cfg.Tick), int(pace/r.cfg.Tick)-1+maxLateTicks
+	for range min(n, most) {
 		r.core.Tick()
 	}
-	if n > maxLateTicks {
+	if n > most {
 		return now
 	}
 	return last.Add(time.Duration(n) * r.cfg.Tick)
