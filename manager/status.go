@@ -4,6 +4,7 @@ import (
 	"context"
 
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // RaftID returns the raft id of this member.
@@ -23,6 +24,9 @@ func (m *Manager) AwaitVote(ctx context.Context) error {
 		return m.store.Snapshot().Member(m.RaftID()).GetVoter()
 	})
 }
+
+// ClusterSpec returns the settings of the swarm in this manager's state. The caller must not modify them.
+func (m *Manager) ClusterSpec() *modelv1.ClusterSpec { return m.store.Snapshot().Cluster().GetSpec() }
 
 // HandOver transfers leadership to another manager, if this one is the leader. This
 // manager continues to serve.

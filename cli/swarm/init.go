@@ -33,10 +33,11 @@ func initialise(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			api.Waiting("the daemon to create the swarm")
-			resp, err := conn.CallLocal(ctx, api, localv1.LocalClient.Init, req)
+			resp, warnings, err := callWithWarnings(ctx, api, localv1.LocalClient.Init, req)
 			if err != nil {
 				return err
 			}
+			s.Warnings(warnings)
 			warnOfLostIPv6(s, c, req.GetSpec())
 			return printInitialised(s, resp, req.GetForceNewCluster())
 		}),

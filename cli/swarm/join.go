@@ -153,9 +153,11 @@ func awaitAcceptance(ctx context.Context, api *conn.Conn, req *localv1.JoinReque
 		if err := api.Pause(ctx); err != nil {
 			return nil, err
 		}
-		if resp, err = conn.CallLocal(ctx, api, localv1.LocalClient.Join, req); err != nil {
+		var warnings []string
+		if resp, warnings, err = callWithWarnings(ctx, api, localv1.LocalClient.Join, req); err != nil {
 			return nil, err
 		}
+		s.Warnings(warnings)
 	}
 	return resp, nil
 }
@@ -163,18 +165,19 @@ func awaitAcceptance(ctx context.Context, api *conn.Conn, req *localv1.JoinReque
 // joinAndShow joins the swarm and, on a terminal, shows the daemon's progress.
 func joinAndShow(ctx context.Context, api *conn.Conn, req *localv1.JoinRequest) (*localv1.JoinResponse, error) {
 	width, tty := api.Streams().Terminal()
-	if !tty {
-		return conn.CallLocal(ctx, api, localv1.LocalClient.Join, req)
-	}
-	if _, err := conn.CallLocal(ctx, api, localv1.LocalClient.Info, &localv1.InfoRequest{}); err != nil {
-		return nil, err // opens the connection before two goroutines use it
-	}
 	watching, stop := context.WithCancel(ctx)
+	defer stop()
 	var wg sync.WaitGroup
-	wg.Go(func() { showJoining(watching, api, &progress.Screen{W: api.Streams().Err, Width: width}) })
-	resp, err := conn.CallLocal(ctx, api, localv1.LocalClient.Join, req)
+	if tty {
+		if _, err := conn.CallLocal(ctx, api, localv1.LocalClient.Info, &localv1.InfoRequest{}); err != nil {
+			return nil, err // opens the connection before two goroutines use it
+		}
+		wg.Go(func() { showJoining(watching, api, &progress.Screen{W: api.Streams().Err, Width: width}) })
+	}
+	resp, warnings, err := callWithWarnings(ctx, api, localv1.LocalClient.Join, req)
 	stop()
 	wg.Wait()
+	api.Streams().Warnings(warnings)
 	return resp, err
 }
 

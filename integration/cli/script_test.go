@@ -98,6 +98,7 @@ func TestDaemon(t *testing.T) {
 			})
 			env.Setenv("RUN", run)
 			env.Setenv("GODEBUG", os.Getenv("GODEBUG")) // with fips140=on, all daemons run in FIPS 140-3 mode
+			env.Setenv("SKEP_TUNNEL_ONLY", "1")         // the output is the same, whether or not the kernel has WireGuard
 			env.Setenv("SKEP_HOSTS_DIR", images.hostsDir)
 			env.Setenv("NORUNTIME", filepath.Join(run, "no-containerd.sock"))
 			for _, nth := range []string{"", "2", "3"} {
@@ -126,6 +127,10 @@ func TestDaemon(t *testing.T) {
 func condition(name string) (bool, error) {
 	if name == "tmpfs" {
 		return os.Geteuid() == 0 && exec.Command("mount", "--version").Run() == nil && canMount(), nil
+	}
+	if name == "nowireguard" { // only root makes the kernel load the module
+		_, err := os.Stat("/sys/module/wireguard")
+		return os.Geteuid() == 0 && err != nil && exec.Command("modprobe", "--dry-run", "wireguard").Run() != nil, nil
 	}
 	return false, fmt.Errorf("unknown condition %q", name)
 }

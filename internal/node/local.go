@@ -85,6 +85,7 @@ func (l *local) Init(ctx context.Context, req *localv1.InitRequest) (*localv1.In
 		return nil, err
 	}
 	life.awaitSession(ctx)
+	life.warnOfKernel(ctx)
 	return &localv1.InitResponse{Node: life.identity.Node.Bytes(), WorkerToken: token, Address: address, UnlockKey: life.unlockKey()}, nil
 }
 
@@ -138,6 +139,7 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 	if err != nil {
 		return nil, err
 	}
+	life.warnOfKernel(ctx)
 	return &localv1.JoinResponse{Node: life.identity.Node.Bytes(), Role: role, Returned: returns}, nil
 }
 
