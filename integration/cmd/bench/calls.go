@@ -81,13 +81,13 @@ func joining(ctx context.Context, s *environment) error {
 // joinManagers adds two managers to a swarm of one, one after the other.
 func joinManagers(ctx context.Context, s *environment) error {
 	var all time.Duration
-	for range 2 {
+	for _, which := range []string{"second", "third"} {
 		_, took, err := s.swarm.add(ctx)
 		if err != nil {
 			return err
 		}
 		all += took
-		s.record("join to vote", "s", plain, took.Seconds())
+		s.record(which+" manager: join to vote", "s", plain, took.Seconds())
 	}
 	s.record("three managers", "s", plain, all.Seconds())
 	return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	runc "github.com/containerd/containerd/api/types/runc/options"
@@ -45,29 +46,51 @@ func containers(ctx context.Context, s *environment) error {
 	}
 	s.record("all running", "s", plain, ours.Seconds())
 	s.record("scaled to 0", "s", plain, down.Seconds())
-	theirs, err := throughClients(ctx, workers, s.replicas/len(workers))
+	theirs, theirOne, err := throughClients(ctx, workers, s.replicas/len(workers))
 	if err != nil {
 		return err
 	}
 	s.record("containerd's own client", "s", plain, theirs.Seconds())
 	s.record("against containerd's own client", "×", plain, ours.Seconds()/theirs.Seconds())
+	ourOne, err := startAmongMany(ctx, c, s.replicas)
+	if err != nil {
+		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+	}
+	s.record(oneAmongMany, "s", plain, ourOne.Seconds())
+	s.record(oneAmongMany+", containerd's own client", "s", plain, theirOne.Seconds())
+	s.record(oneAmongMany+", against containerd's own client", "×", plain, ourOne.Seconds()/theirOne.Seconds())
 	return nil
 }
 
-// started creates a service of n containers on the workers and removes it.
-func started(ctx context.Context, c controlv1.ControlClient, name string, n int) (up, down time.Duration, err error) {
+// oneAmongMany is the time to start one more container. It is requested when the first of the others runs.
+const oneAmongMany = "one more while they start"
+
+// startAmongMany creates a service of n containers, and then one with a single container. It returns the time until that one runs.
+func startAmongMany(ctx context.Context, c controlv1.ControlClient, n int) (time.Duration, error) {
+	if _, err := startService(ctx, c, "others", n, 1); err != nil {
+		return 0, err
+	}
+	return startService(ctx, c, "one", 1, 1)
+}
+
+// startService creates a service of n containers on the workers, and returns the time until some of them run.
+func startService(ctx context.Context, c controlv1.ControlClient, name string, n, running int) (time.Duration, error) {
 	tpl := template("")
 	tpl.Container.Args, tpl.Container.StopGracePeriod = []string{"sleep", "1000000"}, int64(time.Second)
 	tpl.Placement = &modelv1.Placement{Constraints: []string{"node.role==worker"}}
 	began := time.Now()
 	if _, err := c.CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: fleets.RequestID(), Spec: spec(name, n), Template: tpl}); err != nil {
+		return 0, err
+	}
+	return untilAt(ctx, c, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() >= uint64(running) }) //nolint:gosec // not negative
+}
+
+// started creates a service of n containers on the workers and removes it.
+func started(ctx context.Context, c controlv1.ControlClient, name string, n int) (up, down time.Duration, err error) {
+	if up, err = startService(ctx, c, name, n, n); err != nil {
 		return 0, 0, err
 	}
-	up, err = untilAt(ctx, c, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(n) }) //nolint:gosec // not negative
-	if err != nil {
-		return 0, 0, err
-	}
-	began = time.Now()
+	began := time.Now()
 	if _, err := c.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: fleets.RequestID(), Ref: name}); err != nil {
 		return 0, 0, err
 	}
@@ -81,29 +104,49 @@ func started(ctx context.Context, c controlv1.ControlClient, name string, n int)
 	return up, time.Since(began), err
 }
 
-// throughClients starts n containers at once on each host through its containerd. It
-// returns the time until all run.
-func throughClients(ctx context.Context, on []*fleets.Member, n int) (took time.Duration, err error) {
+// throughClients starts n containers at once on each host through its containerd, twice. It returns the time until all run,
+// and the time for one more container in the second round.
+func throughClients(ctx context.Context, on []*fleets.Member, n int) (all, one time.Duration, err error) {
 	ctx = namespaces.WithNamespace(ctx, "skep-bench")
-	var all []*bare
+	var hosts []*bare
 	for _, m := range on {
-		b, err := newBare(ctx, m)
-		if err != nil {
-			return 0, fmt.Errorf("%s: %w", m.Name(), err)
+		b, fault := newBare(ctx, m)
+		if fault != nil {
+			return 0, 0, fmt.Errorf("%s: %w", m.Name(), fault)
 		}
 		defer func() { err = errors.Join(err, b.client.Close()) }()
-		all = append(all, b)
+		hosts = append(hosts, b)
 	}
+	if all, err = startBare(ctx, hosts, n, func() error { return nil }); err != nil {
+		return 0, 0, err
+	}
+	_, err = startBare(ctx, hosts, n, func() error {
+		began := time.Now()
+		err := hosts[0].start(ctx, n)
+		one = time.Since(began)
+		return err
+	})
+	return all, one, errors.Join(err, hosts[0].remove(ctx, n))
+}
+
+// startBare starts n containers at once on each host, and removes them when all run. It returns the time until then. The first
+// container that runs calls first.
+func startBare(ctx context.Context, hosts []*bare, n int, first func() error) (time.Duration, error) {
 	g, gctx := errgroup.WithContext(ctx)
-	began := time.Now()
-	for _, b := range all {
+	began, once := time.Now(), sync.OnceValue(first)
+	for _, b := range hosts {
 		for i := range n {
-			g.Go(func() error { return b.start(gctx, i) })
+			g.Go(func() error {
+				if err := b.start(gctx, i); err != nil {
+					return err
+				}
+				return once()
+			})
 		}
 	}
-	err = g.Wait()
-	took = time.Since(began)
-	for _, b := range all {
+	err := g.Wait()
+	took := time.Since(began)
+	for _, b := range hosts {
 		for i := range n {
 			err = errors.Join(err, b.remove(ctx, i))
 		}

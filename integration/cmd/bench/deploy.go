@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -23,6 +24,10 @@ func deploy(ctx context.Context, s *environment) error {
 	if err != nil {
 		return err
 	}
+	agents, err := usageOf(os.Getpid())
+	if err != nil {
+		return err
+	}
 	began := time.Now()
 	if _, err := s.create(ctx, "deploy", s.replicas); err != nil {
 		return err
@@ -33,10 +38,10 @@ func deploy(ctx context.Context, s *environment) error {
 	if err != nil {
 		return err
 	}
-	if err := s.used(before, s.replicas, "task"); err != nil {
+	if err := errors.Join(s.used(before, s.replicas, "task"), s.usedByAgents(agents)); err != nil {
 		return err
 	}
-	s.record("all running", "s", cpu, took.Seconds())
+	s.record("all running", "s", s.boundOfTasks(), took.Seconds())
 	full, err := s.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
@@ -161,7 +166,7 @@ func (s *environment) scaleDown(ctx context.Context) error {
 			break
 		}
 	}
-	s.record("scaled to 0", "s", cpu, time.Since(began).Seconds())
+	s.record("scaled to 0", "s", s.boundOfTasks(), time.Since(began).Seconds())
 	return nil
 }
 
@@ -259,7 +264,7 @@ func one(ctx context.Context, s *environment) error {
 		return err
 	}
 	for _, took := range idle {
-		s.record("created to running", "ms", cpu, millis(took))
+		s.record("created to running", "ms", plain, millis(took))
 	}
 	if _, err := s.create(ctx, "busy", 0); err != nil {
 		return err
@@ -273,7 +278,7 @@ func one(ctx context.Context, s *environment) error {
 		return err
 	}
 	for _, took := range beside {
-		s.record("created to running beside starting tasks", "ms", cpu, millis(took))
+		s.record("created to running beside starting tasks", "ms", plain, millis(took))
 	}
 	return nil
 }
@@ -334,4 +339,24 @@ func (s *environment) single(ctx context.Context) (time.Duration, error) {
 			}
 		}
 	}
+}
+
+// agentsCPU is the CPU time of this process, which runs the agents and polls the manager.
+const agentsCPU = "agents' CPU a task"
+
+// usedByAgents records what real agents have used since an earlier usage of this process.
+func (s *environment) usedByAgents(before usage) error {
+	now, err := usageOf(os.Getpid())
+	if err == nil && s.kind == realAgents {
+		s.record(agentsCPU, "µs", cpu, micros(now.cpu-before.cpu)/float64(s.replicas))
+	}
+	return err
+}
+
+// boundOfTasks returns what limits the time in which many tasks start or stop. Real agents wait for their disks.
+func (s *environment) boundOfTasks() scaling {
+	if s.kind == realAgents {
+		return plain
+	}
+	return cpu
 }

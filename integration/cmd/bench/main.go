@@ -26,47 +26,37 @@ import (
 
 func main() {
 	lab.Init()
-	switch {
-	case len(os.Args) > 1 && os.Args[1] == "daemon":
+	if len(os.Args) > 1 && os.Args[1] == "daemon" {
 		os.Exit(daemon()) // this process is a manager of the bench
-	case len(os.Args) > 3 && os.Args[1] == "flood":
-		if err := serveFlood(os.Args[2], os.Args[3:]); err != nil {
-			fmt.Fprintln(os.Stderr, "flood:", err)
-			os.Exit(1)
-		}
-		return
-	case len(os.Args) == 2 && os.Args[1] == "echo":
-		if err := serveEcho(); err != nil {
-			fmt.Fprintln(os.Stderr, "echo:", err)
-			os.Exit(1)
-		}
-		return
-	case len(os.Args) == 3 && os.Args[1] == "router":
-		if err := serveRouter(os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, "router:", err)
-			os.Exit(1)
-		}
-		return
-	case len(os.Args) == 4 && os.Args[1] == "output":
-		if err := serveOutput(os.Args[2], os.Args[3]); err != nil {
-			fmt.Fprintln(os.Stderr, "output:", err)
-			os.Exit(1)
-		}
-		return
-	case len(os.Args) == 3 && os.Args[1] == "replica":
-		if err := serveReplica(os.Args[2]); err != nil {
-			fmt.Fprintln(os.Stderr, "replica:", err)
-			os.Exit(1)
-		}
-		return
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil {
+	if err := start(os.Args[1:]); err != nil {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(1)
 	}
+}
+
+// start runs the bench, or one of the processes that it starts.
+func start(args []string) error {
+	switch {
+	case len(args) > 2 && args[0] == "flood":
+		return serveFlood(args[1], args[2:])
+	case len(args) == 1 && args[0] == "echo":
+		return serveEcho()
+	case len(args) == 2 && args[0] == "router":
+		return serveRouter(args[1])
+	case len(args) == 3 && args[0] == "output":
+		return serveOutput(args[1], args[2])
+	case len(args) == 2 && args[0] == "replica":
+		return serveReplica(args[1])
+	case len(args) == 1 && args[0] == "responder":
+		return serveResponder()
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if len(args) > 1 && args[0] == "requests" {
+		return sendRequests(ctx, args[1:])
+	}
+	return run(ctx, args)
 }
 
 // options are the settings from the command line.
@@ -208,10 +198,11 @@ func selectScenarios(o options) ([]scenario, error) {
 		if !o.wants(s, wanted) {
 			continue
 		}
-		if base := baseOf(s); base != nil {
-			out = with(out, o.shape(*base))
+		for _, name := range slices.Concat([]string{s.base, s.String()}, s.others) {
+			if i := slices.IndexFunc(scenarios, func(x scenario) bool { return x.String() == name }); i >= 0 {
+				out = with(out, o.shape(scenarios[i]))
+			}
 		}
-		out = with(out, o.shape(s))
 	}
 	return out, nil
 }
@@ -235,14 +226,6 @@ func with(all []scenario, s scenario) []scenario {
 		return all
 	}
 	return append(all, s)
-}
-
-func baseOf(s scenario) *scenario {
-	i := slices.IndexFunc(scenarios, func(x scenario) bool { return x.String() == s.base })
-	if i < 0 {
-		return nil
-	}
-	return &scenarios[i]
 }
 
 // shape applies the flags to a scenario. A scenario with another size, including the

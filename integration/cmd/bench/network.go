@@ -100,7 +100,7 @@ func (s *environment) measureStream(ctx context.Context, path string, x stream) 
 		return 0, fmt.Errorf("%s: %w", path, err)
 	}
 	bytes := float64(received)
-	s.record(path+streamRate, "Gbit/s", plain, 8*bytes/1e9/took.Seconds())
+	s.record(path+streamRate, gigabits, plain, 8*bytes/1e9/took.Seconds())
 	s.record(path+streamCPU, "s", plain, used.Seconds()*1e9/bytes)
 	return 8 * bytes / 1e9 / took.Seconds(), nil
 }

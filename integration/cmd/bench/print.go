@@ -23,6 +23,8 @@ type line struct {
 	Max      float64  `json:"max"`
 	Target   *float64 `json:"target"`
 	OK       *bool    `json:"ok"`
+	// Absent states why the line has no figures.
+	Absent string `json:"absent,omitempty"`
 }
 
 // lines summarizes the rows. A CPU-bound row has a second line with the values converted
@@ -31,7 +33,7 @@ func (b *results) lines() (all []line) {
 	for _, r := range b.rows {
 		l := r.line("", r.values)
 		scaled := r.line(scaledTo, r.scaled)
-		if t := r.scenario.rows[r.metric]; t != none {
+		if t := r.scenario.rows[r.metric]; t != none && l.Absent == "" {
 			met := t.met(scaled.Median)
 			l.Target, l.OK = &t.limit, &met
 		}
@@ -52,11 +54,16 @@ func (r *row) line(suffix string, values []float64) line {
 	if r.scenario.replicas > 1 {
 		name += fmt.Sprintf(" ×%d", r.scenario.replicas)
 	}
-	return line{
+	l := line{
 		Scenario: name, Metric: r.metric + suffix, Unit: r.unit,
 		Managers: r.scenario.managers, Agents: r.scenario.agents, Kind: r.scenario.kind,
-		Min: values[0], Median: values[len(values)/2], Max: values[len(values)-1],
 	}
+	if len(values) == 0 {
+		l.Absent = r.absent
+		return l
+	}
+	l.Min, l.Median, l.Max = values[0], values[len(values)/2], values[len(values)-1]
+	return l
 }
 
 // print writes the lines as a table, as a Markdown table, or as one JSON object each.
@@ -105,21 +112,27 @@ func cells(all []line) [][]string {
 			agents = fmt.Sprintf("%d %s", l.Agents, l.Kind)
 		}
 		if l.Target != nil && l.OK != nil {
-			goal, ok = target{limit: *l.Target, least: l.Unit == perSecond}.String(), map[bool]string{true: "yes", false: "no"}[*l.OK]
+			goal, ok = target{limit: *l.Target, least: l.Unit == perSecond || l.Unit == timesAsFast}.String(), map[bool]string{true: "yes", false: "no"}[*l.OK]
 		}
 		figure := l.Metric
 		if l.Unit != "" {
 			figure += " (" + l.Unit + ")"
 		}
-		table = append(table, []string{l.Scenario, fmt.Sprint(l.Managers), agents, figure,
-			short(l.Min), short(l.Median), short(l.Max), "", goal, ok})
+		least, median, most := short(l.Min), short(l.Median), short(l.Max)
+		if l.Absent != "" {
+			figure, least, median, most = figure+": "+l.Absent, "", "", ""
+		}
+		table = append(table, []string{l.Scenario, fmt.Sprint(l.Managers), agents, figure, least, median, most, "", goal, ok})
 	}
 	return table
 }
 
-// perSecond is the unit of rates, where higher is better. For all other units, lower is
-// better.
-const perSecond = "1/s"
+// The units of rates and of their ratios, where higher is better. For all other units, lower is better.
+const (
+	perSecond   = "1/s"
+	gigabits    = "Gbit/s"
+	timesAsFast = "× as fast"
+)
 
 // readLines reads the JSON output of print.
 func readLines(r io.Reader) (all []line, err error) {

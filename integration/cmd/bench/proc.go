@@ -21,30 +21,36 @@ type usage struct {
 	written uint64        // bytes written to disks
 }
 
-// usageOf reads the resource usage of a process from /proc.
-func usageOf(pid int) (u usage, err error) {
-	dir := fmt.Sprintf("/proc/%d/", pid)
-	stat, err := os.ReadFile(dir + "stat")
+// cpuTimes reads the stat file of a process. It returns its user and system time, and those of the children that it has waited for.
+func cpuTimes(file string) (times [4]time.Duration, err error) {
+	stat, err := os.ReadFile(file)
 	if err != nil {
-		return u, err
+		return times, err
 	}
 	// The second field is the program's name in parentheses, which may contain spaces and
 	// parentheses.
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) < 13 {
-		return u, fmt.Errorf("%sstat: %d fields", dir, len(fields))
+	if len(fields) < 15 {
+		return times, fmt.Errorf("%s: %d fields", file, len(fields))
 	}
-	for i, f := range fields[11:13] { // utime and stime
+	for i, f := range fields[11:15] {
 		n, err := strconv.ParseInt(f, 10, 64)
 		if err != nil {
-			return u, fmt.Errorf("%sstat: %w", dir, err)
+			return times, fmt.Errorf("%s: %w", file, err)
 		}
-		used := time.Duration(n) * time.Second / userHZ
-		u.cpu += used
-		if i == 1 {
-			u.system = used
-		}
+		times[i] = time.Duration(n) * time.Second / userHZ
 	}
+	return times, nil
+}
+
+// usageOf reads the resource usage of a process from /proc.
+func usageOf(pid int) (u usage, err error) {
+	dir := fmt.Sprintf("/proc/%d/", pid)
+	times, err := cpuTimes(dir + "stat")
+	if err != nil {
+		return u, err
+	}
+	u.cpu, u.system = times[0]+times[1], times[1]
 	if u.peak, err = number(dir+"status", "VmHWM:"); err != nil {
 		return u, err
 	}

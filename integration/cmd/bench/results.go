@@ -42,6 +42,7 @@ type row struct {
 	bound    scaling
 	values   []float64
 	scaled   []float64 // values converted to the reference machine
+	absent   string    // why the row has no values
 }
 
 // scaling states what limits a figure, and so how it is converted to the reference machine.
@@ -103,6 +104,13 @@ func (b *results) record(s scenario, metric, unit string, how scaling, v float64
 		b.rows = append(b.rows, r)
 	}
 	r.values, r.scaled = append(r.values, v), append(r.scaled, how.scale(v, b.machine.slower(b.system)))
+}
+
+// recordAbsent adds a row that has no values, with the reason.
+func (b *results) recordAbsent(s scenario, metric, why string) {
+	if b.find(s.String(), metric) == nil {
+		b.rows = append(b.rows, &row{scenario: s, metric: metric, absent: why})
+	}
 }
 
 // Rows that are computed from others after all runs.

@@ -25,8 +25,10 @@ type scenario struct {
 	// scenario is computed later.
 	rows map[string]target
 	// base is the scenario that this one is compared with.
-	base  string
-	setup setupFunc
+	base string
+	// others are the scenarios that run after this one, because their rows belong to its table.
+	others []string
+	setup  setupFunc
 	// joinLate means that the agents join during the scenario, not before.
 	joinLate bool
 	// defaultUpdate means that the service has the update settings of "ctl service create" without
@@ -96,6 +98,7 @@ type environment struct {
 	group    *group
 	book     *results
 	dir      string
+	ctl      string // the binary for the lab hosts that a scenario makes itself
 	cleanups []func() error
 }
 

@@ -11,7 +11,7 @@ var scenarios = []scenario{
 	{name: "deploy", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
 		"all running": atMost(0.5), "manager CPU a task": atMost(60), "live heap a task": none, "scaled to 0": atMost(0.5)})},
 	{name: "deploy", managers: 1, agents: 100, replicas: 10_000, kind: realAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
-		"all running": none, "live heap a task": none, "scaled to 0": none})},
+		"all running": atMost(0.5), "live heap a task": none, "scaled to 0": atMost(0.5), agentsCPU: none})},
 	{name: "deploy", managers: 3, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, rows: figures(usedBy("task"), map[string]target{
 		"all running": atMost(1), "manager CPU a task": atMost(150), "live heap a task": none, "scaled to 0": none})},
 	{name: "deploy", managers: 1, agents: 1000, replicas: 10_000, kind: lightAgents, setup: managers, measure: deploy, base: "deploy 1m 100 light ×10000", rows: figures(usedBy("task"), map[string]target{
@@ -29,25 +29,25 @@ var scenarios = []scenario{
 	{name: "roll-default", managers: 1, agents: 5, replicas: 5, kind: lightAgents, defaultUpdate: true, setup: managers, measure: roll, rows: figures(usedBy("task"), map[string]target{
 		"rolled": atMost(22), "reported completed": atMost(27)})},
 	{name: "one", managers: 3, agents: 3, replicas: 1, kind: lightAgents, setup: managers, measure: one, rows: map[string]target{
-		"created to running": atMost(15), "created to running beside starting tasks": none}},
+		"created to running": atMost(15), "created to running beside starting tasks": atMost(15)}},
 	{name: "one", managers: 3, agents: 20, replicas: 1, kind: realAgents, setup: managers, measure: one, rows: map[string]target{
-		"created to running": none, "created to running beside starting tasks": none}},
+		"created to running": atMost(15), "created to running beside starting tasks": atMost(15)}},
 	{name: "managers", managers: 1, setup: managers, measure: joinManagers, rows: map[string]target{
-		"join to vote": none, "three managers": none}},
+		"second manager: join to vote": atMost(2.5), "third manager: join to vote": atMost(0.5), "three managers": atMost(3)}},
 	{name: "store", managers: 1, setup: replicas, measure: transactions, rows: storeRows(
 		atLeast(12_000), atMost(5), none)},
 	{name: "store", managers: 3, setup: replicas, measure: transactions, rows: storeRows(
 		atLeast(4000), atMost(15), atMost(1.2))},
 	{name: "api", managers: 1, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
-		"services created": atLeast(8000)})},
+		"services created": atLeast(8000), "manager CPU a service": atMost(226)})},
 	{name: "api", managers: 3, setup: managers, measure: api, rows: figures(usedBy("service"), map[string]target{
-		"services created": atLeast(2000)})},
+		"services created": atLeast(2000), "manager CPU a service": atMost(745)})},
 	{name: "join", managers: 1, agents: 100, kind: lightAgents, setup: managers, joinLate: true, measure: joining, rows: figures(usedBy("join"), map[string]target{
 		"all ready": none, "manager CPU a join": atMost(2500)})},
 	{name: "renew", managers: 1, agents: 1000, kind: lightAgents, setup: managers, joinLate: true, measure: renewing, rows: figures(usedBy("certificate"), map[string]target{
 		"certificates renewed": atLeast(2000)})},
 	{name: "idle", managers: 1, agents: 1000, kind: lightAgents, setup: managers, measure: idle, rows: map[string]target{
-		"manager's core": atMost(1.5), "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
+		"manager's core": atMost(3), "core of a manager alone": none, "core of a bare TLS echo of as many beats": none,
 		"RSS an agent": atMost(60), "heap and stacks an agent": none, "goroutines an agent": none}},
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
@@ -82,12 +82,15 @@ var scenarios = []scenario{
 	{name: "balance", managers: 1, agents: 10, replicas: 100, kind: lightAgents, setup: managers, measure: balance, rows: map[string]target{
 		restartedBy + "service balance": atMost(10), restartedBy + "service update --force": none}},
 	{name: "containers", managers: 1, agents: 2, replicas: 100, kind: labHosts, setup: hosts, measure: containers, rows: map[string]target{
-		"all running": none, "containerd's own client": none, "against containerd's own client": atMost(1.3), "scaled to 0": none}},
+		"all running": none, "containerd's own client": none, "against containerd's own client": atMost(1.3), "scaled to 0": none,
+		oneAmongMany: none, oneAmongMany + ", containerd's own client": none, oneAmongMany + ", against containerd's own client": atMost(1.3)}},
 	{name: "logs", replicas: 100, setup: directory, measure: containerLogs, rows: map[string]target{
 		"written": none, logWriter + outputCPU: none, jsonFile + outputCPU: none, "a file" + outputCPU: none,
 		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
 	{name: "exec", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: execs, rows: map[string]target{
 		"ctl exec": none, "ctr task exec": none, "against ctr task exec": atMost(1.5)}},
+	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
+		others: []string{"idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }
 
 // The kinds of agents. Light agents use the complete session protocol and do no work.

@@ -1,0 +1,211 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	fleets "github.com/skep-project/skep/integration/internal/cluster"
+	"github.com/skep-project/skep/integration/internal/lab"
+	"github.com/skep-project/skep/internal/wait"
+)
+
+// An engine is Skep or Docker. The commands of both have the same arguments, except for those here.
+type engine struct {
+	name      string
+	variables string // a shell command that selects the daemon of the host
+	command   string
+	image     string // alpine, from the registry of the lab
+	initFlags string
+	inspect   string // the command that shows the services of a network
+	// startDaemon boots a host, and returns when its daemon responds.
+	startDaemon func(context.Context, *fleets.Member) error
+	// namespace returns the file of the network namespace of a service's only container, on its host.
+	namespace func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error)
+}
+
+// row returns the name of the engine's row of a metric.
+func (e *engine) row(metric string) string { return metric + ", " + e.name }
+
+var skep = &engine{
+	name: "Skep", variables: "export CTL_HOST=unix:///run/skep/ctl.sock", command: "ctl", image: "alpine",
+	initFlags: "--data-path-encryption off", inspect: "network inspect",
+	startDaemon: func(ctx context.Context, m *fleets.Member) error { return m.Start(ctx) },
+	namespace: func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error) {
+		task, err := t.run(ctx, on, "service ps -q --no-trunc "+service)
+		return "/run/skep/netns/" + task, err
+	},
+}
+
+var docker = &engine{
+	name: "Docker", variables: dockerVariables, command: "docker", image: "registry.lab:5000/library/alpine",
+	initFlags: "--default-addr-pool 172.30.0.0/16", inspect: "network inspect -v", // the default pool contains the hosts
+	startDaemon: startDocker,
+	namespace: func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error) {
+		file, err := t.run(ctx, on, "inspect -f '{{.NetworkSettings.SandboxKey}}' $(docker ps -q -f name="+service+".1)")
+		return strings.TrimPrefix(file, "/var"), err // the link /var/run leads to the /run of this machine
+	},
+}
+
+// dockerVariables select Debian's programs, not Skep's containerd or another docker command, and no settings of this machine.
+const dockerVariables = "unset HTTPS_PROXY; export PATH=/usr/sbin:/usr/bin DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG=/tmp/docker"
+
+// startDocker gives only this host Debian's docker.io. Its data is on the same disk as that of Skep.
+func startDocker(ctx context.Context, m *fleets.Member) error {
+	if err := m.PowerOn(ctx); err != nil {
+		return err
+	}
+	if err := m.Install(ctx, "docker.io"); err != nil {
+		return err
+	}
+	log, err := os.Create(m.DaemonLog())
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	if _, err := m.Spawn(ctx, log, "sh", "-c", dockerVariables+"; exec dockerd --host $DOCKER_HOST --data-root "+lab.StateDir+
+		"/docker --exec-opt native.cgroupdriver=cgroupfs --insecure-registry registry.lab:5000"); err != nil {
+		return err
+	}
+	return fleets.Until(ctx, electionLimit, func(ctx context.Context) error {
+		_, err := m.Run(ctx, dockerVariables+"; docker version")
+		return err
+	})
+}
+
+// A turn is the swarm of one engine, with the figures that it has so far.
+type turn struct {
+	*engine
+	*fleets.Fleet
+	pace     pace
+	replicas int
+	figures  map[string]figure
+}
+
+// newTurn creates three hosts that are off. The caller must call Close.
+func newTurn(ctx context.Context, s *environment, e *engine) (*turn, error) {
+	l, err := lab.New(ctx, lab.Config{Bin: filepath.Dir(s.ctl)})
+	if err != nil {
+		return nil, err
+	}
+	t := &turn{engine: e, Fleet: &fleets.Fleet{Lab: l}, pace: s.pace, replicas: s.replicas, figures: map[string]figure{}}
+	for _, name := range []string{"m1", "m2", "m3"} {
+		h, err := l.Host(name)
+		if err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+		t.Members = append(t.Members, &fleets.Member{Host: h, Manager: true})
+	}
+	return t, nil
+}
+
+func (t *turn) set(metric, unit string, v float64) {
+	progress("  %s: %s %s", t.row(metric), short(v), unit)
+	t.figures[metric] = figure{value: v, unit: unit}
+}
+
+// run runs the engine's command on a host, and returns its output.
+func (t *turn) run(ctx context.Context, on *fleets.Member, arguments string) (string, error) {
+	text, err := on.Run(ctx, t.variables+"; "+t.command+" "+arguments)
+	return strings.TrimSpace(text), err
+}
+
+// do runs commands on the first host, until one fails.
+func (t *turn) do(ctx context.Context, commands ...string) error {
+	for _, arguments := range commands {
+		if _, err := t.run(ctx, t.Members[0], arguments); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// start starts the daemons.
+func (t *turn) start(ctx context.Context) error {
+	for _, m := range t.Members {
+		if err := t.startDaemon(ctx, m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// form creates the swarm, and measures how two managers join, one after the other.
+func (t *turn) form(ctx context.Context) error {
+	first := t.Members[0]
+	if err := t.do(ctx, "swarm init --advertise-addr "+first.Address().String()+" "+t.initFlags); err != nil {
+		return err
+	}
+	token, err := t.run(ctx, first, "swarm join-token -q manager")
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	for _, m := range t.Members[1:] {
+		if _, err := t.run(ctx, m, fmt.Sprintf("swarm join --token %s %s:2377", token, first.Address())); err != nil {
+			return err
+		}
+	}
+	err = t.awaitLines(ctx, "node ls --format '{{.ManagerStatus}}'", "Reachable", len(t.Members)-1)
+	t.set(formed, "s", time.Since(began).Seconds())
+	return err
+}
+
+// roles returns the leader and a follower.
+func (t *turn) roles(ctx context.Context) (leader, follower *fleets.Member, err error) {
+	text, err := t.run(ctx, t.Members[0], "node ls --format '{{.Hostname}} {{.ManagerStatus}}'")
+	if err != nil {
+		return nil, nil, err
+	}
+	i := slices.IndexFunc(t.Members, func(m *fleets.Member) bool { return strings.Contains(text, m.Name()+" Leader") })
+	if i < 0 {
+		return nil, nil, fmt.Errorf("the swarm has no leader: %q", text)
+	}
+	return t.Members[i], t.Members[(i+1)%len(t.Members)], nil
+}
+
+// awaitRunning waits until n tasks of a service run.
+func (t *turn) awaitRunning(ctx context.Context, service string, n int) error {
+	return t.awaitLines(ctx, "service ps --no-trunc --format '{{.CurrentState}} {{.Error}}' "+service, "Running", n)
+}
+
+// commandPause is the pause between two commands that poll. Each takes CPU time from the swarm.
+const commandPause = 100 * time.Millisecond
+
+// awaitLines repeats a command until n lines of its output have a prefix.
+func (t *turn) awaitLines(ctx context.Context, arguments, prefix string, n int) error {
+	return poll(ctx, electionLimit, commandPause, func(ctx context.Context) error {
+		text, err := t.run(ctx, t.Members[0], arguments)
+		if err == nil && strings.Count("\n"+text, "\n"+prefix) != n {
+			err = fmt.Errorf("%s: want %d times %s, got %q", arguments, n, prefix, text)
+		}
+		return err
+	})
+}
+
+// poll calls try until it returns nil. After limit, it returns the last error.
+func poll(ctx context.Context, limit, pause time.Duration, try func(context.Context) error) error {
+	for began := time.Now(); ; {
+		if err := try(ctx); err == nil || time.Since(began) > limit || !wait.Sleep(ctx, pause) {
+			return err
+		}
+	}
+}
+
+// hostCPU returns the CPU time of all processes that run or have run on hosts.
+func hostCPU(hosts ...*fleets.Member) (sum time.Duration) {
+	for _, h := range hosts {
+		files, _ := filepath.Glob(h.MachinePath("/proc/[0-9]*/stat")) // the pattern is valid
+		for _, file := range files {
+			if times, err := cpuTimes(file); err == nil { // the parent of an ended process has its time
+				sum += times[0] + times[1] + times[2] + times[3]
+			}
+		}
+	}
+	return sum
+}
