@@ -25,15 +25,20 @@ type address struct {
 }
 
 var (
-	plainName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]{0,252}$`)
-	userName  = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._@-]{0,252}$`)
+	hostPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._-]*$`)
+	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._@-]*$`)
 
 	errAddress = errors.New("want [USER@]HOST[:PORT]")
 )
 
+// maxName limits the names of hosts and users. A pattern with that count is slow to compile, at each start of ctl.
+const maxName = 253
+
+func isPlainName(text string) bool { return len(text) <= maxName && hostPattern.MatchString(text) }
+
 func parseAddress(text string) (a address, err error) {
 	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		if a.user, text = text[:at], text[at+1:]; !userName.MatchString(a.user) {
+		if a.user, text = text[:at], text[at+1:]; len(a.user) > maxName || !userPattern.MatchString(a.user) {
 			return address{}, errAddress
 		}
 	}
@@ -46,7 +51,7 @@ func parseAddress(text string) (a address, err error) {
 	} else if strings.HasPrefix(text, "[") && strings.HasSuffix(text, "]") {
 		text = text[1 : len(text)-1]
 	}
-	if ip, err := netip.ParseAddr(text); (err != nil || ip.Zone() != "") && !plainName.MatchString(text) {
+	if ip, err := netip.ParseAddr(text); (err != nil || ip.Zone() != "") && !isPlainName(text) {
 		return address{}, errAddress
 	}
 	a.host = text

@@ -33,7 +33,7 @@ func sameNode(a, b *node) bool         { return bytes.Equal(a.GetNode().GetId(),
 
 // nameOf returns a name that is safe in a command to copy. A node chooses its hostname itself.
 func nameOf(n *node) string {
-	if plainName.MatchString(hostnameOf(n)) {
+	if isPlainName(hostnameOf(n)) {
 		return hostnameOf(n)
 	}
 	return idOf(n)
@@ -139,7 +139,7 @@ func (j *job) addressOf(ctx context.Context, n *node) (address, error) {
 		return address{}, iostreams.WithHint(fmt.Errorf("node %s: label %s: %w", nameOf(n), addressLabel, err),
 			fmt.Sprintf("ctl node update --label-add %s=USER@HOST:22 %s", addressLabel, nameOf(n)))
 	}
-	if alias := (address{a.user, labelOf(n, aliasLabel), a.port}); plainName.MatchString(alias.host) {
+	if alias := (address{a.user, labelOf(n, aliasLabel), a.port}); isPlainName(alias.host) {
 		if resolved, err := j.ssh.resolve(ctx, alias); err == nil && resolved.host == a.host {
 			return alias, nil
 		}
