@@ -11,7 +11,7 @@ import (
 const (
 	contactSteps = 40  // a learner is steady after this time without a gap
 	watchedSteps = 600 // a bad link is watched for this time
-	formingSeeds = 20
+	formingSeeds = 8
 )
 
 // A forming is a group that grows from one member, under load.

@@ -45,6 +45,21 @@ func TestMembersConvergeAfterARandomHistory(t *testing.T) {
 	}
 }
 
+func TestThreeManagersVoteWithinThreeSeconds(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		first := c.managers(1, nil)[0]
+		second, third := c.host("m2"), c.host("m3")
+		began := time.Now()
+		second.join(first, asManager) // returns when it votes
+		third.join(first, asManager)
+		if took := time.Since(began); took > 3*time.Second {
+			t.Errorf("two joins took %v of virtual time, want at most 3s", took)
+		} else {
+			t.Logf("two joins took %v of virtual time", took)
+		}
+	})
+}
+
 // manager returns a manager that answers.
 func (x *memberHistory) manager() (m *host) {
 	x.c.until(lease, "a manager that answers", func() bool {
