@@ -205,6 +205,18 @@ func TestTheHintToRepeatARemovalNamesTheSameCopy(t *testing.T) {
 		if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil }); err != nil {
 			t.Fatal(err)
 		}
-		w.WantRefusal(w.removeVolume("dev01/data"), errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm dev01/data")
+		for _, ref := range []string{"dev01/data", num(1).String() + "/data"} {
+			w.WantRefusal(w.removeVolume(ref), errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm "+ref)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		w := newPinWorld(t)
+		w.pin("data")
+		w.Create(pinnedDB())
+		w.wantPlaces("dev03*")
+		if err := w.Update("db", func(req *controlv1.UpdateServiceRequest) { req.Template.Container.Mounts = nil }); err != nil {
+			t.Fatal(err)
+		}
+		w.WantRefusal(w.removeVolume("dev03/data"), errdefs.IsFailedPrecondition, "have not ended yet", "ctl volume rm dev03/data")
 	})
 }

@@ -91,14 +91,14 @@ func isLive(snap *store.Snapshot, task []byte) bool {
 
 // checkUnused returns an error if a service needs a volume. A service does not need the copy of an ended task whose successor
 // runs on another node.
-func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
+func checkUnused(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
 	name, tasks := v.GetVolume().GetName(), v.GetVolume().GetTasks()
 	if len(v.GetServices()) == 0 {
 		return nil
 	}
 	pinned := v.GetPinned() || mayChoose(snap, snap.VolumeByName(name), snap.Node(idOf(v.GetNode())))
 	if pinned || slices.ContainsFunc(tasks, func(task []byte) bool { return isLive(snap, task) }) {
-		return refuseUsedVolume(snap, refOf(v), v.GetServices())
+		return refuseUsedVolume(snap, ref, v.GetServices())
 	}
 	awaited := proto.CloneOf(v.GetVolume())
 	awaited.Tasks = slices.DeleteFunc(awaited.Tasks, func(task []byte) bool { return runsElsewhere(snap, snap.Task(idOf(task))) })
@@ -108,15 +108,6 @@ func checkUnused(snap *store.Snapshot, v *controlv1.VolumeView) error {
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by %s: a later task on node %s gets its data", name, display.ServiceNames(services), v.GetNodeName()),
 		"repeat the command when the service is removed, or when its replica runs on another node; see: ctl service ps "+services[0])
-}
-
-// refOf returns the argument of "ctl volume rm" for v. The name alone would be the pinned volume.
-func refOf(v *controlv1.VolumeView) string {
-	name := v.GetVolume().GetName()
-	if v.GetPinned() {
-		return name
-	}
-	return v.GetNodeName() + "/" + name
 }
 
 // runsElsewhere reports whether the slot of a task, which can be nil, has a running task on another node.

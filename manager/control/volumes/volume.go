@@ -224,7 +224,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetFault() != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
-	if err := checkUnused(snap, v); err != nil {
+	if err := checkUnused(snap, msg.GetRef(), v); err != nil {
 		return nil, err
 	}
 	if v.GetPinned() {
@@ -239,7 +239,8 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 }
 
 // refuseUsedVolume returns the error for the removal of a volume that services use. A service that was removed, or
-// has lost the mount, uses it until its tasks have ended. ref is the name, after the node if the volume is not the pinned one.
+// has lost the mount, uses it until its tasks have ended. The hint repeats ref as the caller has typed it:
+// by the next attempt, another form can mean the volume of another node.
 func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error {
 	name := path.Base(ref)
 	for _, user := range services {
@@ -253,7 +254,7 @@ func refuseUsedVolume(snap *store.Snapshot, ref string, services []string) error
 }
 
 // markVolumeRemoving keeps new tasks from a pinned volume before its data is deleted.
-func (s *Server) markVolumeRemoving(ctx context.Context, msg request.Message, name string) error {
+func (s *Server) markVolumeRemoving(ctx context.Context, msg *controlv1.RemoveVolumeRequest, name string) error {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOf(snap.VolumeByName(name).GetId()), nil }
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		v := tx.Volume(x)
@@ -261,7 +262,7 @@ func (s *Server) markVolumeRemoving(ctx context.Context, msg request.Message, na
 			return nil
 		}
 		if used := servicesPinnedTo(tx.Snapshot, v); len(used) > 0 {
-			return refuseUsedVolume(tx.Snapshot, name, used)
+			return refuseUsedVolume(tx.Snapshot, msg.GetRef(), used)
 		}
 		if store.IsMoving(v, tx.Now()) {
 			return refuseMoving(tx.Snapshot, v)
