@@ -46,6 +46,9 @@ func (e *explainer) task(t *store.Task) {
 		}
 	}
 	text := cmp.Or(t.Reason, t.Status().GetError(), "it was replaced or is not needed any more")
+	if failure := t.Status().GetError(); failure != "" && failure != text {
+		text += "; its error: " + failure
+	}
 	e.add(rankNoted, display.TaskName(e.snap, t)+": "+text, "ctl service ps --no-trunc "+shortServiceName(e.snap, t), next)
 }
 
