@@ -187,16 +187,16 @@ func (a *Agent) Run(ctx context.Context) error {
 			a.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "closing the agent's journal failed, its last changes may be lost", slog.Any("err", err))
 		}
 	}()
-	w, s, err := a.assemble(journal)
+	w, c, err := a.assemble(journal)
 	if err != nil {
 		return fmt.Errorf("agent: %w", err)
 	}
 	defer a.setComponents(nil, nil)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return wrapError("worker", w.Run(ctx)) })
-	g.Go(func() error { return wrapError("session", s.Run(ctx)) })
+	g.Go(func() error { return wrapError("session", c.Run(ctx)) })
 	g.Go(func() error { return a.streams.Run(ctx) })
-	g.Go(func() error { a.describe(ctx, s); return nil })
+	g.Go(func() error { a.describe(ctx, c); return nil })
 	g.Go(func() error { a.watchRuntime(ctx); return nil })
 	return g.Wait()
 }
@@ -225,7 +225,7 @@ func (a *Agent) openJournal() (j *worker.Journal, err error) {
 
 // assemble creates the worker and the session and connects them.
 func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Client, error) {
-	var s *session.Client
+	var c *session.Client
 	a.conditions.reset()
 	var endGuard func(context.Context, id.ID) (time.Time, error)
 	if a.cfg.Guards != nil {
@@ -234,7 +234,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 	w, err := worker.New(worker.Config{
 		Cluster: a.cfg.Cluster, Node: a.cfg.Node, Hostname: a.cfg.Description.GetHostname(),
 		Runtime: a.cfg.Runtime, EndGuard: endGuard, Journal: journal, Relist: a.cfg.Relist, Log: a.cfg.Log,
-		Report:    func(task id.ID, status *modelv1.TaskStatus) { s.Report(task, status) },
+		Report:    func(task id.ID, status *modelv1.TaskStatus) { c.Report(task, status) },
 		OnJournal: a.onJournal, OnNetworks: a.cfg.OnNetworks, OnNetworksCopy: a.cfg.OnNetworksCopy, OnHistory: func() { wait.Notify(a.changed) },
 	})
 	if err != nil {
@@ -245,7 +245,7 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 			return nil, nil, err
 		}
 	}
-	s, err = session.New(session.Config{
+	c, err = session.New(session.Config{
 		Worker: w, Dial: a.cfg.Dial, Named: a.cfg.Named, Hello: a.cfg.Hello,
 		OnDesiredState: a.cfg.OnDesiredState, OnRevoked: a.cfg.OnRevoked, OnManagers: a.cfg.OnManagers, OnDial: a.streams.Request, Log: a.cfg.Log,
 		OnLease: func(lease exec.Lease) { a.renewGuards(w, lease) },
@@ -253,8 +253,8 @@ func (a *Agent) assemble(journal *worker.Journal) (*worker.Worker, *session.Clie
 	if err != nil {
 		return nil, nil, err
 	}
-	a.setComponents(w, s)
-	return w, s, nil
+	a.setComponents(w, c)
+	return w, c, nil
 }
 
 // renewGuards applies a lease for the containers of exclusive services.
@@ -264,11 +264,11 @@ func (a *Agent) renewGuards(w *worker.Worker, lease exec.Lease) {
 	}
 }
 
-func (a *Agent) setComponents(w *worker.Worker, s *session.Client) {
+func (a *Agent) setComponents(w *worker.Worker, c *session.Client) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.worker, a.session = w, s
-	a.conditions.sendTo(s)
+	a.worker, a.session = w, c
+	a.conditions.sendTo(c)
 }
 
 func (a *Agent) components() (*worker.Worker, *session.Client) {
@@ -318,7 +318,7 @@ func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 // describe sends the node's description to the managers, now and when it changes. Until the
 // platform and the resources of the host are known, it sends none, and the managers keep the
 // last one. If the runtime fails later, its last answer stays valid.
-func (a *Agent) describe(ctx context.Context, s *session.Client) {
+func (a *Agent) describe(ctx context.Context, c *session.Client) {
 	var host *modelv1.NodeDescription
 	failingSince, warned := time.Time{}, false
 	for {
@@ -343,15 +343,15 @@ func (a *Agent) describe(ctx context.Context, s *session.Client) {
 			}
 			a.cfg.Log.LogAttrs(ctx, level, "the container runtime does not describe this host, will retry", slog.Any("err", err))
 		}
-		a.sendDescription(s, host)
-		if !a.redescribe(ctx, s, host, pause) {
+		a.sendDescription(c, host)
+		if !a.redescribe(ctx, c, host, pause) {
 			return
 		}
 	}
 }
 
 // sendDescription sends the description of the node; host is the runtime's part, nil if it is not known yet.
-func (a *Agent) sendDescription(s *session.Client, host *modelv1.NodeDescription) {
+func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription) {
 	if host == nil {
 		return
 	}
@@ -367,7 +367,7 @@ func (a *Agent) sendDescription(s *session.Client, host *modelv1.NodeDescription
 			d.DataAddress = address.String()
 		}
 	}
-	s.Describe(d)
+	c.Describe(d)
 }
 
 // addRoutes adds the routes of the host to the description. Without them, the managers may choose the same
@@ -406,7 +406,7 @@ func (a *Agent) addVolumes(d *modelv1.NodeDescription) {
 
 // redescribe sends the description again when a part changes that does not come from the
 // runtime. It returns true after pause, false if ctx ends.
-func (a *Agent) redescribe(ctx context.Context, s *session.Client, host *modelv1.NodeDescription, pause time.Duration) bool {
+func (a *Agent) redescribe(ctx context.Context, c *session.Client, host *modelv1.NodeDescription, pause time.Duration) bool {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	for {
@@ -416,9 +416,9 @@ func (a *Agent) redescribe(ctx context.Context, s *session.Client, host *modelv1
 		case <-timer.C:
 			return true
 		case <-a.changed:
-			a.sendDescription(s, host)
+			a.sendDescription(c, host)
 		case <-a.cfg.VolumesChanged:
-			a.sendDescription(s, host)
+			a.sendDescription(c, host)
 		}
 	}
 }
@@ -433,11 +433,11 @@ func (a *Agent) describeHost(ctx context.Context) (*modelv1.NodeDescription, err
 // AnnounceStop sends the managers the reason why this node's session ends. Call it before ending
 // Run's context. The agent opens no session after it.
 func (a *Agent) AnnounceStop(ctx context.Context, kind modelv1.Farewell) error {
-	_, s := a.components()
-	if s == nil {
+	_, c := a.components()
+	if c == nil {
 		return fmt.Errorf("announce stop: %w", session.ErrNoSession)
 	}
-	if err := s.AnnounceStop(ctx, kind); err != nil {
+	if err := c.AnnounceStop(ctx, kind); err != nil {
 		return fmt.Errorf("announce stop: %w", err)
 	}
 	return nil
@@ -446,8 +446,8 @@ func (a *Agent) AnnounceStop(ctx context.Context, kind modelv1.Farewell) error {
 // AnnounceHostStop notifies the managers that the host shuts down, so that they place no
 // more tasks here. It never blocks.
 func (a *Agent) AnnounceHostStop() {
-	if _, s := a.components(); s != nil {
-		s.AnnounceHostStop()
+	if _, c := a.components(); c != nil {
+		c.AnnounceHostStop()
 	}
 }
 
@@ -465,8 +465,8 @@ func (a *Agent) StopTasks(ctx context.Context) error {
 // to such a connection without a gap.
 func (a *Agent) Renewed() {
 	a.streams.Renewed()
-	if _, s := a.components(); s != nil {
-		s.Renewed()
+	if _, c := a.components(); c != nil {
+		c.Renewed()
 	}
 }
 
@@ -485,10 +485,10 @@ type Status struct {
 
 // Status returns the agent's state; zero while it does not run.
 func (a *Agent) Status() Status {
-	w, s := a.components()
-	if w == nil || s == nil {
+	w, c := a.components()
+	if w == nil || c == nil {
 		return Status{}
 	}
 	history, index := w.Position()
-	return Status{Session: s.Status(), Running: w.Running(), History: history, Index: index, Managers: w.Managers()}
+	return Status{Session: c.Status(), Running: w.Running(), History: history, Index: index, Managers: w.Managers()}
 }

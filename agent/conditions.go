@@ -90,14 +90,14 @@ func (c *conditions) reset() {
 	c.list = nil
 }
 
-// sendTo sends the conditions and their changes through s from now on. A nil s stops
+// sendTo sends the conditions and their changes through client from now on. A nil client stops
 // that.
-func (c *conditions) sendTo(s *session.Client) {
+func (c *conditions) sendTo(client *session.Client) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.session = s
-	if s != nil {
-		s.SetConditions(c.list)
+	c.session = client
+	if client != nil {
+		client.SetConditions(c.list)
 	}
 }
 

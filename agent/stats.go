@@ -18,12 +18,12 @@ type Stats struct {
 
 // Stats returns the current statistics; ok is false while the agent does not run.
 func (a *Agent) Stats() (m Stats, ok bool) {
-	w, s := a.components()
-	if w == nil || s == nil {
+	w, c := a.components()
+	if w == nil || c == nil {
 		return Stats{}, false
 	}
 	_, index := w.Position()
-	return Stats{Session: s.Status(), Worker: w.Stats(), Index: index}, true
+	return Stats{Session: c.Status(), Worker: w.Stats(), Index: index}, true
 }
 
 // Retries returns the reason for each task of which a step has failed and is tried again.

@@ -170,7 +170,7 @@ func newLeaf(t *testing.T, role modelv1.Role, at time.Time, life time.Duration) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	is, err := issue.New([][]byte{root}, key)
+	i, err := issue.New([][]byte{root}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,11 +187,11 @@ func newLeaf(t *testing.T, role modelv1.Role, at time.Time, life time.Duration) 
 		t.Fatal(err)
 	}
 	p := ca.Profile{Cluster: cluster, Node: id.New(), Role: role, Generation: 3, Lifetime: life}
-	record, err := is.Prepare(p, pub, at)
+	record, err := i.Prepare(p, pub, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := is.Sign(cluster, p.Node, record, csr)
+	chain, err := i.Sign(cluster, p.Node, record, csr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,7 +199,7 @@ func newLeaf(t *testing.T, role modelv1.Role, at time.Time, life time.Duration) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	return is.Roots(), cert
+	return i.Roots(), cert
 }
 
 func TestVerify(t *testing.T) {

@@ -23,7 +23,7 @@ func userLeaf(t testing.TB, p ca.UserProfile, at time.Time) (*ca.UserCredential,
 	if err != nil {
 		t.Fatal(err)
 	}
-	is, err := issue.New([][]byte{root}, rootKey)
+	i, err := issue.New([][]byte{root}, rootKey)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,15 +39,15 @@ func userLeaf(t testing.TB, p ca.UserProfile, at time.Time) (*ca.UserCredential,
 	if err != nil {
 		t.Fatal(err)
 	}
-	record, err := is.PrepareUser(p, pub, at)
+	record, err := i.PrepareUser(p, pub, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := is.SignUser(p, record, csr)
+	chain, err := i.SignUser(p, record, csr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cred, err := ca.NewUserCredential(chain, key, is.Roots())
+	cred, err := ca.NewUserCredential(chain, key, i.Roots())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -83,11 +83,11 @@ func TestRotateFollowsProgress(t *testing.T) {
 func TestRotateEndsWithTheRenewedCertificate(t *testing.T) {
 	t.Parallel()
 	s := withRootViews(finishedRotation(done))
-	d := s.RemoteClient(t, modelv1.UserRole_USER_ROLE_ADMIN)
+	c := s.RemoteClient(t, modelv1.UserRole_USER_ROLE_ADMIN)
 	waiting := rotating(inRenew, 3, &modelv1.RootStraggler{User: clitest.ID("alice"), Name: "alice", Reason: "has not renewed"})
-	waiting.Rotation.Target = d.NextRoot
+	waiting.Rotation.Target = c.NextRoot
 	s.Edit(func(s *clitest.Swarm) { s.Root.Views = []*controlv1.RootView{waiting, finishedRotation(done)} })
-	check(t, d.Run("--context", "far", "swarm", "ca", "--rotate"), 0, clitest.PEM([]byte("next")), "  user alice: has not renewed\n")
+	check(t, c.Run("--context", "far", "swarm", "ca", "--rotate"), 0, clitest.PEM([]byte("next")), "  user alice: has not renewed\n")
 }
 
 func TestRotateExitCodes(t *testing.T) {

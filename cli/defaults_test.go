@@ -88,11 +88,11 @@ func TestAStackFileForbidsNewPrivileges(t *testing.T) {
 		{"no-new-privileges:false", false, ""}, {"no-new-privileges=0", false, ""},
 		{"no-new-privileges:yes", true, "counts as no-new-privileges:true"}, {"label:disable", false, "no effect: label:disable"},
 	} {
-		x := newStackTest(t)
-		x.write("shop.yml", "services: {web: {image: nginx, security_opt: [\""+tt.option+"\"]}}\n")
-		r := x.run("deploy", "shop", "-d")
+		s := newStackTest(t)
+		s.write("shop.yml", "services: {web: {image: nginx, security_opt: [\""+tt.option+"\"]}}\n")
+		r := s.run("deploy", "shop", "-d")
 		check(t, r, 0, "", tt.warning)
-		if got := x.swarm.Services[0].GetTemplate().GetContainer().GetNoNewPrivileges(); got != tt.forbidden || tt.warning == "" && r.Err != "" {
+		if got := s.swarm.Services[0].GetTemplate().GetContainer().GetNoNewPrivileges(); got != tt.forbidden || tt.warning == "" && r.Err != "" {
 			t.Errorf("%s: forbidden is %t, with the warnings %q; want %t", tt.option, got, r.Err, tt.forbidden)
 		}
 	}

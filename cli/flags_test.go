@@ -46,8 +46,8 @@ func TestEachFilterCompletesItsKeys(t *testing.T) {
 		if !slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == "filter" }) {
 			return
 		}
-		if o, _ := completer(s).Complete(t.Context(), append(strings.Fields(path), "--filter", "")); len(o.Words) < 2 {
-			t.Errorf("ctl %s --filter: completion offers %v, want the keys", path, o.Words)
+		if r, _ := completer(s).Complete(t.Context(), append(strings.Fields(path), "--filter", "")); len(r.Words) < 2 {
+			t.Errorf("ctl %s --filter: completion offers %v, want the keys", path, r.Words)
 		}
 	})
 }

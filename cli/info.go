@@ -258,20 +258,20 @@ func newInfo(l *localv1.InfoResponse, g *controlv1.GetClusterResponse, now time.
 }
 
 // setCluster fills in the fields that only managers know.
-func (w *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
-	w.Nodes, w.Managers, w.Witness, w.hasCluster = g.GetNodes(), g.GetManagers(), g.GetWitness(), true
-	w.Cluster, w.LogTime = newClusterInfo(g.GetCluster()), formatter.LogTime(g.GetLogTimeAhead())
-	w.Cluster.JoinTokens, w.Cluster.Backups = newJoinTokens(g), newBackupInfo(g, now)
-	w.Cluster.FeatureLevel = newFeatureLevelInfo(g.GetFeatureLevel())
+func (s *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
+	s.Nodes, s.Managers, s.Witness, s.hasCluster = g.GetNodes(), g.GetManagers(), g.GetWitness(), true
+	s.Cluster, s.LogTime = newClusterInfo(g.GetCluster()), formatter.LogTime(g.GetLogTimeAhead())
+	s.Cluster.JoinTokens, s.Cluster.Backups = newJoinTokens(g), newBackupInfo(g, now)
+	s.Cluster.FeatureLevel = newFeatureLevelInfo(g.GetFeatureLevel())
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Second {
-		w.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())
-		w.Cluster.DefaultNetwork = clusterspec.DefaultNetwork(g.GetCluster().GetSpec())
+		s.Cluster.setNetworks(g.GetCluster().GetSpec().GetNetworks())
+		s.Cluster.DefaultNetwork = clusterspec.DefaultNetwork(g.GetCluster().GetSpec())
 	}
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Third {
-		w.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
+		s.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
 	}
 	if len(g.GetManagerAddresses()) > 0 {
-		w.RemoteManagers = g.GetManagerAddresses()
+		s.RemoteManagers = g.GetManagerAddresses()
 	}
 }
 
@@ -328,37 +328,37 @@ func newJoinTokens(g *controlv1.GetClusterResponse) joinTokens {
 	return j
 }
 
-func (w swarmInfo) text(b *strings.Builder, field func(depth int, name string, value any)) {
-	field(1, "NodeID", w.NodeID)
-	field(1, "Error", w.Error)
-	if w.Clock != "" {
-		field(1, "Clock", w.Clock+"; "+rpc.ClockHint)
+func (s swarmInfo) text(b *strings.Builder, field func(depth int, name string, value any)) {
+	field(1, "NodeID", s.NodeID)
+	field(1, "Error", s.Error)
+	if s.Clock != "" {
+		field(1, "Clock", s.Clock+"; "+rpc.ClockHint)
 	}
-	if w.LogTime != "" {
-		field(1, "Log Time", w.LogTime+`; see "ctl explain self"`)
+	if s.LogTime != "" {
+		field(1, "Log Time", s.LogTime+`; see "ctl explain self"`)
 	}
-	if w.PendingFingerprint != "" {
-		field(1, "Pending Key", w.PendingFingerprint)
-		if w.PendingUntil != nil {
-			field(1, "Pending Until", w.PendingUntil.Format(time.RFC3339))
+	if s.PendingFingerprint != "" {
+		field(1, "Pending Key", s.PendingFingerprint)
+		if s.PendingUntil != nil {
+			field(1, "Pending Until", s.PendingUntil.Format(time.RFC3339))
 		}
 		return
 	}
-	if w.LocalNodeState == "inactive" {
+	if s.LocalNodeState == "inactive" {
 		return
 	}
-	field(1, "Is Manager", w.ControlAvailable)
-	if w.Cluster != nil {
-		field(1, "ClusterID", w.Cluster.ID)
+	field(1, "Is Manager", s.ControlAvailable)
+	if s.Cluster != nil {
+		field(1, "ClusterID", s.Cluster.ID)
 	}
-	if w.hasCluster {
-		w.clusterText(b, field)
+	if s.hasCluster {
+		s.clusterText(b, field)
 	}
-	if w.OutOfContact {
+	if s.OutOfContact {
 		field(1, "Quorum Contact", false)
 	}
-	field(1, "Keys At Rest", w.KeysAtRest)
-	field(1, "Node Address", w.NodeAddr)
-	list(b, "Manager Addresses", w.RemoteManagers)
-	list(b, "Unreachable Managers", w.unreachable())
+	field(1, "Keys At Rest", s.KeysAtRest)
+	field(1, "Node Address", s.NodeAddr)
+	list(b, "Manager Addresses", s.RemoteManagers)
+	list(b, "Unreachable Managers", s.unreachable())
 }

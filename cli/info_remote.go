@@ -92,22 +92,22 @@ func (i *info) setDescription(n *controlv1.NodeView) {
 }
 
 // addManager records whether a node is the leader or an unreachable manager.
-func (w *swarmInfo) addManager(n *controlv1.NodeView) {
+func (s *swarmInfo) addManager(n *controlv1.NodeView) {
 	m := n.GetManager()
 	name := cmp.Or(n.GetNode().GetDescription().GetHostname(), formatter.ShortID(n.GetNode().GetId())) + " (" + m.GetAddress() + ")"
 	if m.GetLeader() {
-		w.Leader = name
+		s.Leader = name
 	}
 	if m.GetReachability() == controlv1.ManagerStatus_REACHABILITY_UNREACHABLE {
-		w.UnreachableManagers = append(w.UnreachableManagers, name)
-		w.UnreachableSince = append(w.UnreachableSince, orDefault(formatter.Time(m.GetUnreachableSince()), &time.Time{}).UTC())
+		s.UnreachableManagers = append(s.UnreachableManagers, name)
+		s.UnreachableSince = append(s.UnreachableSince, orDefault(formatter.Time(m.GetUnreachableSince()), &time.Time{}).UTC())
 	}
 }
 
 // states returns the number of nodes in each state.
-func (w swarmInfo) states() (out []string) {
-	for _, name := range slices.Sorted(maps.Keys(w.States)) {
-		out = append(out, fmt.Sprintf("%s: %d", name, w.States[name]))
+func (s swarmInfo) states() (out []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.States)) {
+		out = append(out, fmt.Sprintf("%s: %d", name, s.States[name]))
 	}
 	return out
 }

@@ -89,9 +89,9 @@ func (i info) text() string {
 }
 
 // unreachable lists the unreachable managers, and since when they are.
-func (w swarmInfo) unreachable() []string {
-	out := slices.Clone(w.UnreachableManagers)
-	for i, since := range w.UnreachableSince[:min(len(out), len(w.UnreachableSince))] {
+func (s swarmInfo) unreachable() []string {
+	out := slices.Clone(s.UnreachableManagers)
+	for i, since := range s.UnreachableSince[:min(len(out), len(s.UnreachableSince))] {
 		if !since.IsZero() {
 			out[i] += " since " + formatter.FormatTime(since.UnixNano())
 		}
@@ -99,16 +99,16 @@ func (w swarmInfo) unreachable() []string {
 	return out
 }
 
-func (w swarmInfo) clusterText(b *strings.Builder, field func(depth int, name string, value any)) {
-	c := w.Cluster
+func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name string, value any)) {
+	c := s.Cluster
 	if c.FIPS {
 		field(1, "FIPS 140-3", "required on every node")
 	}
-	field(1, "Managers", w.Managers)
-	field(2, "Leader", w.Leader)
-	field(1, "Witness", w.Witness)
-	field(1, "Nodes", w.Nodes)
-	for _, state := range w.states() {
+	field(1, "Managers", s.Managers)
+	field(2, "Leader", s.Leader)
+	field(1, "Witness", s.Witness)
+	field(1, "Nodes", s.Nodes)
+	for _, state := range s.states() {
 		fmt.Fprintf(b, "  %s\n", state)
 	}
 	if c.FeatureLevel != nil {
@@ -135,11 +135,11 @@ func (w swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	b.WriteString(" Raft:\n")
 	field(2, "Snapshot Interval", c.SnapshotInterval)
 	field(2, "Number of Old Snapshots to Retain", c.OldSnapshots)
-	if w.HeartbeatTick > 0 {
-		field(2, "Heartbeat Tick", w.HeartbeatTick)
+	if s.HeartbeatTick > 0 {
+		field(2, "Heartbeat Tick", s.HeartbeatTick)
 	}
-	if w.ElectionTick > 0 {
-		field(2, "Election Tick", w.ElectionTick)
+	if s.ElectionTick > 0 {
+		field(2, "Election Tick", s.ElectionTick)
 	}
 	if c.DeadManagerRemoval > 0 {
 		field(2, "Dead Manager Removal", c.DeadManagerRemoval)

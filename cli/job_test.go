@@ -12,21 +12,21 @@ import (
 // A pipeline repeats them after a failure.
 func TestAFailedJobFailsEachCommandThatWaitsForIt(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	x.write("shop.yml", `services: {migrate: {image: alpine, deploy: {mode: replicated-job}}}`)
-	if r := x.run("deploy", "--detach", "shop"); r.Code != 0 {
+	st := newStackTest(t)
+	st.write("shop.yml", `services: {migrate: {image: alpine, deploy: {mode: replicated-job}}}`)
+	if r := st.run("deploy", "--detach", "shop"); r.Code != 0 {
 		t.Fatal(r.Err)
 	}
-	x.swarm.Edit(func(s *clitest.Swarm) {
+	st.swarm.Edit(func(s *clitest.Swarm) {
 		s.Services[0].Service.Job = &modelv1.JobStatus{Runs: []*modelv1.JobRun{{Number: 1, State: modelv1.JobRunState_JOB_RUN_STATE_FAILED, Message: "1 of 1 tasks failed"}}}
 	})
 	for name, run := range map[string]func() clitest.Result{
-		"stack deploy":         func() clitest.Result { return x.run("deploy", "shop") },
-		"stack deploy --quiet": func() clitest.Result { return x.run("deploy", "--quiet", "shop") },
-		"service scale":        func() clitest.Result { return clitest.Run(t, x.swarm, "service", "scale", "shop_migrate=1") },
-		"service update":       func() clitest.Result { return clitest.Run(t, x.swarm, "service", "update", "shop_migrate") },
+		"stack deploy":         func() clitest.Result { return st.run("deploy", "shop") },
+		"stack deploy --quiet": func() clitest.Result { return st.run("deploy", "--quiet", "shop") },
+		"service scale":        func() clitest.Result { return clitest.Run(t, st.swarm, "service", "scale", "shop_migrate=1") },
+		"service update":       func() clitest.Result { return clitest.Run(t, st.swarm, "service", "update", "shop_migrate") },
 		"service update --label": func() clitest.Result {
-			return clitest.Run(t, x.swarm, "service", "update", "--label-add", "a=b", "shop_migrate")
+			return clitest.Run(t, st.swarm, "service", "update", "--label-add", "a=b", "shop_migrate")
 		},
 	} {
 		r := run()

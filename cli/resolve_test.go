@@ -104,16 +104,16 @@ func TestAnUpdatePinsAPrivateImageWithTheCredentialsOfTheService(t *testing.T) {
 func TestADeploymentPinsAPrivateImageWithTheCredentialsOfEachService(t *testing.T) {
 	t.Parallel()
 	digest := "sha256:" + strings.Repeat("2", 64)
-	x := newStackTest(t)
-	x.swarm.Digests = map[string]string{"app:1": digest, "app:2": digest}
-	x.swarm.Private = map[string]string{"app:1": "shop_b", "app:2": "shop_b"}
+	s := newStackTest(t)
+	s.swarm.Digests = map[string]string{"app:1": digest, "app:2": digest}
+	s.swarm.Private = map[string]string{"app:1": "shop_b", "app:2": "shop_b"}
 	deploy := func(image string, pinned ...bool) {
 		t.Helper()
-		x.write("shop.yml", strings.ReplaceAll(`services: {a: {image: "X"}, b: {image: "X"}, c: {image: "X"}}`, "X", image))
-		r := x.run("deploy", "shop", "-d")
+		s.write("shop.yml", strings.ReplaceAll(`services: {a: {image: "X"}, b: {image: "X"}, c: {image: "X"}}`, "X", image))
+		r := s.run("deploy", "shop", "-d")
 		check(t, r, 0, "")
 		var got []bool
-		for _, v := range x.swarm.Services {
+		for _, v := range s.swarm.Services {
 			got = append(got, strings.HasSuffix(v.GetTemplate().GetContainer().GetImage(), digest))
 		}
 		if !slices.Equal(got, pinned) || strings.Count(r.Err, "is not known") != 1 {

@@ -37,68 +37,68 @@ type stackTest struct {
 
 func newStackTest(t *testing.T) stackTest {
 	t.Helper()
-	x := stackTest{t, t.TempDir(), clitest.ThreeManagers().AddNetworks()}
-	x.write("key", "hunter2")
-	x.write("shop.yml", shopFile)
-	return x
+	s := stackTest{t, t.TempDir(), clitest.ThreeManagers().AddNetworks()}
+	s.write("key", "hunter2")
+	s.write("shop.yml", shopFile)
+	return s
 }
 
-func (x stackTest) write(name, text string) {
-	x.Helper()
-	if err := os.WriteFile(filepath.Join(x.dir, name), []byte(text), 0o600); err != nil {
-		x.Fatal(err)
+func (s stackTest) write(name, text string) {
+	s.Helper()
+	if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600); err != nil {
+		s.Fatal(err)
 	}
 }
 
 // run runs "ctl stack COMMAND -c shop.yml" with more arguments. The error output has no directory.
-func (x stackTest) run(command string, args ...string) clitest.Result {
-	x.Helper()
-	x.swarm.Calls = nil
-	r := clitest.RunIn(x, x.Context(), x.swarm, iostreams.Streams{Environ: func() []string { return []string{"TAG=2"} }},
-		slices.Concat([]string{"stack", command, "-c", filepath.Join(x.dir, "shop.yml")}, args)...)
-	r.Err = strings.ReplaceAll(r.Err, x.dir+"/", "")
+func (s stackTest) run(command string, args ...string) clitest.Result {
+	s.Helper()
+	s.swarm.Calls = nil
+	r := clitest.RunIn(s, s.Context(), s.swarm, iostreams.Streams{Environ: func() []string { return []string{"TAG=2"} }},
+		slices.Concat([]string{"stack", command, "-c", filepath.Join(s.dir, "shop.yml")}, args)...)
+	r.Err = strings.ReplaceAll(r.Err, s.dir+"/", "")
 	return r
 }
 
 // wantNoChange checks that the last command has changed nothing.
-func (x stackTest) wantNoChange() {
-	x.Helper()
-	for _, call := range x.swarm.Calls {
+func (s stackTest) wantNoChange() {
+	s.Helper()
+	for _, call := range s.swarm.Calls {
 		if strings.HasPrefix(call, "Create") || strings.HasPrefix(call, "Remove") || call == "UpdateService" || call == "UpdateConfig" {
-			x.Errorf("the command called %s", call)
+			s.Errorf("the command called %s", call)
 		}
 	}
 }
 
 func TestASecondDeploymentChangesNothing(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	check(t, x.run("deploy", "shop"), 0, "Creating network shop_default\nCreating secret shop_key\nCreating config shop_page\nCreating service shop_db\nCreating service shop_web\n",
+	s := newStackTest(t)
+	check(t, s.run("deploy", "shop"), 0, "Creating network shop_default\nCreating secret shop_key\nCreating config shop_page\nCreating service shop_db\nCreating service shop_web\n",
 		"overall progress: 2 out of 2 services\n")
-	if r := x.run("deploy", "shop"); r.Code != 0 || r.Out != "" || !strings.Contains(r.Err, "ctl: stack shop: nothing has changed\n") {
+	if r := s.run("deploy", "shop"); r.Code != 0 || r.Out != "" || !strings.Contains(r.Err, "ctl: stack shop: nothing has changed\n") {
 		t.Errorf("the second deployment printed %q and %q, exit %d", r.Out, r.Err, r.Code)
 	}
-	x.wantNoChange()
-	if r := x.run("diff", "shop"); r.Code != 0 || r.Out != "" {
+	s.wantNoChange()
+	if r := s.run("diff", "shop"); r.Code != 0 || r.Out != "" {
 		t.Errorf("the differences are %q, exit %d, stderr %q; want none", r.Out, r.Code, r.Err)
 	}
 }
 
 func TestDiffShowsWhatADeploymentChanges(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	check(t, x.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
+	st := newStackTest(t)
+	check(t, st.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
 	web, _, _ := strings.Cut(shopFile, "  db:\n")
 	_, rest, _ := strings.Cut(shopFile, "volumes: {data")
-	x.write("shop.yml", strings.NewReplacer("nginx:1", "nginx:$TAG", "replicas: 2", "replicas: 3").Replace(web)+"    environment: {A: b}\nvolumes: {data"+rest)
+	st.write("shop.yml", strings.NewReplacer("nginx:1", "nginx:$TAG", "replicas: 2", "replicas: 3").Replace(web)+"    environment: {A: b}\nvolumes: {data"+rest)
 	const want = "- service shop_db\n~ service shop_web\n    ~ deploy.replicas: 2 -> 3\n" +
 		"    + environment.A\n    ~ image: nginx:1 -> nginx:2\n"
-	if r := x.run("diff", "shop", "--prune"); r.Code != 0 || r.Out != want {
+	if r := st.run("diff", "shop", "--prune"); r.Code != 0 || r.Out != want {
 		t.Errorf("the differences are\n%s\nwant\n%s\nexit %d, stderr %q", r.Out, want, r.Code, r.Err)
 	}
-	x.wantNoChange()
-	check(t, x.run("deploy", "shop", "--prune"), 0, "Removing service shop_db\nUpdating service shop_web\n", "overall progress: 1 out of 1 services\n")
-	if s := x.swarm.Services; len(s) != 1 || s[0].GetService().GetSpec().GetReplicated().GetReplicas() != 3 || s[0].GetTemplate().GetContainer().GetImage() != "docker.io/library/nginx:2" {
+	st.wantNoChange()
+	check(t, st.run("deploy", "shop", "--prune"), 0, "Removing service shop_db\nUpdating service shop_web\n", "overall progress: 1 out of 1 services\n")
+	if s := st.swarm.Services; len(s) != 1 || s[0].GetService().GetSpec().GetReplicated().GetReplicas() != 3 || s[0].GetTemplate().GetContainer().GetImage() != "docker.io/library/nginx:2" {
 		t.Errorf("the services are %v, want shop_web with 3 replicas of nginx:2", s)
 	}
 }
@@ -141,74 +141,74 @@ func TestADeploymentChecksEverythingFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newStackTest(t)
-			x.write("shop.yml", tt.file)
+			s := newStackTest(t)
+			s.write("shop.yml", tt.file)
 			if tt.change != nil {
-				tt.change(x.swarm)
+				tt.change(s.swarm)
 			}
-			check(t, x.run("deploy", "shop"), 1, "", tt.want...)
-			x.wantNoChange()
+			check(t, s.run("deploy", "shop"), 1, "", tt.want...)
+			s.wantNoChange()
 		})
 	}
 }
 
 func TestADeploymentDoesNotReplaceTheDataOfSecretsAndConfigs(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	check(t, x.run("deploy", "shop", "-d"), 0, "Creating secret shop_key\n")
-	x.write("key", "hunter3")
-	x.write("shop.yml", strings.Replace(shopFile, "nginx:1", "nginx:2", 1))
-	check(t, x.run("deploy", "shop", "-d"), 1, "", "the data of secret shop_key has changed; give the secret another name", "ctl secret rotate shop_key FILE")
-	x.wantNoChange()
-	x.write("shop.yml", strings.Replace(shopFile, "hello", "bye", 1))
-	check(t, x.run("deploy", "shop", "-d"), 1, "", "configs.page: the data of config shop_page has changed; give the config another name")
-	x.wantNoChange()
+	s := newStackTest(t)
+	check(t, s.run("deploy", "shop", "-d"), 0, "Creating secret shop_key\n")
+	s.write("key", "hunter3")
+	s.write("shop.yml", strings.Replace(shopFile, "nginx:1", "nginx:2", 1))
+	check(t, s.run("deploy", "shop", "-d"), 1, "", "the data of secret shop_key has changed; give the secret another name", "ctl secret rotate shop_key FILE")
+	s.wantNoChange()
+	s.write("shop.yml", strings.Replace(shopFile, "hello", "bye", 1))
+	check(t, s.run("deploy", "shop", "-d"), 1, "", "configs.page: the data of config shop_page has changed; give the config another name")
+	s.wantNoChange()
 }
 
 func TestADeploymentDoesNotUnpinAVolume(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	x.write("shop.yml", strings.Replace(shopFile, "{data: {}}", "{data: {driver_opts: {pin: \"true\"}}}", 1))
-	check(t, x.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
-	x.write("shop.yml", shopFile)
-	check(t, x.run("deploy", "shop", "-d"), 1, "", "ctl: shop.yml: line 7: services.web.volumes: volume shop_data is pinned, and the files do not have its option pin")
-	x.wantNoChange()
+	s := newStackTest(t)
+	s.write("shop.yml", strings.Replace(shopFile, "{data: {}}", "{data: {driver_opts: {pin: \"true\"}}}", 1))
+	check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
+	s.write("shop.yml", shopFile)
+	check(t, s.run("deploy", "shop", "-d"), 1, "", "ctl: shop.yml: line 7: services.web.volumes: volume shop_data is pinned, and the files do not have its option pin")
+	s.wantNoChange()
 }
 
 func TestATimeoutNamesWhatEachServiceWaitsFor(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	x.swarm.KeepPending = true
-	check(t, x.run("deploy", "shop", "--timeout", "2s"), 1, "Creating service shop_web\n",
+	s := newStackTest(t)
+	s.swarm.KeepPending = true
+	check(t, s.run("deploy", "shop", "--timeout", "2s"), 1, "Creating service shop_web\n",
 		"waiting for stack shop to converge: shop_db: 0 of 1 tasks run, shop_web: 0 of 2 tasks run\n", `"ctl stack ps shop"`)
 }
 
 func TestResolveImageKeepsTheDigestsOfUnchangedImages(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
+	s := newStackTest(t)
 	first, second := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
-	x.write("shop.yml", "services: {web: {image: \"nginx:1\"}}\n")
+	s.write("shop.yml", "services: {web: {image: \"nginx:1\"}}\n")
 	for _, tt := range []struct{ mode, digest, want string }{
 		{"always", first, first}, {"never", second, first}, {"changed", second, first}, {"always", second, second},
 	} {
-		x.swarm.Digests = map[string]string{"nginx:1": tt.digest}
-		check(t, x.run("deploy", "shop", "-d", "--resolve-image", tt.mode), 0, "")
-		if got := x.swarm.Services[0].GetTemplate().GetContainer().GetImage(); !strings.HasSuffix(got, "@"+tt.want) {
+		s.swarm.Digests = map[string]string{"nginx:1": tt.digest}
+		check(t, s.run("deploy", "shop", "-d", "--resolve-image", tt.mode), 0, "")
+		if got := s.swarm.Services[0].GetTemplate().GetContainer().GetImage(); !strings.HasSuffix(got, "@"+tt.want) {
 			t.Errorf("after --resolve-image %s the image is %s, want the digest %s", tt.mode, got, tt.want)
 		}
 	}
-	check(t, x.run("deploy", "shop", "--resolve-image", "sometimes"), 2, "", `--resolve-image "sometimes": want always, changed or never`)
+	check(t, s.run("deploy", "shop", "--resolve-image", "sometimes"), 2, "", `--resolve-image "sometimes": want always, changed or never`)
 }
 
 func TestStackFilesAreMergedAndPrinted(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	x.write("shop.yml", "services: {web: {image: \"nginx:${TAG}\"}}\n")
-	check(t, x.run("config"), 0, "image: nginx:2\n")
-	check(t, x.run("config", "--skip-interpolation"), 0, "${TAG}")
-	check(t, clitest.Run(t, x.swarm, "stack", "deploy", "shop"), 2, "", "stack deploy: want a stack file and the name of the stack")
-	check(t, clitest.Run(t, x.swarm, "stack", "ps", "shop", "blog"), 2, "", "ctl: stack ps: want one stack, got 2\n", `ctl: hint: "ctl stack ps [OPTION...] STACK"`)
-	check(t, x.run("deploy", "shop", "blog"), 2, "", "ctl: stack deploy: want one stack, got 2\n", `ctl: hint: "ctl stack deploy [OPTION...] STACK"`)
-	x.swarm = clitest.ThreeManagers()
-	check(t, x.run("deploy", "shop"), 1, "", "stack deploy needs feature level 2")
+	s := newStackTest(t)
+	s.write("shop.yml", "services: {web: {image: \"nginx:${TAG}\"}}\n")
+	check(t, s.run("config"), 0, "image: nginx:2\n")
+	check(t, s.run("config", "--skip-interpolation"), 0, "${TAG}")
+	check(t, clitest.Run(t, s.swarm, "stack", "deploy", "shop"), 2, "", "stack deploy: want a stack file and the name of the stack")
+	check(t, clitest.Run(t, s.swarm, "stack", "ps", "shop", "blog"), 2, "", "ctl: stack ps: want one stack, got 2\n", `ctl: hint: "ctl stack ps [OPTION...] STACK"`)
+	check(t, s.run("deploy", "shop", "blog"), 2, "", "ctl: stack deploy: want one stack, got 2\n", `ctl: hint: "ctl stack deploy [OPTION...] STACK"`)
+	s.swarm = clitest.ThreeManagers()
+	check(t, s.run("deploy", "shop"), 1, "", "stack deploy needs feature level 2")
 }

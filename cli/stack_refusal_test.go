@@ -48,37 +48,37 @@ func TestADeploymentCreatesNothingIfTheManagersWouldRefuseAPart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newStackTest(t)
-			x.write("shop.yml", tt.file)
+			s := newStackTest(t)
+			s.write("shop.yml", tt.file)
 			if tt.change != nil {
-				tt.change(x.swarm)
+				tt.change(s.swarm)
 			}
-			check(t, x.run("deploy", "shop", "-d"), 1, "", tt.want)
-			x.wantNoChange()
+			check(t, s.run("deploy", "shop", "-d"), 1, "", tt.want)
+			s.wantNoChange()
 		})
 	}
 }
 
 func TestNetworksWithSubnetsAreCreatedFirst(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
-	x.write("shop.yml", "services: {web: {image: nginx, networks: [a, b]}}\nnetworks: {a: {}, b: {ipam: {config: [{subnet: 10.0.2.0/24}]}}}\n")
-	check(t, x.run("deploy", "shop", "-d"), 0, "Creating network shop_b\nCreating network shop_a\n")
+	s := newStackTest(t)
+	s.write("shop.yml", "services: {web: {image: nginx, networks: [a, b]}}\nnetworks: {a: {}, b: {ipam: {config: [{subnet: 10.0.2.0/24}]}}}\n")
+	check(t, s.run("deploy", "shop", "-d"), 0, "Creating network shop_b\nCreating network shop_a\n")
 }
 
 func TestADeploymentChangesTheOptionsOfAVolumeOnlyBeforeItsFirstUse(t *testing.T) {
 	t.Parallel()
-	x := newStackTest(t)
+	s := newStackTest(t)
 	const file = "services: {web: {image: nginx, volumes: [\"data:/d\"]}}\nvolumes: {data: {driver_opts: {type: none, o: bind, device: /srv/%s}}}\n"
-	x.write("shop.yml", fmt.Sprintf(file, "one"))
-	check(t, x.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
-	v := x.swarm.AddVolume(0, "shop_data", 0, "shop_web").GetVolume()
+	s.write("shop.yml", fmt.Sprintf(file, "one"))
+	check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
+	v := s.swarm.AddVolume(0, "shop_data", 0, "shop_web").GetVolume()
 	v.Options = map[string]string{"type": "none", "o": "bind", "device": "/srv/one"}
-	x.write("shop.yml", fmt.Sprintf(file, "two"))
-	check(t, x.run("deploy", "shop", "-d"), 1, "", "with device=/srv/one, and the service would have device=/srv/two; keep the options")
-	x.wantNoChange()
+	s.write("shop.yml", fmt.Sprintf(file, "two"))
+	check(t, s.run("deploy", "shop", "-d"), 1, "", "with device=/srv/one, and the service would have device=/srv/two; keep the options")
+	s.wantNoChange()
 	v.Unused = true
-	check(t, x.run("deploy", "shop", "-d"), 0, "Updating service shop_web\n")
+	check(t, s.run("deploy", "shop", "-d"), 0, "Updating service shop_web\n")
 }
 
 func TestADeploymentChangesNothingIfSeveralNodesHaveTheDataOfANewPin(t *testing.T) {
@@ -101,17 +101,17 @@ func TestADeploymentChangesNothingIfSeveralNodesHaveTheDataOfANewPin(t *testing.
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := newStackTest(t)
+			s := newStackTest(t)
 			if tt.before != "" {
-				x.write("shop.yml", tt.before)
-				check(t, x.run("deploy", "shop", "-d"), 0, "Creating service shop_db\n")
+				s.write("shop.yml", tt.before)
+				check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_db\n")
 			}
-			x.swarm.AddVolume(0, "shop_data", 0)
-			x.swarm.AddVolume(1, "shop_data", 0).Pinned = tt.chosen
-			x.write("shop.yml", tt.services+pinned)
-			if r := x.run("deploy", "shop", "-d"); tt.refused {
+			s.swarm.AddVolume(0, "shop_data", 0)
+			s.swarm.AddVolume(1, "shop_data", 0).Pinned = tt.chosen
+			s.write("shop.yml", tt.services+pinned)
+			if r := s.run("deploy", "shop", "-d"); tt.refused {
 				check(t, r, 1, "", refusal, "ctl volume create --opt pin=true --node NODE shop_data")
-				x.wantNoChange()
+				s.wantNoChange()
 			} else {
 				check(t, r, 0, "service shop_db\n")
 			}

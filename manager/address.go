@@ -48,11 +48,11 @@ func (m *Manager) updateAddress(ctx context.Context) error {
 	}
 	ctx, stop := context.WithTimeout(ctx, leaderCallTimeout)
 	defer stop()
-	o := raftAdapter{m}
-	if o.IsLeader() {
+	a := raftAdapter{m}
+	if a.IsLeader() {
 		return m.components.membership.SetAddress(ctx, m.cfg.Node, m.RaftID(), m.cfg.Address)
 	}
-	conn, err := o.Conn(ctx)
+	conn, err := a.Conn(ctx)
 	if err != nil {
 		return err
 	}

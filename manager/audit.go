@@ -24,25 +24,25 @@ func (m *Manager) newAuditRecorder() *auditor.Recorder {
 }
 
 // sendAuditEvents writes this manager's audit records to the trail, through the leader.
-func (m *Manager) sendAuditEvents(ctx context.Context, sights []*logv1.AuditEvent) error {
-	o := raftAdapter{m}
-	if o.IsLeader() {
-		return m.recordAuditEvents(ctx, m.cfg.Node, sights)
+func (m *Manager) sendAuditEvents(ctx context.Context, events []*logv1.AuditEvent) error {
+	a := raftAdapter{m}
+	if a.IsLeader() {
+		return m.recordAuditEvents(ctx, m.cfg.Node, events)
 	}
-	conn, err := o.Conn(ctx)
+	conn, err := a.Conn(ctx)
 	if err != nil {
 		return err
 	}
-	_, err = raftv1.NewMembersClient(conn).Witness(ctx, &raftv1.WitnessRequest{Sights: sights})
+	_, err = raftv1.NewMembersClient(conn).Witness(ctx, &raftv1.WitnessRequest{Sights: events})
 	return err
 }
 
 // recordAuditEvents writes the audit records of the manager by to the trail.
-func (m *Manager) recordAuditEvents(ctx context.Context, by id.ID, sights []*logv1.AuditEvent) error {
-	if err := auditor.Sanitize(by, sights); err != nil {
+func (m *Manager) recordAuditEvents(ctx context.Context, by id.ID, events []*logv1.AuditEvent) error {
+	if err := auditor.Sanitize(by, events); err != nil {
 		return err
 	}
-	return m.appendAudit(ctx, &logv1.Transaction{Sights: sights})
+	return m.appendAudit(ctx, &logv1.Transaction{Sights: events})
 }
 
 func (m *Manager) appendAudit(ctx context.Context, t *logv1.Transaction) error {
@@ -64,12 +64,12 @@ func (m *Manager) addCheckpoint(ctx context.Context) error {
 	if c == nil || !snap.Trail().NeedsCheckpoint(snap.Now()) {
 		return nil
 	}
-	v := &audit.Seal{Cluster: idString(c.GetId()), History: idString(c.GetHistory()), Seq: snap.Trail().Last(), Hash: snap.Trail().Head(), At: snap.Now()}
-	if err := m.signCheckpoint(c.GetRoot(), audit.ForTrail, v); err != nil {
+	s := &audit.Seal{Cluster: idString(c.GetId()), History: idString(c.GetHistory()), Seq: snap.Trail().Last(), Hash: snap.Trail().Head(), At: snap.Now()}
+	if err := m.signCheckpoint(c.GetRoot(), audit.ForTrail, s); err != nil {
 		return err
 	}
 	err := m.appendAudit(ctx, &logv1.Transaction{Seal: &logv1.AuditSignature{
-		Cluster: c.GetId(), History: c.GetHistory(), Seq: v.Seq, Hash: v.Hash[:], At: v.At.UnixNano(), Root: v.Root[:], Signature: v.Signature, Manager: v.Manager,
+		Cluster: c.GetId(), History: c.GetHistory(), Seq: s.Seq, Hash: s.Hash[:], At: s.At.UnixNano(), Root: s.Root[:], Signature: s.Signature, Manager: s.Manager,
 	}})
 	if err != nil {
 		return fmt.Errorf("checkpoint of the audit trail: %w", err)

@@ -50,16 +50,16 @@ type components struct {
 
 // newComponents creates the components and connects them.
 func (m *Manager) newComponents() (r components, err error) {
-	o := raftAdapter{m}
+	a := raftAdapter{m}
 	r.dispatch = dispatch.New(dispatch.Config{
-		Store: m.store, Commit: m.commitUnits, Raft: o, Managers: identity.ManagerList,
+		Store: m.store, Commit: m.commitUnits, Raft: a, Managers: identity.ManagerList,
 		Hello: m.hello, Self: m.cfg.Node, Log: m.cfg.Log,
 	})
 	r.streams = streams.New(streams.Config{
-		Self: m.cfg.Node, Node: func(x id.ID) *modelv1.Node { return m.store.Snapshot().Node(x) }, Sessions: r.dispatch, Raft: o,
+		Self: m.cfg.Node, Node: func(x id.ID) *modelv1.Node { return m.store.Snapshot().Node(x) }, Sessions: r.dispatch, Raft: a,
 	})
 	r.membership = membership.New(membership.Config{
-		Store: m.store, Commit: m.commit, Group: o, Keyring: func() *logv1.Keyring { return m.cfg.Ring.Proto() },
+		Store: m.store, Commit: m.commit, Group: a, Keyring: func() *logv1.Keyring { return m.cfg.Ring.Proto() },
 		RecordRecipient: m.keys.RecordRecipient, RecordKeys: m.keys.RecordStored, Initiator: auditor.InitiatorOf, Record: m.recordAuditEvents,
 		Ping: m.ping, CommitTimes: m.commitTimes, Log: m.cfg.Log,
 	})
@@ -70,14 +70,14 @@ func (m *Manager) newComponents() (r components, err error) {
 	}
 	r.compromise = compromise.New(compromise.Config{DB: m.db, Log: m.cfg.Log, Revoke: control.RevokeToken, Rotate: rootAdapter{r.authority}.prepareRotation})
 	r.replicas = replicacheck.New(replicacheck.Config{
-		Store: m.store, Consensus: replicas{o}, Version: version.Version, Ring: m.cfg.Ring, Place: m.replicaPlace,
+		Store: m.store, Consensus: replicas{a}, Version: version.Version, Ring: m.cfg.Ring, Place: m.replicaPlace,
 		Commit: func(ctx context.Context, op *logv1.Operation) error {
 			return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{op}}})
 		},
 		Record: r.membership.RecordState, Log: m.cfg.Log,
 	})
 	r.control, err = control.New(control.Config{
-		Self: m.cfg.Node, DB: m.db, Group: group{o, r.membership}, Events: m.events, Users: r.authority, Roots: rootAdapter{r.authority}, Managers: identity.ManagerList,
+		Self: m.cfg.Node, DB: m.db, Group: group{a, r.membership}, Events: m.events, Users: r.authority, Roots: rootAdapter{r.authority}, Managers: identity.ManagerList,
 		SignCheckpoint: m.signCheckpoint, ResolveImage: m.cfg.ResolveImage, ImagePlatforms: m.cfg.ImagePlatforms, CallNode: r.streams.Call,
 		OpenNode: openNode(r.streams), RecordUse: m.auditRecorder.RecordUse, CheckRecipients: checkRecipients,
 	})
@@ -87,11 +87,11 @@ func (m *Manager) newComponents() (r components, err error) {
 // openNode returns a function that opens a stream to a node.
 func openNode(s *streams.Server) func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (nodes.Stream, error) {
 	return func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (nodes.Stream, error) {
-		x, err := s.Open(ctx, node, kind, request)
+		str, err := s.Open(ctx, node, kind, request)
 		if err != nil {
 			return nil, err // not a nil pointer in an interface
 		}
-		return x, nil
+		return str, nil
 	}
 }
 
@@ -225,11 +225,11 @@ func (m *Manager) services() map[*grpc.ServiceDesc]any {
 // mount registers the services on the node's server, and makes the server authorise and
 // forward calls as a manager. It returns the authorizer of the callers.
 func (m *Manager) mount() *identity.Authorizer {
-	o := raftAdapter{m}
+	a := raftAdapter{m}
 	authorizer := &identity.Authorizer{
-		Store: m.store, Barrier: o.Barrier, InContact: o.InContact, StaleOK: o.StaleOK, IsJoinPeer: m.isJoinPeer, Managers: m.cfg.Managers,
+		Store: m.store, Barrier: a.Barrier, InContact: a.InContact, StaleOK: a.StaleOK, IsJoinPeer: m.isJoinPeer, Managers: m.cfg.Managers,
 	}
-	m.cfg.Server.SetManager(authorizer, o)
+	m.cfg.Server.SetManager(authorizer, a)
 	m.cfg.Server.SetAuditor(m.auditRecorder)
 	for desc, impl := range m.services() {
 		m.cfg.Server.Mount(desc, impl)

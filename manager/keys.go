@@ -40,13 +40,13 @@ func (m keyringMachine) Restore(r io.Reader) error {
 
 // newKeyRotator returns the rotator of the data keys.
 func (m *Manager) newKeyRotator() *datakey.Rotator {
-	o := raftAdapter{m}
+	a := raftAdapter{m}
 	return datakey.New(datakey.Config{
 		Self: m.cfg.Node, DB: m.db, Ring: m.cfg.Ring, KeyStore: m.cfg.Vault, Renew: m.raft.RewriteLog, Log: m.cfg.Log,
 		Fetch: m.fetchKeyring, Report: m.reportKeys,
 		Reachable: func(raftID uint64) bool {
 			s := m.raft.Status()
-			return raftID == s.RaftID || s.Progress[raftID].Active && o.responds(raftID)
+			return raftID == s.RaftID || s.Progress[raftID].Active && a.responds(raftID)
 		},
 	})
 }
@@ -93,11 +93,11 @@ func (m *Manager) otherMembers() []Peer {
 func (m *Manager) reportKeys(ctx context.Context, kept *raftv1.KeptRequest) error {
 	ctx, stop := context.WithTimeout(ctx, leaderCallTimeout)
 	defer stop()
-	o := raftAdapter{m}
-	if o.IsLeader() {
+	a := raftAdapter{m}
+	if a.IsLeader() {
 		return m.keys.RecordStored(ctx, m.cfg.Node, kept)
 	}
-	conn, err := o.Conn(ctx)
+	conn, err := a.Conn(ctx)
 	if err != nil {
 		return err
 	}

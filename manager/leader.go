@@ -23,52 +23,52 @@ type leaderContext struct {
 // setLeader records the current leader, 0 for none. If the leader changes, it cancels the calls
 // to the previous one. When this manager stops, it does not cancel them, so they can
 // finish.
-func (r *leaderContext) setLeader(ctx context.Context, leader uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ctx != nil && r.leader == leader {
+func (c *leaderContext) setLeader(ctx context.Context, leader uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx != nil && c.leader == leader {
 		return
 	}
-	if r.cancel != nil {
-		r.cancel()
+	if c.cancel != nil {
+		c.cancel()
 	}
-	if r.leader != 0 {
-		r.previous, r.lostAt, r.leaderless = r.leader, time.Now(), 0
-	} else if !r.lostAt.IsZero() {
-		r.leaderless = time.Since(r.lostAt)
+	if c.leader != 0 {
+		c.previous, c.lostAt, c.leaderless = c.leader, time.Now(), 0
+	} else if !c.lostAt.IsZero() {
+		c.leaderless = time.Since(c.lostAt)
 	}
-	r.leader = leader
-	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	c.leader = leader
+	c.ctx, c.cancel = context.WithCancel(context.WithoutCancel(ctx))
 }
 
 // previousLeader returns the raft id of the last leader before self, 0 if unknown.
-func (r *leaderContext) previousLeader(self uint64) uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.leader != self && r.leader != 0 {
-		return r.leader
+func (c *leaderContext) previousLeader(self uint64) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leader != self && c.leader != 0 {
+		return c.leader
 	}
-	return r.previous
+	return c.previous
 }
 
 // timeWithoutLeader returns for how long this manager had no leader before the present one. It is 0 after a start.
-func (r *leaderContext) timeWithoutLeader() time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.leader == 0 && !r.lostAt.IsZero() { // setLeader has not been called for the present one yet
-		return time.Since(r.lostAt)
+func (c *leaderContext) timeWithoutLeader() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leader == 0 && !c.lostAt.IsZero() { // setLeader has not been called for the present one yet
+		return time.Since(c.lostAt)
 	}
-	return r.leaderless
+	return c.leaderless
 }
 
 // withLeader returns a copy of ctx that also ends when the leader changes.
-func (r *leaderContext) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
+func (c *leaderContext) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, stop := context.WithCancel(ctx)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.ctx == nil {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ctx == nil {
 		return ctx, stop
 	}
-	leave := context.AfterFunc(r.ctx, stop)
+	leave := context.AfterFunc(c.ctx, stop)
 	return ctx, func() { leave(); stop() }
 }

@@ -21,7 +21,7 @@ const reachabilityInterval = time.Second
 // leader runs it.
 func (m *Manager) publishLeaderEvents(ctx context.Context) error {
 	pending := []*logv1.Event{m.leaderChanged()}
-	h := &reachability{unreachable: make(map[uint64]bool), suspected: make(map[uint64]bool), wasUnreachable: m.wasUnreachable}
+	r := &reachability{unreachable: make(map[uint64]bool), suspected: make(map[uint64]bool), wasUnreachable: m.wasUnreachable}
 	t := time.NewTicker(reachabilityInterval)
 	defer t.Stop()
 	for {
@@ -33,9 +33,9 @@ func (m *Manager) publishLeaderEvents(ctx context.Context) error {
 			return nil
 		case <-t.C:
 		}
-		for _, raftID := range h.changed(m.raft.Status()) {
+		for _, raftID := range r.changed(m.raft.Status()) {
 			note := &logv1.Event{Type: events.TypeNode, Action: events.Reachable, Node: m.nodeBytes(raftID), Reason: "its manager responds again"}
-			if h.unreachable[raftID] {
+			if r.unreachable[raftID] {
 				note.Action, note.Reason = events.Unreachable, "its manager does not respond to the leader"
 			}
 			pending = append(pending, note)
@@ -47,8 +47,8 @@ func (m *Manager) publishLeaderEvents(ctx context.Context) error {
 // maxPendingEvents limits the events that wait to be written. Beyond it, the oldest are dropped.
 const maxPendingEvents = 100
 
-func (m *Manager) publishEvent(ctx context.Context, n *logv1.Event) error {
-	return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Note{Note: n}}}}})
+func (m *Manager) publishEvent(ctx context.Context, e *logv1.Event) error {
+	return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Note{Note: e}}}}})
 }
 
 // minLeaderless is the shortest time without a leader that the event of the next one names. An election takes less.
@@ -57,12 +57,12 @@ const minLeaderless = 5 * time.Second
 // leaderChanged returns the event about the new leader.
 func (m *Manager) leaderChanged() *logv1.Event {
 	s := m.raft.Status()
-	n := &logv1.Event{
+	e := &logv1.Event{
 		Type: events.TypeNode, Action: events.Leader, Node: m.cfg.Node.Bytes(),
 		Attributes: map[string]string{"term": strconv.FormatUint(s.Term, 10)},
 	}
 	if without := m.leaderContext.timeWithoutLeader(); without >= minLeaderless {
-		n.Attributes["leaderless"] = without.Round(time.Second).String()
+		e.Attributes["leaderless"] = without.Round(time.Second).String()
 	}
 	former := m.leaderContext.previousLeader(s.RaftID)
 	transferred := s.TransferredBy != 0 && !m.isWitness(s.TransferredBy) // a witness leads only until a manager can
@@ -72,16 +72,16 @@ func (m *Manager) leaderChanged() *logv1.Event {
 	name := m.memberHostname(former)
 	switch {
 	case former == 0 || former == s.RaftID || name == "":
-		return n
+		return e
 	case !transferred:
-		n.Reason = name + " stopped responding"
+		e.Reason = name + " stopped responding"
 	case s.TransferReason == "":
-		n.Reason = name + " transferred leadership"
+		e.Reason = name + " transferred leadership"
 	default:
-		n.Reason = name + " transferred leadership: " + s.TransferReason
+		e.Reason = name + " transferred leadership: " + s.TransferReason
 	}
-	n.Attributes["leader.old"], n.Attributes["leader.new"] = name, m.memberHostname(s.RaftID)
-	return n
+	e.Attributes["leader.old"], e.Attributes["leader.new"] = name, m.memberHostname(s.RaftID)
+	return e
 }
 
 // memberHostname returns the host name of a member, "" if it is unknown.
@@ -112,31 +112,31 @@ type reachability struct {
 }
 
 // changed returns the members whose reachability has changed in two consecutive checks.
-func (h *reachability) changed(s consensus.Status) (turned []uint64) {
+func (r *reachability) changed(s consensus.Status) (turned []uint64) {
 	members := make(map[uint64]bool)
 	for _, raftID := range append(s.Voters[:len(s.Voters):len(s.Voters)], s.Learners...) {
 		if raftID == s.RaftID {
 			continue
 		}
 		members[raftID] = true
-		if _, known := h.unreachable[raftID]; !known {
-			h.unreachable[raftID] = h.wasUnreachable(raftID)
+		if _, known := r.unreachable[raftID]; !known {
+			r.unreachable[raftID] = r.wasUnreachable(raftID)
 		}
 		switch gone := !s.Progress[raftID].Active; {
-		case gone == h.unreachable[raftID]:
-			delete(h.suspected, raftID)
-		case !h.suspected[raftID]:
-			h.suspected[raftID] = true
+		case gone == r.unreachable[raftID]:
+			delete(r.suspected, raftID)
+		case !r.suspected[raftID]:
+			r.suspected[raftID] = true
 		default:
-			delete(h.suspected, raftID)
-			h.unreachable[raftID] = gone
+			delete(r.suspected, raftID)
+			r.unreachable[raftID] = gone
 			turned = append(turned, raftID)
 		}
 	}
-	for raftID := range h.unreachable {
+	for raftID := range r.unreachable {
 		if !members[raftID] {
-			delete(h.unreachable, raftID)
-			delete(h.suspected, raftID)
+			delete(r.unreachable, raftID)
+			delete(r.suspected, raftID)
 		}
 	}
 	return turned

@@ -9,13 +9,13 @@ import (
 
 func TestReachabilityChangesAfterTwoEqualChecks(t *testing.T) {
 	t.Parallel()
-	h := &reachability{unreachable: map[uint64]bool{}, suspected: map[uint64]bool{}, wasUnreachable: func(m uint64) bool { return m == 4 }}
+	r := &reachability{unreachable: map[uint64]bool{}, suspected: map[uint64]bool{}, wasUnreachable: func(m uint64) bool { return m == 4 }}
 	check := func(active ...uint64) []uint64 {
 		s := consensus.Status{RaftID: 1, Voters: []uint64{1, 2, 3}, Learners: []uint64{4}, Progress: map[uint64]consensus.Progress{}}
 		for _, m := range active {
 			s.Progress[m] = consensus.Progress{Active: true}
 		}
-		return h.changed(s)
+		return r.changed(s)
 	}
 	for i, tt := range []struct {
 		active, want []uint64
@@ -37,19 +37,19 @@ func TestReachabilityChangesAfterTwoEqualChecks(t *testing.T) {
 
 func TestPreviousLeader(t *testing.T) {
 	t.Parallel()
-	var r leaderContext
+	var c leaderContext
 	for _, leader := range []uint64{2, 0, 3, 0} {
-		r.setLeader(t.Context(), leader)
+		c.setLeader(t.Context(), leader)
 	}
-	if got := r.previousLeader(1); got != 3 {
+	if got := c.previousLeader(1); got != 3 {
 		t.Errorf("previous leader of 1 is %d, want 3", got)
 	}
-	r.setLeader(t.Context(), 2)
-	if got := r.previousLeader(1); got != 2 { // 1 leads already, but of has not recorded it yet
+	c.setLeader(t.Context(), 2)
+	if got := c.previousLeader(1); got != 2 { // 1 leads already, but of has not recorded it yet
 		t.Errorf("previous leader of 1 is %d, want 2", got)
 	}
-	r.setLeader(t.Context(), 1)
-	if got := r.previousLeader(1); got != 2 {
+	c.setLeader(t.Context(), 1)
+	if got := c.previousLeader(1); got != 2 {
 		t.Errorf("previous leader of 1 is %d, want 2", got)
 	}
 }

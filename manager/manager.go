@@ -234,17 +234,17 @@ type contactLoss struct {
 }
 
 // duration returns how long there has been no contact, 0 while there is.
-func (s *contactLoss) duration(inContact bool) time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (l *contactLoss) duration(inContact bool) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	if inContact {
-		s.start = time.Time{}
+		l.start = time.Time{}
 		return 0
 	}
-	if s.start.IsZero() {
-		s.start = time.Now()
+	if l.start.IsZero() {
+		l.start = time.Now()
 	}
-	return max(time.Nanosecond, time.Since(s.start))
+	return max(time.Nanosecond, time.Since(l.start))
 }
 
 var (

@@ -48,13 +48,13 @@ func newPeerConns(holder *ca.Holder, options []grpc.DialOption) *peerConns {
 
 // connTo returns the connection to a manager. It opens one if the address or this node's
 // certificate has changed.
-func (l *peerConns) connTo(node id.ID, address string) (*grpc.ClientConn, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+func (c *peerConns) connTo(node id.ID, address string) (*grpc.ClientConn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
 		return nil, rpc.Errorf(errdefs.ErrUnavailable, "this manager is stopping")
 	}
-	old, shown := l.conns[node], l.holder.Get()
+	old, shown := c.conns[node], c.holder.Get()
 	if old != nil && old.address == address && old.credential == shown {
 		if old.conn.GetState() == connectivity.TransientFailure {
 			// The manager was unreachable and may be the leader now. Without the reset,
@@ -63,41 +63,41 @@ func (l *peerConns) connTo(node id.ID, address string) (*grpc.ClientConn, error)
 		}
 		return old.conn, nil
 	}
-	conn, err := rpc.Dial(address, rpc.ClientTLS(l.holder, rpc.Peer{Node: node, Grace: rpc.ExpiredGrace}), l.options...)
+	conn, err := rpc.Dial(address, rpc.ClientTLS(c.holder, rpc.Peer{Node: node, Grace: rpc.ExpiredGrace}), c.options...)
 	if err != nil {
 		return nil, err
 	}
-	l.conns[node] = &peerConn{address: address, credential: shown, conn: conn}
+	c.conns[node] = &peerConn{address: address, credential: shown, conn: conn}
 	switch {
 	case old == nil:
 	case old.address != address:
 		_ = old.conn.Close() // the member has moved; calls to the old address fail
 	default:
-		l.replaced[old.conn] = time.AfterFunc(replacedConnLifetime, func() { l.closeReplaced(old.conn) })
+		c.replaced[old.conn] = time.AfterFunc(replacedConnLifetime, func() { c.closeReplaced(old.conn) })
 	}
 	return conn, nil
 }
 
 // closeReplaced closes a replaced connection.
-func (l *peerConns) closeReplaced(conn *grpc.ClientConn) {
-	l.mu.Lock()
-	delete(l.replaced, conn)
-	l.mu.Unlock()
+func (c *peerConns) closeReplaced(conn *grpc.ClientConn) {
+	c.mu.Lock()
+	delete(c.replaced, conn)
+	c.mu.Unlock()
 	_ = conn.Close() // its calls had replacedConnLifetime to finish
 }
 
-func (l *peerConns) close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	for node, k := range l.conns {
+func (c *peerConns) close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	for node, k := range c.conns {
 		_ = k.conn.Close() // the manager stops, so no call needs the connection
-		delete(l.conns, node)
+		delete(c.conns, node)
 	}
-	for conn, timer := range l.replaced {
+	for conn, timer := range c.replaced {
 		timer.Stop()
 		_ = conn.Close()
-		delete(l.replaced, conn)
+		delete(c.replaced, conn)
 	}
 }
 

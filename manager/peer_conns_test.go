@@ -18,13 +18,13 @@ import (
 
 func TestClosedPeerConnsOpenNoConnection(t *testing.T) {
 	t.Parallel()
-	l := newPeerConns(&ca.Holder{}, nil)
-	if _, err := l.connTo(id.New(), "192.0.2.1:1"); err != nil {
+	c := newPeerConns(&ca.Holder{}, nil)
+	if _, err := c.connTo(id.New(), "192.0.2.1:1"); err != nil {
 		t.Fatal(err)
 	}
-	l.close()
-	if _, err := l.connTo(id.New(), "192.0.2.1:1"); !errdefs.IsUnavailable(err) || len(l.conns) != 0 {
-		t.Errorf("connection after close: %v with %d connections, want Unavailable and none", err, len(l.conns))
+	c.close()
+	if _, err := c.connTo(id.New(), "192.0.2.1:1"); !errdefs.IsUnavailable(err) || len(c.conns) != 0 {
+		t.Errorf("connection after close: %v with %d connections, want Unavailable and none", err, len(c.conns))
 	}
 }
 
@@ -36,18 +36,18 @@ func TestRenewedCertificateReplacesConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		holder := &ca.Holder{}
 		holder.Set(&ca.Credential{})
-		l := newPeerConns(holder, nil)
-		defer l.close()
+		c := newPeerConns(holder, nil)
+		defer c.close()
 		node := id.New()
-		first, err := l.connTo(node, "192.0.2.1:1")
+		first, err := c.connTo(node, "192.0.2.1:1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, err := l.connTo(node, "192.0.2.1:1"); err != nil || again != first {
+		if again, err := c.connTo(node, "192.0.2.1:1"); err != nil || again != first {
 			t.Errorf("second request: %v, new connection: %v; want the same connection", err, again != first)
 		}
 		holder.Set(&ca.Credential{})
-		next, err := l.connTo(node, "192.0.2.1:1")
+		next, err := c.connTo(node, "192.0.2.1:1")
 		if err != nil || next == first {
 			t.Fatalf("after the renewal: %v, new connection: %v; want a new connection", err, next != first)
 		}
@@ -56,8 +56,8 @@ func TestRenewedCertificateReplacesConnection(t *testing.T) {
 			t.Error("the replaced connection was closed before its calls could finish")
 		}
 		time.Sleep(replacedConnLifetime)
-		if s := first.GetState(); s != connectivity.Shutdown || len(l.replaced) != 0 {
-			t.Errorf("the replaced connection is %v and %d are kept, want it closed and none", s, len(l.replaced))
+		if s := first.GetState(); s != connectivity.Shutdown || len(c.replaced) != 0 {
+			t.Errorf("the replaced connection is %v and %d are kept, want it closed and none", s, len(c.replaced))
 		}
 	})
 }
@@ -68,13 +68,13 @@ func TestCallResetsBackoffOfFailedConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dials := 0
-		l := newPeerConns(&ca.Holder{}, rpc.WithDialer(func(context.Context, string) (net.Conn, error) {
+		c := newPeerConns(&ca.Holder{}, rpc.WithDialer(func(context.Context, string) (net.Conn, error) {
 			dials++
 			return nil, errors.New("connection refused")
 		}))
-		defer l.close()
+		defer c.close()
 		node := id.New()
-		conn, err := l.connTo(node, "192.0.2.1:1")
+		conn, err := c.connTo(node, "192.0.2.1:1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestCallResetsBackoffOfFailedConnection(t *testing.T) {
 		time.Sleep(20 * time.Second) // virtual time
 		synctest.Wait()
 		before := dials
-		if _, err := l.connTo(node, "192.0.2.1:1"); err != nil {
+		if _, err := c.connTo(node, "192.0.2.1:1"); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()

@@ -30,22 +30,22 @@ type raftAdapter struct{ *Manager }
 
 // IsLeader reports whether this manager is the leader and has applied an entry of its own
 // term. Only then its state contains every acknowledged change.
-func (o raftAdapter) IsLeader() bool {
-	lead, _ := o.raft.Leadership()
+func (a raftAdapter) IsLeader() bool {
+	lead, _ := a.raft.Leadership()
 	return lead.Self
 }
 
 // Leader returns the current leader for dispatch. changed is closed when the leader
 // changes.
-func (o raftAdapter) Leader() (self bool, leader id.ID, changed <-chan struct{}) {
-	lead, changed := o.raft.Leadership()
+func (a raftAdapter) Leader() (self bool, leader id.ID, changed <-chan struct{}) {
+	lead, changed := a.raft.Leadership()
 	switch {
 	case lead.Self:
-		return true, o.cfg.Node, changed
+		return true, a.cfg.Node, changed
 	case lead.Leader == 0:
 		return false, id.ID{}, changed
 	}
-	node, err := o.nodeOf(lead.Leader)
+	node, err := a.nodeOf(lead.Leader)
 	if err != nil {
 		return false, id.ID{}, changed
 	}
@@ -53,21 +53,21 @@ func (o raftAdapter) Leader() (self bool, leader id.ID, changed <-chan struct{})
 }
 
 // Conn returns the persistent connection to the leader, for forwarded calls.
-func (o raftAdapter) Conn(ctx context.Context) (*grpc.ClientConn, error) {
+func (a raftAdapter) Conn(ctx context.Context) (*grpc.ClientConn, error) {
 	for {
-		lead, _ := o.raft.Leadership()
+		lead, _ := a.raft.Leadership()
 		switch {
 		case lead.Self:
 			// This manager became the leader a moment ago: the caller must check again.
 			return nil, rpc.Errorf(errdefs.ErrUnavailable, "this manager has just become the leader")
 		case lead.Leader != 0:
-			node, err := o.nodeOf(lead.Leader)
+			node, err := a.nodeOf(lead.Leader)
 			if err != nil {
 				return nil, rpc.Errorf(errdefs.ErrUnavailable, "this manager does not have the leader's record yet: %v", err)
 			}
-			return o.peerConns.connTo(node, o.addressOf(lead.Leader))
+			return a.peerConns.connTo(node, a.addressOf(lead.Leader))
 		}
-		if err := o.waitForLeader(ctx); err != nil {
+		if err := a.waitForLeader(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -75,19 +75,19 @@ func (o raftAdapter) Conn(ctx context.Context) (*grpc.ClientConn, error) {
 
 // WithLeader returns ctx for a call to the current leader. It ends when the leader
 // changes.
-func (o raftAdapter) WithLeader(ctx context.Context) (context.Context, context.CancelFunc) {
-	return o.leaderContext.withLeader(ctx)
+func (a raftAdapter) WithLeader(ctx context.Context) (context.Context, context.CancelFunc) {
+	return a.leaderContext.withLeader(ctx)
 }
 
 // Dial is Conn for dispatch.
-func (o raftAdapter) Dial(ctx context.Context) (*grpc.ClientConn, error) { return o.Conn(ctx) }
+func (a raftAdapter) Dial(ctx context.Context) (*grpc.ClientConn, error) { return a.Conn(ctx) }
 
-func (o raftAdapter) addressOf(raftID uint64) string {
-	snap := o.store.Snapshot()
+func (a raftAdapter) addressOf(raftID uint64) string {
+	snap := a.store.Snapshot()
 	if rec := snap.Member(raftID); rec != nil {
 		return rec.GetAddress()
 	}
-	p, _ := o.unrecordedPeer(snap, raftID)
+	p, _ := a.unrecordedPeer(snap, raftID)
 	return p.Address
 }
 
@@ -105,24 +105,24 @@ func errLogFailed(failed error) error {
 
 // noLeader returns the error of a call without a leader. It names the managers that do
 // not respond.
-func (o raftAdapter) noLeader() error {
+func (a raftAdapter) noLeader() error {
 	select {
-	case <-o.consensusDone:
+	case <-a.consensusDone:
 		return errStopping()
 	default:
 	}
-	s := o.raft.Status()
+	s := a.raft.Status()
 	if s.Failed != nil {
 		return errLogFailed(s.Failed)
 	}
 	var unreachable []string
 	reachable := 0
 	for _, v := range s.Voters {
-		if v == s.RaftID || o.responds(v) {
+		if v == s.RaftID || a.responds(v) {
 			reachable++
 			continue
 		}
-		name, since := o.unreachablePeer(v)
+		name, since := a.unreachablePeer(v)
 		if d := time.Since(since).Round(time.Second); d > 0 {
 			name += fmt.Sprintf(" for %v", d)
 		}
@@ -135,27 +135,27 @@ func (o raftAdapter) noLeader() error {
 // must be open, but the stream to a dead host stays open until the keepalive fails. So the member
 // must also respond to the leader, or have sent a recent message. While the log has failed, this
 // manager reads no messages, so only the stream counts.
-func (o raftAdapter) responds(raftID uint64) bool {
-	s := o.raft.Status()
+func (a raftAdapter) responds(raftID uint64) bool {
+	s := a.raft.Status()
 	switch {
-	case !o.transport.Connected(raftID):
+	case !a.transport.Connected(raftID):
 		return false
 	case s.Failed != nil || s.Reachable[raftID]:
 		return true
 	}
-	return s.Leader != 0 && s.InContact && !slices.Contains(silentMembers(s), raftID) && !o.transport.SilentAt(s.Leader, raftID)
+	return s.Leader != 0 && s.InContact && !slices.Contains(silentMembers(s), raftID) && !a.transport.SilentAt(s.Leader, raftID)
 }
 
 // memberName returns the name of a member for messages.
-func (o raftAdapter) memberName(raftID uint64) string {
-	snap := o.store.Snapshot()
+func (a raftAdapter) memberName(raftID uint64) string {
+	snap := a.store.Snapshot()
 	rec := snap.Member(raftID)
 	node, err := id.FromBytes(rec.GetNode())
 	if err != nil || rec == nil {
 		return fmt.Sprintf("%016x", raftID)
 	}
 	witness := ""
-	if o.isWitness(raftID) {
+	if a.isWitness(raftID) {
 		witness = ", the witness"
 	}
 	return fmt.Sprintf("%s (%s%s)", hostname(snap.Node(node), node), rec.GetAddress(), witness)
@@ -163,27 +163,27 @@ func (o raftAdapter) memberName(raftID uint64) string {
 
 // Barrier returns when this replica has applied everything that was committed before the
 // call, and a manager leads. A witness that leads also confirms reads, but the answer would then show no leader.
-func (o raftAdapter) Barrier(ctx context.Context) error {
-	_, err := o.raft.ReadIndex(ctx)
+func (a raftAdapter) Barrier(ctx context.Context) error {
+	_, err := a.raft.ReadIndex(ctx)
 	switch {
 	case err == nil:
-		return o.waitForLeader(ctx)
+		return a.waitForLeader(ctx)
 	case errors.Is(err, consensus.ErrNoQuorum), errors.Is(err, consensus.ErrLogFailed), errors.Is(err, context.DeadlineExceeded):
-		return o.noLeader()
+		return a.noLeader()
 	}
 	return err
 }
 
-func (o raftAdapter) waitForLeader(ctx context.Context) error {
+func (a raftAdapter) waitForLeader(ctx context.Context) error {
 	for {
-		lead, changed := o.raft.Leadership()
+		lead, changed := a.raft.Leadership()
 		if lead.Leader != 0 {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return o.noLeader()
-		case <-o.consensusDone:
+			return a.noLeader()
+		case <-a.consensusDone:
 			return errStopping()
 		case <-changed:
 		}
@@ -191,17 +191,17 @@ func (o raftAdapter) waitForLeader(ctx context.Context) error {
 }
 
 // Term returns the term of the leader, 0 without one.
-func (o raftAdapter) Term() uint64 {
-	lead, _ := o.raft.Leadership()
+func (a raftAdapter) Term() uint64 {
+	lead, _ := a.raft.Leadership()
 	return lead.Term
 }
 
 // InContact reports whether this manager is in contact with the quorum.
-func (o raftAdapter) InContact() bool { return o.raft.Status().InContact }
+func (a raftAdapter) InContact() bool { return a.raft.Status().InContact }
 
 // StaleOK returns nil while this manager may answer stale reads.
-func (o raftAdapter) StaleOK(context.Context) error {
-	if f := o.Freshness(); f.Silence > maxStaleness {
+func (a raftAdapter) StaleOK(context.Context) error {
+	if f := a.Freshness(); f.Silence > maxStaleness {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this manager has been out of contact with the quorum for %v, and answers stale reads for only %v",
 			f.Silence.Round(time.Second), maxStaleness), "bring managers back, or start a new cluster from this one: ctl swarm init --force-new-cluster")
 	}
@@ -209,22 +209,22 @@ func (o raftAdapter) StaleOK(context.Context) error {
 }
 
 // Freshness returns how current this replica is.
-func (o raftAdapter) Freshness() rpc.Freshness {
-	s := o.raft.Status()
-	return rpc.Freshness{Applied: s.Applied, InContact: s.InContact, Silence: o.contactLoss.duration(s.InContact)}
+func (a raftAdapter) Freshness() rpc.Freshness {
+	s := a.raft.Status()
+	return rpc.Freshness{Applied: s.Applied, InContact: s.InContact, Silence: a.contactLoss.duration(s.InContact)}
 }
 
 // Self returns the raft id of this member.
-func (o raftAdapter) Self() uint64 { return o.raft.Status().RaftID }
+func (a raftAdapter) Self() uint64 { return a.raft.Status().RaftID }
 
 // Members returns the raft group as the leader sees it.
-func (o raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
-	s := o.raft.Status()
+func (a raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
+	s := a.raft.Status()
 	var voters []membership.Voter
 	for _, v := range s.Voters {
 		p := s.Progress[v]
 		voters = append(voters, membership.Voter{
-			RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, OnTrial: p.OnTrial, Witness: o.isWitness(v),
+			RaftID: v, Active: v == s.RaftID || p.Active, Unjudged: v != s.RaftID && p.Unjudged, OnTrial: p.OnTrial, Witness: a.isWitness(v),
 		})
 	}
 	var learners []membership.Learner
@@ -237,27 +237,27 @@ func (o raftAdapter) Members() ([]membership.Voter, []membership.Learner) {
 
 // AddLearner adds a learner. Like Promote, Retire and Remove, it changes the group and the
 // records in one entry.
-func (o raftAdapter) AddLearner(ctx context.Context, raftID uint64, address string, tx []byte) error {
-	return o.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: raftID, Address: address}, tx)
+func (a raftAdapter) AddLearner(ctx context.Context, raftID uint64, address string, tx []byte) error {
+	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: raftID, Address: address}, tx)
 }
 
 // Promote makes a learner a voter.
-func (o raftAdapter) Promote(ctx context.Context, raftID uint64, tx []byte) error {
-	return o.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: raftID}, tx)
+func (a raftAdapter) Promote(ctx context.Context, raftID uint64, tx []byte) error {
+	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: raftID}, tx)
 }
 
 // Retire makes a voter a learner.
-func (o raftAdapter) Retire(ctx context.Context, raftID uint64, tx []byte) error {
-	return o.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Retire, RaftID: raftID}, tx)
+func (a raftAdapter) Retire(ctx context.Context, raftID uint64, tx []byte) error {
+	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Retire, RaftID: raftID}, tx)
 }
 
 // Remove removes a member.
-func (o raftAdapter) Remove(ctx context.Context, raftID uint64, tx []byte) error {
-	return o.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Remove, RaftID: raftID}, tx)
+func (a raftAdapter) Remove(ctx context.Context, raftID uint64, tx []byte) error {
+	return a.raft.ChangeMembership(ctx, consensus.Change{Kind: consensus.Remove, RaftID: raftID}, tx)
 }
 
 // TransferLeadership transfers leadership with a reason, and returns when another member
 // leads.
-func (o raftAdapter) TransferLeadership(ctx context.Context, why string) error {
-	return o.raft.TransferLeadership(ctx, why)
+func (a raftAdapter) TransferLeadership(ctx context.Context, why string) error {
+	return a.raft.TransferLeadership(ctx, why)
 }

@@ -65,9 +65,9 @@ func (m *Manager) Stats() Stats {
 	out.BackupFailures = snap.Cluster().GetBackups().GetFailures()
 	trail := snap.Trail()
 	out.Audit = AuditStats{Last: trail.Last(), Records: trail.Len(), Bytes: trail.Bytes(), Recorder: m.auditRecorder.Stats()}
-	s, o := out.Raft.Status, raftAdapter{m}
+	s, a := out.Raft.Status, raftAdapter{m}
 	for _, v := range slices.Concat(s.Voters, s.Learners) {
-		if v != s.RaftID && o.responds(v) {
+		if v != s.RaftID && a.responds(v) {
 			out.Reachable++
 		}
 	}

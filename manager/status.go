@@ -51,11 +51,11 @@ func (m *Manager) await(ctx context.Context, ok func() bool) error {
 
 // Describe fills in the fields of "ctl info" that need no quorum.
 func (m *Manager) Describe(out *localv1.InfoResponse) {
-	o, s := raftAdapter{m}, m.raft.Status()
+	a, s := raftAdapter{m}, m.raft.Status()
 	out.Leader, out.Applied, out.OutOfContact = s.Leadership().Self, s.Applied, !s.InContact
 	for _, v := range s.Voters {
-		if v != s.RaftID && !o.responds(v) {
-			name, since := o.unreachablePeer(v)
+		if v != s.RaftID && !a.responds(v) {
+			name, since := a.unreachablePeer(v)
 			out.UnreachableManagers = append(out.UnreachableManagers, name)
 			out.UnreachableSince = append(out.UnreachableSince, since.UnixNano())
 		}

@@ -26,32 +26,32 @@ func silentMembers(s consensus.Status) (silent []uint64) {
 
 // updateUnreachable updates the unreachable members for all voters, so that it is current even without calls.
 func (m *Manager) updateUnreachable(s consensus.Status) {
-	o := raftAdapter{m}
+	a := raftAdapter{m}
 	for _, v := range s.Voters {
-		m.unreachable.update(v, v == s.RaftID || o.responds(v))
+		m.unreachable.update(v, v == s.RaftID || a.responds(v))
 	}
 }
 
 // update updates a member and returns when it stopped responding, the zero time if it
 // responds.
-func (g *unreachable) update(raftID uint64, answers bool) time.Time {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (u *unreachable) update(raftID uint64, answers bool) time.Time {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	if answers {
-		delete(g.since, raftID)
+		delete(u.since, raftID)
 		return time.Time{}
 	}
-	if g.since == nil {
-		g.since = make(map[uint64]time.Time)
+	if u.since == nil {
+		u.since = make(map[uint64]time.Time)
 	}
-	if _, known := g.since[raftID]; !known {
-		g.since[raftID] = time.Now()
+	if _, known := u.since[raftID]; !known {
+		u.since[raftID] = time.Now()
 	}
-	return g.since[raftID]
+	return u.since[raftID]
 }
 
 // unreachablePeer returns the name of a member that does not respond, and when it stopped
 // responding.
-func (o raftAdapter) unreachablePeer(raftID uint64) (name string, since time.Time) {
-	return o.memberName(raftID), o.unreachable.update(raftID, false)
+func (a raftAdapter) unreachablePeer(raftID uint64) (name string, since time.Time) {
+	return a.memberName(raftID), a.unreachable.update(raftID, false)
 }

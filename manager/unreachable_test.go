@@ -9,18 +9,18 @@ import (
 func TestUnreachableSince(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var g unreachable
-		if got := g.update(2, true); !got.IsZero() {
+		var u unreachable
+		if got := u.update(2, true); !got.IsZero() {
 			t.Errorf("a responding member is unreachable since %v, want zero", got)
 		}
 		begin := time.Now()
-		g.update(2, false)
+		u.update(2, false)
 		time.Sleep(time.Minute)
-		if got := g.update(2, false); !got.Equal(begin) {
+		if got := u.update(2, false); !got.Equal(begin) {
 			t.Errorf("unreachable since %v, want %v", got, begin)
 		}
-		g.update(2, true)
-		if got := g.update(2, false); !got.Equal(begin.Add(time.Minute)) {
+		u.update(2, true)
+		if got := u.update(2, false); !got.Equal(begin.Add(time.Minute)) {
 			t.Errorf("unreachable again since %v, want one minute later", got)
 		}
 	})

@@ -360,10 +360,10 @@ func (c *controller) startError(err error) error {
 // runcError shortens an error of runc: it omits the prefixes of the layers in between.
 type runcError struct{ error }
 
-func (b runcError) Unwrap() error { return b.error }
+func (e runcError) Unwrap() error { return e.error }
 
-func (b runcError) Error() string {
-	text := b.error.Error()
+func (e runcError) Error() string {
+	text := e.error.Error()
 	for _, before := range []string{"OCI runtime create failed: ", "runc create failed: ", "unable to start container process: ", "error during container init: "} {
 		if _, after, ok := strings.Cut(text, before); ok && after != "" {
 			text = after

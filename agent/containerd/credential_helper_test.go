@@ -119,24 +119,24 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 }
 
 func TestAPullAsksTheCredentialHelper(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server, helper := privateRegistry(t), newBeeHelper(t)
 	host := strings.TrimPrefix(server.URL, "http://")
 	containerdtest.Push(t, server, "app:1", containerdtest.Busybox(t, nil), remote.WithAuth(&authn.Basic{Username: "bee", Password: "honey"}))
 	r, err := containerd.New(containerd.Config{
-		Address: s.Supervisor.Address(), Cluster: s.cluster, Node: s.node, StateDir: filepath.Join(s.Dir, "agent"), HostsDir: s.HostsDir,
-		CgroupParent: s.CgroupParent, Log: slog.New(slog.DiscardHandler), CredentialHelpers: map[string]string{host: helper.path()},
+		Address: th.Supervisor.Address(), Cluster: th.cluster, Node: th.node, StateDir: filepath.Join(th.Dir, "agent"), HostsDir: th.HostsDir,
+		CgroupParent: th.CgroupParent, Log: slog.New(slog.DiscardHandler), CredentialHelpers: map[string]string{host: helper.path()},
 	})
-	s.must(err)
+	th.must(err)
 	t.Cleanup(func() { r.Close() })
-	c := r.Task(s.spec(imageTemplate(host + "/app:1")))
+	c := r.Task(th.spec(imageTemplate(host + "/app:1")))
 	helper.answer("echo expired; exit 1")
-	if err := c.Prepare(s.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), `"expired"`) {
+	if err := c.Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), `"expired"`) {
 		t.Errorf("Prepare: %v, want a rejection with the message of the helper", err)
 	}
 	helper.answer(beeAnswer)
-	s.must(c.Prepare(s.ctx))
-	s.must(r.Task(s.spec(imageTemplate(host + "/app:1"))).Prepare(s.ctx)) // the image is local
+	th.must(c.Prepare(th.ctx))
+	th.must(r.Task(th.spec(imageTemplate(host + "/app:1"))).Prepare(th.ctx)) // the image is local
 	if calls := helper.calls(); strings.Count(calls, "\n") != 2 {
 		t.Errorf("calls %q, want one for each pull", calls)
 	}

@@ -20,28 +20,28 @@ type halfBody struct {
 	mayFinish <-chan struct{}
 }
 
-func (w *halfBody) Write(p []byte) (int, error) {
-	first, err := w.ResponseWriter.Write(p[:min(w.left, len(p))])
-	if w.left -= first; err != nil || first == len(p) {
+func (b *halfBody) Write(p []byte) (int, error) {
+	first, err := b.ResponseWriter.Write(p[:min(b.left, len(p))])
+	if b.left -= first; err != nil || first == len(p) {
 		return first, err
 	}
-	if err := http.NewResponseController(w.ResponseWriter).Flush(); err != nil {
+	if err := http.NewResponseController(b.ResponseWriter).Flush(); err != nil {
 		return first, err
 	}
-	<-w.mayFinish
-	rest, err := w.ResponseWriter.Write(p[first:])
+	<-b.mayFinish
+	rest, err := b.ResponseWriter.Write(p[first:])
 	return first + rest, err
 }
 
 func TestTheProgressOfAPullIsKnown(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	const size = 8 << 20 // containerd writes parts of 1 MiB
 	layer, err := random.Layer(size, types.DockerLayer)
-	s.must(err)
+	th.must(err)
 	image, err := mutate.AppendLayers(containerdtest.Busybox(t, nil), layer)
-	s.must(err)
+	th.must(err)
 	digest, err := layer.Digest()
-	s.must(err)
+	th.must(err)
 	mayFinish, finish := context.WithCancel(t.Context()) // a failed test must end the response, too
 	server := containerdtest.NewRegistry(t, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -51,26 +51,26 @@ func TestTheProgressOfAPullIsKnown(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 	})
-	containerdtest.Alias(t, s.HostsDir, "slow.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "slow.test", server.URL)
 	containerdtest.Push(t, server, "app:1", image)
 	layers, err := image.Layers()
-	s.must(err)
+	th.must(err)
 	small, err := layers[0].Size()
-	s.must(err)
+	th.must(err)
 	large, err := layer.Size()
-	s.must(err)
+	th.must(err)
 
 	pulls := func() []exec.Pull {
-		found, err := s.runtime.Pulls(s.ctx)
-		s.must(err)
+		found, err := th.runtime.Pulls(th.ctx)
+		th.must(err)
 		return found
 	}
 	if found := pulls(); len(found) != 0 {
 		t.Errorf("pulls %v, want none", found)
 	}
 	prepared := make(chan error, 1)
-	go func() { prepared <- s.runtime.Task(s.spec(imageTemplate("slow.test/app:1"))).Prepare(s.ctx) }()
-	s.eventually("half of the large layer has arrived", func() bool {
+	go func() { prepared <- th.runtime.Task(th.spec(imageTemplate("slow.test/app:1"))).Prepare(th.ctx) }()
+	th.eventually("half of the large layer has arrived", func() bool {
 		found := pulls()
 		return len(found) == 1 && found[0].Received >= uint64(small+size/2-(1<<20))
 	})
@@ -79,7 +79,7 @@ func TestTheProgressOfAPullIsKnown(t *testing.T) {
 		t.Errorf("got %+v, want about half of %d bytes of slow.test/app:1", got, small+large)
 	}
 	finish()
-	s.must(<-prepared)
+	th.must(<-prepared)
 	if found := pulls(); len(found) != 0 {
 		t.Errorf("pulls after the end: %v, want none", found)
 	}

@@ -38,34 +38,34 @@ func newTestHost(t testing.TB) *testHost {
 	h := containerdtest.Start(t)
 	server := containerdtest.NewRegistry(t, nil)
 	containerdtest.Alias(t, h.HostsDir, "registry.test", server.URL)
-	s := &testHost{Host: h, t: t, cluster: id.New(), node: id.New(), network: newLoopbackNetwork(t, h.Dir)}
-	s.digest = containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, nil))
+	th := &testHost{Host: h, t: t, cluster: id.New(), node: id.New(), network: newLoopbackNetwork(t, h.Dir)}
+	th.digest = containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, nil))
 	ctx, stop := context.WithTimeout(context.Background(), 2*time.Minute)
 	t.Cleanup(stop)
-	s.ctx = ctx
-	s.runtime = s.newRuntime(s.cluster, s.node)
-	return s
+	th.ctx = ctx
+	th.runtime = th.newRuntime(th.cluster, th.node)
+	return th
 }
 
 // newRuntime returns the runtime of a newly started agent.
-func (s *testHost) newRuntime(cluster, node id.ID) *containerd.Runtime {
-	s.t.Helper()
-	return s.newRuntimeWith(cluster, node, s.network)
+func (th *testHost) newRuntime(cluster, node id.ID) *containerd.Runtime {
+	th.t.Helper()
+	return th.newRuntimeWith(cluster, node, th.network)
 }
 
-func (s *testHost) newRuntimeWith(cluster, node id.ID, network exec.Network) *containerd.Runtime {
-	s.t.Helper()
+func (th *testHost) newRuntimeWith(cluster, node id.ID, network exec.Network) *containerd.Runtime {
+	th.t.Helper()
 	r, err := containerd.New(containerd.Config{
-		Address: s.Supervisor.Address(), Cluster: cluster, Node: node, ImageCleanupAbove: 85,
-		StateDir: filepath.Join(s.Dir, "agent"), HostsDir: s.HostsDir, CgroupParent: s.CgroupParent,
-		Network: network, Volumes: volume.New(filepath.Join(s.Dir, "volumes")), Guards: s.guards,
-		Devices: []string{filepath.Join(s.Dir, "devices", "*")},
-		Log:     slog.New(slog.NewTextHandler(s.t.Output(), nil)),
+		Address: th.Supervisor.Address(), Cluster: cluster, Node: node, ImageCleanupAbove: 85,
+		StateDir: filepath.Join(th.Dir, "agent"), HostsDir: th.HostsDir, CgroupParent: th.CgroupParent,
+		Network: network, Volumes: volume.New(filepath.Join(th.Dir, "volumes")), Guards: th.guards,
+		Devices: []string{filepath.Join(th.Dir, "devices", "*")},
+		Log:     slog.New(slog.NewTextHandler(th.t.Output(), nil)),
 	})
 	if err != nil {
-		s.t.Fatal(err)
+		th.t.Fatal(err)
 	}
-	s.t.Cleanup(func() { r.Close() })
+	th.t.Cleanup(func() { r.Close() })
 	return r
 }
 
@@ -76,63 +76,63 @@ func shell(script string) *modelv1.TaskTemplate {
 	}}
 }
 
-func (s *testHost) spec(tmpl *modelv1.TaskTemplate) exec.Spec {
-	return exec.Spec{Cluster: s.cluster, Node: s.node, Task: id.New(), Service: id.New(), Slot: 1,
+func (th *testHost) spec(tmpl *modelv1.TaskTemplate) exec.Spec {
+	return exec.Spec{Cluster: th.cluster, Node: th.node, Task: id.New(), Service: id.New(), Slot: 1,
 		Revision: 1, CreatedIndex: 7, ServiceName: "web", NodeHostname: "bench", Template: tmpl}
 }
 
 // start prepares and starts a task.
-func (s *testHost) start(tmpl *modelv1.TaskTemplate) (exec.Spec, exec.Controller) {
-	s.t.Helper()
-	spec := s.spec(tmpl)
-	c := s.runtime.Task(spec)
-	s.must(c.Prepare(s.ctx))
-	s.must(c.Start(s.ctx))
+func (th *testHost) start(tmpl *modelv1.TaskTemplate) (exec.Spec, exec.Controller) {
+	th.t.Helper()
+	spec := th.spec(tmpl)
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	th.must(c.Start(th.ctx))
 	return spec, c
 }
 
 // run runs a task to its end and returns its exit and output.
-func (s *testHost) run(tmpl *modelv1.TaskTemplate) (exec.Exit, string) {
-	s.t.Helper()
-	spec, c := s.start(tmpl)
-	end, err := c.Wait(s.ctx)
-	s.must(err)
-	return end, s.printed(spec)
+func (th *testHost) run(tmpl *modelv1.TaskTemplate) (exec.Exit, string) {
+	th.t.Helper()
+	spec, c := th.start(tmpl)
+	end, err := c.Wait(th.ctx)
+	th.must(err)
+	return end, th.printed(spec)
 }
 
-func (s *testHost) printed(spec exec.Spec) string {
-	s.t.Helper()
-	data, err := os.ReadFile(filepath.Join(s.Dir, "agent", "tasks", spec.Task.String(), "log"))
-	s.must(err)
+func (th *testHost) printed(spec exec.Spec) string {
+	th.t.Helper()
+	data, err := os.ReadFile(filepath.Join(th.Dir, "agent", "tasks", spec.Task.String(), "log"))
+	th.must(err)
 	return string(data)
 }
 
-func (s *testHost) must(err error) {
-	s.t.Helper()
+func (th *testHost) must(err error) {
+	th.t.Helper()
 	if err != nil {
-		s.t.Fatal(err)
+		th.t.Fatal(err)
 	}
 }
 
 // eventually polls until condition returns true.
-func (s *testHost) eventually(what string, condition func() bool) {
-	s.t.Helper()
+func (th *testHost) eventually(what string, condition func() bool) {
+	th.t.Helper()
 	for !condition() {
 		select {
-		case <-s.ctx.Done():
-			s.t.Fatalf("timed out waiting until %s", what)
+		case <-th.ctx.Done():
+			th.t.Fatalf("timed out waiting until %s", what)
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
 }
 
 func TestConformance(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	missing := shell("true")
 	missing.Container.Image = "registry.test/missing:1"
 	exectest.Conform(t, exectest.ConformanceConfig{
 		Host: func(t *testing.T) (func(cluster, node id.ID) exec.Runtime, *exectest.Network) {
-			return func(cluster, node id.ID) exec.Runtime { return s.newRuntime(cluster, node) }, s.network.Network
+			return func(cluster, node id.ID) exec.Runtime { return th.newRuntime(cluster, node) }, th.network.Network
 		},
 		Forever: shell("trap 'exit 0' TERM; while :; do sleep 0.05; done"),
 		Exits: func(code int32) *modelv1.TaskTemplate {
@@ -143,8 +143,8 @@ func TestConformance(t *testing.T) {
 }
 
 func TestTaskOutputIsLogged(t *testing.T) {
-	s := newTestHost(t)
-	end, printed := s.run(shell("echo out; echo err >&2; exit 7"))
+	th := newTestHost(t)
+	end, printed := th.run(shell("echo out; echo err >&2; exit 7"))
 	if end.Code != 7 || time.Since(end.At) > time.Minute || !strings.Contains(printed, "out") || !strings.Contains(printed, "err") {
 		t.Errorf("ended %+v, printed %q; want code 7, a recent exit time and both lines", end, printed)
 	}

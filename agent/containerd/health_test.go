@@ -15,9 +15,9 @@ import (
 )
 
 func TestContainerHasHealthCheckOfServiceAndImage(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "checked.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "checked.test", server.URL)
 	containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, func(c *v1.Config) {
 		c.Healthcheck = &v1.HealthConfig{Test: []string{"CMD-SHELL", "test -e /healthy"}, Interval: 7 * time.Second, Retries: 5}
 		c.Shell = []string{"/bin/busybox", "sh", "-c"}
@@ -38,10 +38,10 @@ func TestContainerHasHealthCheckOfServiceAndImage(t *testing.T) {
 	} {
 		tmpl := shell(forever)
 		tmpl.Defaults, tmpl.Container.Image, tmpl.Container.Health = tt.defaults, "checked.test/box:1", tt.service
-		c := s.runtime.Task(s.spec(tmpl))
-		s.must(c.Prepare(s.ctx))
-		h, err := c.Health(s.ctx)
-		s.must(err)
+		c := th.runtime.Task(th.spec(tmpl))
+		th.must(c.Prepare(th.ctx))
+		h, err := c.Health(th.ctx)
+		th.must(err)
 		if got := h.Check; !slices.Equal(got.GetTest(), tt.test) || got.GetInterval() != int64(tt.interval) || got != nil && got.GetRetries() != 5 {
 			t.Errorf("%s: %v, want command %q, interval %v and 5 retries", tt.name, got, tt.test, tt.interval)
 		}
@@ -49,18 +49,18 @@ func TestContainerHasHealthCheckOfServiceAndImage(t *testing.T) {
 }
 
 func TestImageWithInvalidHealthCheckIsRejected(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "checked.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "checked.test", server.URL)
 	containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, func(c *v1.Config) {
 		c.Healthcheck = &v1.HealthConfig{Test: []string{"CMD", "true"}, Retries: -1}
 	}))
 	tmpl := shell(forever)
 	tmpl.Defaults, tmpl.Container.Image = 1, "checked.test/box:1"
-	err := s.runtime.Task(s.spec(tmpl)).Prepare(s.ctx)
+	err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx)
 	if !errors.Is(err, exec.ErrRejected) || !strings.HasPrefix(err.Error(), "the health check of the image is invalid") {
 		t.Errorf("prepare: %v, want a rejection because of the health check", err)
 	}
 	tmpl.Container.Health = &modelv1.HealthCheck{Test: []string{"NONE"}}
-	s.must(s.runtime.Task(s.spec(tmpl)).Prepare(s.ctx))
+	th.must(th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx))
 }

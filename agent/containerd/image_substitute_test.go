@@ -19,7 +19,7 @@ import (
 )
 
 func TestAnImageOfTheHostRunsWhileItsRegistryIsAway(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	var status atomic.Int32 // of all answers; 0: the registry works
 	server := containerdtest.NewRegistry(t, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,19 +30,19 @@ func TestAnImageOfTheHostRunsWhileItsRegistryIsAway(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 	})
-	containerdtest.Alias(t, s.HostsDir, "away.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "away.test", server.URL)
 	push := func(name string, code int) string {
 		return containerdtest.Push(t, server, name, containerdtest.Busybox(t, func(c *v1.Config) { c.Cmd = []string{"sh", "-c", fmt.Sprint("exit ", code)} }))
 	}
 	runs := func(image string, code int32) {
 		t.Helper()
-		if end, _ := s.run(imageTemplate("away.test/" + image)); end.Code != code {
+		if end, _ := th.run(imageTemplate("away.test/" + image)); end.Code != code {
 			t.Errorf("%s: the image with exit code %d ran, want %d", image, end.Code, code)
 		}
 	}
 	rejected := func(image, want string) {
 		t.Helper()
-		if err := s.runtime.Task(s.spec(imageTemplate("away.test/" + image))).Prepare(s.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+		if err := th.runtime.Task(th.spec(imageTemplate("away.test/" + image))).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want a rejection with %q", image, err, want)
 		}
 	}
@@ -74,20 +74,20 @@ func TestAnImageOfTheHostRunsWhileItsRegistryIsAway(t *testing.T) {
 }
 
 func TestAPrivateImageStaysPrivateWhileItsRegistryIsAway(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := privateRegistry(t)
 	host := strings.TrimPrefix(server.URL, "http://")
 	digest := containerdtest.Push(t, server, "app:1", containerdtest.Busybox(t, nil), remote.WithAuth(&authn.Basic{Username: "bee", Password: "honey"}))
 	prepare := func(image string, service id.ID) error {
-		spec := s.spec(imageTemplate(host + image))
+		spec := th.spec(imageTemplate(host + image))
 		spec.Service, spec.RegistryAuth = service, &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}
-		return s.runtime.Task(spec).Prepare(s.ctx)
+		return th.runtime.Task(spec).Prepare(th.ctx)
 	}
 	owner := id.New()
-	s.must(prepare("/app:1@"+digest, owner))
+	th.must(prepare("/app:1@"+digest, owner))
 	server.Close()
 	for _, image := range []string{"/app:1", "/app@" + digest} {
-		s.must(prepare(image, owner))
+		th.must(prepare(image, owner))
 		if err := prepare(image, id.New()); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "cannot be reached") {
 			t.Errorf("%s for another service: %v, want a rejection because the registry cannot be reached", image, err)
 		}

@@ -31,76 +31,76 @@ import (
 
 // containerd returns a client of the stand's containerd, and a context with the namespace
 // of its containers.
-func (s *testHost) containerd() (*client.Client, context.Context) {
-	s.t.Helper()
-	c, err := client.New(s.Supervisor.Address())
-	s.must(err)
-	s.t.Cleanup(func() { c.Close() })
-	return c, namespaces.WithNamespace(s.ctx, "skep")
+func (th *testHost) containerd() (*client.Client, context.Context) {
+	th.t.Helper()
+	c, err := client.New(th.Supervisor.Address())
+	th.must(err)
+	th.t.Cleanup(func() { c.Close() })
+	return c, namespaces.WithNamespace(th.ctx, "skep")
 }
 
 func TestDiskUsageIsOfTheImageDisk(t *testing.T) {
-	s := newTestHost(t)
-	free, total, err := s.runtime.DiskUsage(s.ctx)
-	s.must(err)
+	th := newTestHost(t)
+	free, total, err := th.runtime.DiskUsage(th.ctx)
+	th.must(err)
 	var fs unix.Statfs_t
-	s.must(unix.Statfs(s.Dir, &fs))
+	th.must(unix.Statfs(th.Dir, &fs))
 	if want := fs.Blocks * uint64(fs.Bsize); total != want || free == 0 || free > total {
 		t.Errorf("DiskUsage = %d free of %d bytes, want a total of %d", free, total, want)
 	}
 }
 
 func TestCancelledPullDeletesLease(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	s.must(err)
+	th.must(err)
 	t.Cleanup(func() { silent.Close() })
-	containerdtest.Alias(t, s.HostsDir, "silent.test", "http://"+silent.Addr().String())
-	c, own := s.containerd()
+	containerdtest.Alias(t, th.HostsDir, "silent.test", "http://"+silent.Addr().String())
+	c, own := th.containerd()
 	leases := func() int {
 		found, err := c.LeasesService().List(own)
-		s.must(err)
+		th.must(err)
 		return len(found)
 	}
-	ctx, stop := context.WithCancel(s.ctx)
+	ctx, stop := context.WithCancel(th.ctx)
 	done := make(chan error)
-	go func() { done <- s.runtime.Task(s.spec(imageTemplate("silent.test/app:1"))).Prepare(ctx) }()
-	s.eventually("the pull has a lease", func() bool { return leases() > 0 })
+	go func() { done <- th.runtime.Task(th.spec(imageTemplate("silent.test/app:1"))).Prepare(ctx) }()
+	th.eventually("the pull has a lease", func() bool { return leases() > 0 })
 	stop()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("Prepare: %v, want context.Canceled", err)
 	}
-	s.must(s.runtime.Close()) // waits for all pulls to end
+	th.must(th.runtime.Close()) // waits for all pulls to end
 	if n := leases(); n != 0 {
 		t.Errorf("%d leases left, want none", n)
 	}
 }
 
 func TestImageOfOtherArchitectureIsRejected(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "far.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "far.test", server.URL)
 	img := containerdtest.Busybox(t, nil)
 	about, err := img.ConfigFile()
-	s.must(err)
+	th.must(err)
 	about = about.DeepCopy()
 	about.Architecture = "s390x"
 	img, err = mutate.ConfigFile(img, about)
-	s.must(err)
+	th.must(err)
 	containerdtest.Push(t, server, "app:1", img)
-	err = s.runtime.Task(s.spec(imageTemplate("far.test/app:1"))).Prepare(s.ctx)
+	err = th.runtime.Task(th.spec(imageTemplate("far.test/app:1"))).Prepare(th.ctx)
 	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "image far.test/app:1 is for linux/s390x, this node runs linux/") {
 		t.Errorf("Prepare: %v, want a rejection because of the architecture", err)
 	}
 }
 
 func TestPulledImageHasTimeLabel(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	before := time.Now()
-	s.run(shell("true"))
-	c, own := s.containerd()
+	th.run(shell("true"))
+	c, own := th.containerd()
 	img, err := c.ImageService().Get(own, box)
-	s.must(err)
+	th.must(err)
 	at, err := time.Parse(time.RFC3339Nano, img.Labels["skep.pulled"])
 	if err != nil || at.Before(before) || at.After(time.Now()) {
 		t.Errorf("labels %v, want the time of the pull", img.Labels)

@@ -18,25 +18,25 @@ import (
 // TestATaskRunsTheImageOfItsArchitecture: a service names the digest of an index, and each node takes
 // the image of its own architecture from it.
 func TestATaskRunsTheImageOfItsArchitecture(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "mixed.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "mixed.test", server.URL)
 	other, err := random.Image(64, 1)
-	s.must(err)
+	th.must(err)
 	index := mutate.AppendManifests(empty.Index,
 		mutate.IndexAddendum{Add: other, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: "s390x"}}},
 		mutate.IndexAddendum{Add: containerdtest.Busybox(t, nil), Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: runtime.GOARCH}}})
 	tag, err := name.NewTag(strings.TrimPrefix(server.URL, "http://")+"/app:1", name.Insecure)
-	s.must(err)
-	s.must(remote.WriteIndex(tag, index))
-	resolved, err := s.runtime.ResolveImage(s.ctx, "mixed.test/app:1", nil)
-	s.must(err)
+	th.must(err)
+	th.must(remote.WriteIndex(tag, index))
+	resolved, err := th.runtime.ResolveImage(th.ctx, "mixed.test/app:1", nil)
+	th.must(err)
 	if digest, err := index.Digest(); err != nil || resolved != "mixed.test/app:1@"+digest.String() {
 		t.Fatalf("resolved to %q, %v; want the digest %v of the index", resolved, err, digest)
 	}
 	tmpl := shell("echo it runs")
 	tmpl.Container.Image = resolved
-	if exit, out := s.run(tmpl); exit.Code != 0 || out != "it runs\n" {
+	if exit, out := th.run(tmpl); exit.Code != 0 || out != "it runs\n" {
 		t.Errorf("exit code %d, output %q; want the program of this architecture", exit.Code, out)
 	}
 }

@@ -52,15 +52,15 @@ exec %[2]s/runc "$@"
 }
 
 // interrupt calls do with a time limit that ends when runc has executed the command without an answer.
-func (r stuckRunc) interrupt(s *testHost, command string, do func(context.Context) error) {
-	s.t.Helper()
-	s.must(os.WriteFile(filepath.Join(r.dir, "next"), []byte(command), 0o644))
+func (r stuckRunc) interrupt(th *testHost, command string, do func(context.Context) error) {
+	th.t.Helper()
+	th.must(os.WriteFile(filepath.Join(r.dir, "next"), []byte(command), 0o644))
 	for limit := time.Second; ; limit *= 2 {
-		ctx, stop := context.WithTimeout(s.ctx, limit)
+		ctx, stop := context.WithTimeout(th.ctx, limit)
 		err := do(ctx)
 		stop()
 		if err == nil || errors.Is(err, exec.ErrRejected) {
-			s.t.Fatalf("runc %s had no answer, and the call returned %v", command, err)
+			th.t.Fatalf("runc %s had no answer, and the call returned %v", command, err)
 		}
 		if os.Remove(filepath.Join(r.dir, "stuck")) == nil {
 			return
@@ -69,26 +69,26 @@ func (r stuckRunc) interrupt(s *testHost, command string, do func(context.Contex
 }
 
 // startAgain repeats a start as the runner of a task does.
-func (s *testHost) startAgain(c exec.Controller) {
-	s.t.Helper()
-	s.eventually("the container starts", func() bool {
-		err := c.Start(s.ctx)
+func (th *testHost) startAgain(c exec.Controller) {
+	th.t.Helper()
+	th.eventually("the container starts", func() bool {
+		err := c.Start(th.ctx)
 		if errors.Is(err, exec.ErrRejected) || errors.Is(err, exec.ErrGone) {
-			s.t.Fatal(err)
+			th.t.Fatal(err)
 		}
 		return err == nil
 	})
 }
 
 // stopShim stops the shim of a task, so that it neither answers nor ends.
-func (s *testHost) stopShim(spec exec.Spec) {
-	s.t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.containerPID(spec)))
-	s.must(err)
+func (th *testHost) stopShim(spec exec.Spec) {
+	th.t.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", th.containerPID(spec)))
+	th.must(err)
 	_, parent, _ := strings.Cut(string(status), "PPid:")
 	pid, err := strconv.Atoi(strings.Fields(parent)[0])
-	s.must(err)
-	s.must(syscall.Kill(pid, syscall.SIGSTOP))
+	th.must(err)
+	th.must(syscall.Kill(pid, syscall.SIGSTOP))
 }
 
 // runcState is the directory in which runc stores its state of a task's container.
@@ -98,23 +98,23 @@ func runcState(spec exec.Spec) string {
 
 func TestStartRemovesWhatACreationWithoutAnAnswerLeft(t *testing.T) {
 	runc := newStuckRunc(t)
-	s := newTestHost(t)
+	th := newTestHost(t)
 	for name, leave := range map[string]func(exec.Spec, exec.Controller){
-		"container of runc": func(_ exec.Spec, c exec.Controller) { runc.interrupt(s, "create", c.Start) },
+		"container of runc": func(_ exec.Spec, c exec.Controller) { runc.interrupt(th, "create", c.Start) },
 		"container of runc and its shim": func(spec exec.Spec, c exec.Controller) {
-			runc.interrupt(s, "create", func(ctx context.Context) error {
-				return s.stopShimDuring(ctx, runc, spec, c)
+			runc.interrupt(th, "create", func(ctx context.Context) error {
+				return th.stopShimDuring(ctx, runc, spec, c)
 			})
 		},
-		"empty state of runc": func(spec exec.Spec, _ exec.Controller) { s.must(os.MkdirAll(runcState(spec), 0o711)) },
+		"empty state of runc": func(spec exec.Spec, _ exec.Controller) { th.must(os.MkdirAll(runcState(spec), 0o711)) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			spec := s.spec(shell("exit 7"))
-			c := s.runtime.Task(spec)
-			s.must(c.Prepare(s.ctx))
+			spec := th.spec(shell("exit 7"))
+			c := th.runtime.Task(spec)
+			th.must(c.Prepare(th.ctx))
 			leave(spec, c)
-			s.startAgain(c)
-			if end, err := c.Wait(s.ctx); err != nil || end.Code != 7 {
+			th.startAgain(c)
+			if end, err := c.Wait(th.ctx); err != nil || end.Code != 7 {
 				t.Errorf("ended %+v, %v; want code 7", end, err)
 			}
 		})
@@ -122,13 +122,13 @@ func TestStartRemovesWhatACreationWithoutAnAnswerLeft(t *testing.T) {
 }
 
 // stopShimDuring starts a container and stops its shim as soon as runc has created the container.
-func (s *testHost) stopShimDuring(ctx context.Context, runc stuckRunc, spec exec.Spec, c exec.Controller) error {
-	s.t.Helper()
+func (th *testHost) stopShimDuring(ctx context.Context, runc stuckRunc, spec exec.Spec, c exec.Controller) error {
+	th.t.Helper()
 	done := make(chan error, 1)
 	go func() { done <- c.Start(ctx) }()
 	for wait.Sleep(ctx, time.Millisecond) {
 		if _, err := os.Stat(filepath.Join(runc.dir, "stuck")); err == nil {
-			s.stopShim(spec)
+			th.stopShim(spec)
 			break
 		}
 	}
@@ -137,57 +137,57 @@ func (s *testHost) stopShimDuring(ctx context.Context, runc stuckRunc, spec exec
 
 func TestRemoveLeavesNothingOfACreationWithoutAnAnswer(t *testing.T) {
 	runc := newStuckRunc(t)
-	s := newTestHost(t)
-	spec := s.spec(shell("exit 7"))
-	c := s.runtime.Task(spec)
-	s.must(c.Prepare(s.ctx))
-	runc.interrupt(s, "create", c.Start)
-	process := s.containerPID(spec)
-	s.must(c.Remove(s.ctx))
+	th := newTestHost(t)
+	spec := th.spec(shell("exit 7"))
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	runc.interrupt(th, "create", c.Start)
+	process := th.containerPID(spec)
+	th.must(c.Remove(th.ctx))
 	if _, err := os.Stat(runcState(spec)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state of runc: %v; want none", err)
 	}
-	s.eventually("the process has ended", func() bool { return syscall.Kill(process, 0) != nil })
+	th.eventually("the process has ended", func() bool { return syscall.Kill(process, 0) != nil })
 }
 
 func TestContainerRunsOnAfterItsStartHadNoAnswer(t *testing.T) {
 	runc := newStuckRunc(t)
-	s := newTestHost(t)
-	c := s.runtime.Task(s.spec(shell("trap 'exit 7' TERM; while :; do sleep 0.05; done")))
-	s.must(c.Prepare(s.ctx))
-	runc.interrupt(s, "start", c.Start)
-	s.startAgain(c)
-	s.must(c.Shutdown(s.ctx))
-	if end, err := c.Wait(s.ctx); err != nil || end.Code != 7 {
+	th := newTestHost(t)
+	c := th.runtime.Task(th.spec(shell("trap 'exit 7' TERM; while :; do sleep 0.05; done")))
+	th.must(c.Prepare(th.ctx))
+	runc.interrupt(th, "start", c.Start)
+	th.startAgain(c)
+	th.must(c.Shutdown(th.ctx))
+	if end, err := c.Wait(th.ctx); err != nil || end.Code != 7 {
 		t.Errorf("ended %+v, %v; want code 7", end, err)
 	}
 }
 
 func TestAProcessWhoseStartHadNoAnswerEnds(t *testing.T) {
 	runc := newStuckRunc(t)
-	s := newTestHost(t)
-	spec, c := s.start(shell("while :; do sleep 0.05; done"))
-	runs := func() bool { return strings.Contains(s.commandLines(spec), "sleep\x00777") }
+	th := newTestHost(t)
+	spec, c := th.start(shell("while :; do sleep 0.05; done"))
+	runs := func() bool { return strings.Contains(th.commandLines(spec), "sleep\x00777") }
 	limit := time.Second
-	runc.interrupt(s, "exec", func(context.Context) error {
-		s.runtime.SetStartTimeout(limit)
+	runc.interrupt(th, "exec", func(context.Context) error {
+		th.runtime.SetStartTimeout(limit)
 		limit *= 2
-		_, err := c.Exec(s.ctx, exec.ProcessSpec{ID: "probe", Args: []string{"sleep", "777"}})
+		_, err := c.Exec(th.ctx, exec.ProcessSpec{ID: "probe", Args: []string{"sleep", "777"}})
 		return err
 	})
-	s.eventually("the process has ended", func() bool { return !runs() })
-	s.runtime.SetStartTimeout(time.Minute)
-	p, err := c.Exec(s.ctx, exec.ProcessSpec{ID: "probe", Args: []string{"sh", "-c", "exit 3"}})
-	s.must(err)
+	th.eventually("the process has ended", func() bool { return !runs() })
+	th.runtime.SetStartTimeout(time.Minute)
+	p, err := c.Exec(th.ctx, exec.ProcessSpec{ID: "probe", Args: []string{"sh", "-c", "exit 3"}})
+	th.must(err)
 	if end, err := p.Wait(); err != nil || end.Code != 3 {
 		t.Errorf("the next process with the same id ended %+v, %v; want code 3", end, err)
 	}
 }
 
 // commandLines returns the command lines of all processes of a task.
-func (s *testHost) commandLines(spec exec.Spec) (all string) {
-	s.t.Helper()
-	for _, pid := range strings.Fields(s.group(spec, "cgroup.procs")) {
+func (th *testHost) commandLines(spec exec.Spec) (all string) {
+	th.t.Helper()
+	for _, pid := range strings.Fields(th.group(spec, "cgroup.procs")) {
 		line, _ := os.ReadFile("/proc/" + pid + "/cmdline") // empty if it has ended
 		all += string(line) + "\n"
 	}
@@ -199,32 +199,32 @@ func (s *testHost) commandLines(spec exec.Spec) (all string) {
 func TestNoShimStaysWhenTheDeletionOfItsProcessIsInterrupted(t *testing.T) {
 	for name, interrupt := range map[string]func(*testHost, context.CancelFunc){
 		"the caller has ended":       func(_ *testHost, stop context.CancelFunc) { stop() },
-		"the daemon has been killed": func(s *testHost, _ context.CancelFunc) { s.must(s.runtime.Close()) },
+		"the daemon has been killed": func(th *testHost, _ context.CancelFunc) { th.must(th.runtime.Close()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runc := newStuckRunc(t)
-			s := newTestHost(t)
-			s.must(os.WriteFile(filepath.Join(runc.dir, "resumable"), nil, 0o644))
-			s.must(os.WriteFile(filepath.Join(runc.dir, "next"), []byte("delete"), 0o644))
-			spec, c := s.start(shell("exit 7"))
-			ctx, stop := context.WithCancel(s.ctx)
+			th := newTestHost(t)
+			th.must(os.WriteFile(filepath.Join(runc.dir, "resumable"), nil, 0o644))
+			th.must(os.WriteFile(filepath.Join(runc.dir, "next"), []byte("delete"), 0o644))
+			spec, c := th.start(shell("exit 7"))
+			ctx, stop := context.WithCancel(th.ctx)
 			defer stop()
 			waited := make(chan error, 1)
 			go func() { _, err := c.Wait(ctx); waited <- err }()
-			s.eventually("runc has deleted the container", func() bool {
+			th.eventually("runc has deleted the container", func() bool {
 				_, err := os.Stat(filepath.Join(runc.dir, "stuck"))
 				return err == nil
 			})
-			interrupt(s, stop)
-			s.must(os.WriteFile(filepath.Join(runc.dir, "resumed"), nil, 0o644))
+			interrupt(th, stop)
+			th.must(os.WriteFile(filepath.Join(runc.dir, "resumed"), nil, 0o644))
 			stop()
 			<-waited // its error does not matter, because the exit is stored
-			next := s.newRuntime(s.cluster, s.node).Task(spec)
-			if end, err := next.Wait(s.ctx); err != nil || end.Code != 7 {
+			next := th.newRuntime(th.cluster, th.node).Task(spec)
+			if end, err := next.Wait(th.ctx); err != nil || end.Code != 7 {
 				t.Errorf("ended %+v, %v; want code 7", end, err)
 			}
-			s.must(next.Remove(s.ctx))
-			s.eventually("its shim has ended", func() bool { return len(shimsOf(spec)) == 0 })
+			th.must(next.Remove(th.ctx))
+			th.eventually("its shim has ended", func() bool { return len(shimsOf(spec)) == 0 })
 		})
 	}
 }

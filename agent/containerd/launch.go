@@ -17,12 +17,12 @@ type slots chan struct{}
 func newSlots() slots { return make(slots, max(minSlots, 2*runtime.GOMAXPROCS(0))) }
 
 // do runs f when a slot is free. It returns the error of ctx if that ends before.
-func (l slots) do(ctx context.Context, f func() error) error {
+func (s slots) do(ctx context.Context, f func() error) error {
 	select {
-	case l <- struct{}{}:
+	case s <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-l }()
+	defer func() { <-s }()
 	return f()
 }

@@ -126,16 +126,16 @@ func RecordExits(ctx context.Context, address string, missed []MissedExit) error
 	}
 	defer cl.Close() //nolint:errcheck // every answer has been read
 	var errs []error
-	for _, r := range missed {
-		if err := r.store(namespaces.WithNamespace(ctx, r.namespace), cl); err != nil {
-			errs = append(errs, fmt.Errorf("store the exit of container %s: %w", r.container, err))
+	for _, e := range missed {
+		if err := e.store(namespaces.WithNamespace(ctx, e.namespace), cl); err != nil {
+			errs = append(errs, fmt.Errorf("store the exit of container %s: %w", e.container, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (r MissedExit) store(ctx context.Context, cl *client.Client) error {
-	found, err := cl.LoadContainer(ctx, r.container)
+func (e MissedExit) store(ctx context.Context, cl *client.Client) error {
+	found, err := cl.LoadContainer(ctx, e.container)
 	if err != nil {
 		return ignoreNotFound(err)
 	}
@@ -143,6 +143,6 @@ func (r MissedExit) store(ctx context.Context, cl *client.Client) error {
 	if err != nil || labels[exec.LabelTask] == "" || exitOf(labels) != nil {
 		return ignoreNotFound(err) // not a container of this program, or its exit is already stored
 	}
-	_, err = found.SetLabels(ctx, exitLabels(r.exit))
+	_, err = found.SetLabels(ctx, exitLabels(e.exit))
 	return ignoreNotFound(err)
 }

@@ -109,94 +109,94 @@ func networked(tmpl *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 
 // inNamespace reports whether the task's container runs in the namespace that its network
 // created.
-func (s *testHost) inNamespace(spec exec.Spec) bool {
-	s.t.Helper()
-	own, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", s.containerPID(spec)))
-	s.must(err)
-	want, err := os.Stat(filepath.Join(s.network.dir, spec.Task.String()))
-	s.must(err)
+func (th *testHost) inNamespace(spec exec.Spec) bool {
+	th.t.Helper()
+	own, err := os.Stat(fmt.Sprintf("/proc/%d/ns/net", th.containerPID(spec)))
+	th.must(err)
+	want, err := os.Stat(filepath.Join(th.network.dir, spec.Task.String()))
+	th.must(err)
 	return os.SameFile(own, want)
 }
 
 // TestContainerWithNetworksHasItsOwnNetwork shares one containerd among its parts, because a
 // start takes seconds.
 func TestContainerWithNetworksHasItsOwnNetwork(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	for name, test := range map[string]func(*testing.T, *testHost){
 		"two containers use the same port":          usesSamePort,
 		"it has the names, rights and settings":     hasOwnNames,
 		"it sees no abstract socket of the host":    seesNoHostSockets,
 		"it starts in its namespace after a reboot": startsAfterReboot,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, s) })
+		t.Run(name, func(t *testing.T) { test(t, th) })
 	}
 }
 
-func usesSamePort(t *testing.T, s *testHost) {
+func usesSamePort(t *testing.T, th *testHost) {
 	// The server is not root. It serves the container's host name on its own loopback interface.
 	tmpl := networked(shell("busybox httpd -p 80 -h /etc && busybox wget -qO- http://127.0.0.1/hostname; sleep 60"))
 	tmpl.Container.User, tmpl.Container.Hostname = "app", "{{.Task.ID}}"
-	first, _ := s.start(tmpl)
-	second, _ := s.start(tmpl)
+	first, _ := th.start(tmpl)
+	second, _ := th.start(tmpl)
 	for _, spec := range []exec.Spec{first, second} {
-		s.eventually("the container reads its own host name", func() bool { return s.printed(spec) != "" })
-		if got := s.printed(spec); got != spec.Task.String()+"\n" || !s.inNamespace(spec) {
-			t.Errorf("task %s printed %q, in its namespace: %v; want its id, true", spec.Task, got, s.inNamespace(spec))
+		th.eventually("the container reads its own host name", func() bool { return th.printed(spec) != "" })
+		if got := th.printed(spec); got != spec.Task.String()+"\n" || !th.inNamespace(spec) {
+			t.Errorf("task %s printed %q, in its namespace: %v; want its id, true", spec.Task, got, th.inNamespace(spec))
 		}
 	}
 }
 
-func hasOwnNames(t *testing.T, s *testHost) {
+func hasOwnNames(t *testing.T, th *testHost) {
 	tmpl := networked(shell(`cat /etc/hosts /etc/hostname; cat /etc/resolv.conf
 grep CapEff /proc/self/status; cat /proc/sys/net/core/somaxconn`))
 	tmpl.Defaults = 1
 	tmpl.Container.Hostname, tmpl.Container.Hosts = "web.example.org", []string{"fence:192.0.2.1"}
 	tmpl.Container.Sysctls = map[string]string{"net.core.somaxconn": "99"}
 	tmpl.Container.Dns = &modelv1.DNSConfig{Nameservers: []string{"192.0.2.53"}, Search: []string{"a.example"}, Options: []string{"ndots:2"}}
-	spec := s.spec(tmpl)
-	s.network.SetAddresses(spec.Task, netip.MustParseAddr("10.0.1.11"), netip.MustParseAddr("10.0.2.31"))
-	c := s.runtime.Task(spec)
-	s.must(c.Prepare(s.ctx))
-	s.must(c.Start(s.ctx))
-	_, err := c.Wait(s.ctx)
-	s.must(err)
+	spec := th.spec(tmpl)
+	th.network.SetAddresses(spec.Task, netip.MustParseAddr("10.0.1.11"), netip.MustParseAddr("10.0.2.31"))
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	th.must(c.Start(th.ctx))
+	_, err := c.Wait(th.ctx)
+	th.must(err)
 	want := "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" +
 		"10.0.1.11\tweb.example.org web\n10.0.2.31\tweb.example.org web\n192.0.2.1\tfence\nweb.example.org\n" +
 		"nameserver 127.0.0.11\nsearch a.example\noptions ndots:2\nCapEff:\t00000000a80425fb\n99\n"
-	if d := cmp.Diff(want, s.printed(spec)); d != "" {
+	if d := cmp.Diff(want, th.printed(spec)); d != "" {
 		t.Errorf("want(-) got(+):\n%s", d)
 	}
 }
 
-func seesNoHostSockets(t *testing.T, s *testHost) {
+func seesNoHostSockets(t *testing.T, th *testHost) {
 	name := "skep-test-" + id.New().String()
 	socket, err := (&net.ListenConfig{}).Listen(t.Context(), "unix", "@"+name)
-	s.must(err)
+	th.must(err)
 	defer socket.Close()
-	if _, printed := s.run(shell("cat /proc/net/unix")); !strings.Contains(printed, name) {
+	if _, printed := th.run(shell("cat /proc/net/unix")); !strings.Contains(printed, name) {
 		t.Errorf("a container on the host's network does not see the socket %s", name)
 	}
-	if _, printed := s.run(networked(shell("cat /proc/net/unix"))); strings.Contains(printed, name) || printed == "" {
+	if _, printed := th.run(networked(shell("cat /proc/net/unix"))); strings.Contains(printed, name) || printed == "" {
 		t.Errorf("a container with networks sees these sockets:\n%s", printed)
 	}
 }
 
-func startsAfterReboot(t *testing.T, s *testHost) {
-	spec := s.spec(networked(shell("for f in hosts hostname resolv.conf; do [ -s /etc/$f ] || echo $f is empty; done; echo checked; sleep 60")))
-	s.must(s.runtime.Task(spec).Prepare(s.ctx))
+func startsAfterReboot(t *testing.T, th *testHost) {
+	spec := th.spec(networked(shell("for f in hosts hostname resolv.conf; do [ -s /etc/$f ] || echo $f is empty; done; echo checked; sleep 60")))
+	th.must(th.runtime.Task(spec).Prepare(th.ctx))
 	for _, name := range []string{"hosts", "hostname", "resolv.conf"} { // a power failure empties new files
-		s.must(os.Truncate(filepath.Join(s.Dir, "agent", "tasks", spec.Task.String(), name), 0))
+		th.must(os.Truncate(filepath.Join(th.Dir, "agent", "tasks", spec.Task.String(), name), 0))
 	}
-	s.network.Reboot()
-	s.must(s.network.delete(spec.Task))
-	c := s.newRuntime(s.cluster, s.node).Task(spec)
-	s.must(c.Prepare(s.ctx))
-	s.must(c.Start(s.ctx))
-	if !s.inNamespace(spec) {
+	th.network.Reboot()
+	th.must(th.network.delete(spec.Task))
+	c := th.newRuntime(th.cluster, th.node).Task(spec)
+	th.must(c.Prepare(th.ctx))
+	th.must(c.Start(th.ctx))
+	if !th.inNamespace(spec) {
 		t.Error("the container does not run in its namespace")
 	}
-	s.eventually("the container has checked its files", func() bool { return strings.Contains(s.printed(spec), "checked") })
-	if got := s.printed(spec); got != "checked\n" {
+	th.eventually("the container has checked its files", func() bool { return strings.Contains(th.printed(spec), "checked") })
+	if got := th.printed(spec); got != "checked\n" {
 		t.Errorf("the container printed:\n%s", got)
 	}
 }
@@ -204,34 +204,34 @@ func startsAfterReboot(t *testing.T, s *testHost) {
 // TestNamespaceOfInterruptedCreationIsUsedOrRemoved stops the agent while it creates the
 // namespace, or right after that.
 func TestNamespaceOfInterruptedCreationIsUsedOrRemoved(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	for name, interrupt := range map[string]func(ctx context.Context, task id.ID) error{
 		"before the namespace exists": func(context.Context, id.ID) error { return context.Canceled },
 		"after the namespace exists": func(ctx context.Context, task id.ID) error {
-			_, err := s.network.Attach(ctx, task, 0)
+			_, err := th.network.Attach(ctx, task, 0)
 			return errors.Join(err, context.Canceled)
 		},
 	} {
 		for _, remove := range []bool{false, true} {
-			spec := s.spec(networked(shell("sleep 60")))
-			agent := s.newRuntimeWith(s.cluster, s.node, interrupted{s.network, interrupt})
-			if err := agent.Task(spec).Prepare(s.ctx); !errors.Is(err, context.Canceled) {
+			spec := th.spec(networked(shell("sleep 60")))
+			agent := th.newRuntimeWith(th.cluster, th.node, interrupted{th.network, interrupt})
+			if err := agent.Task(spec).Prepare(th.ctx); !errors.Is(err, context.Canceled) {
 				t.Fatalf("%s: Prepare: %v, want an interruption", name, err)
 			}
-			next := s.newRuntime(s.cluster, s.node)
-			if l := s.listed(next, spec); l.Started || l.CreatedIndex != 0 {
-				t.Errorf("%s: List returned %+v, want the remains of a creation", name, l)
+			next := th.newRuntime(th.cluster, th.node)
+			if c := th.listed(next, spec); c.Started || c.CreatedIndex != 0 {
+				t.Errorf("%s: List returned %+v, want the remains of a creation", name, c)
 			}
 			c := next.Task(spec)
 			if !remove {
-				s.must(c.Prepare(s.ctx))
-				s.must(c.Start(s.ctx))
-				if !s.inNamespace(spec) {
+				th.must(c.Prepare(th.ctx))
+				th.must(c.Start(th.ctx))
+				if !th.inNamespace(spec) {
 					t.Errorf("%s: the container does not run in its namespace", name)
 				}
 			}
-			s.must(next.Task(exec.Spec{Task: spec.Task}).Remove(s.ctx))
-			if left := s.network.Tasks(); len(left) != 0 {
+			th.must(next.Task(exec.Spec{Task: spec.Task}).Remove(th.ctx))
+			if left := th.network.Tasks(); len(left) != 0 {
 				t.Errorf("%s: %v have a namespace after the removal, want none", name, left)
 			}
 		}
@@ -244,6 +244,6 @@ type interrupted struct {
 	attach func(ctx context.Context, task id.ID) error
 }
 
-func (n interrupted) Attach(ctx context.Context, task id.ID, _ uint64) (exec.NetworkNamespace, error) {
-	return exec.NetworkNamespace{}, n.attach(ctx, task)
+func (i interrupted) Attach(ctx context.Context, task id.ID, _ uint64) (exec.NetworkNamespace, error) {
+	return exec.NetworkNamespace{}, i.attach(ctx, task)
 }

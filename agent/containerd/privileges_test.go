@@ -20,32 +20,32 @@ import (
 
 // privilegedImage pushes an image of the user app with two copies of busybox, and returns its name. The one in /setuid
 // belongs to root and has that bit; the one in /capable has the file capability CHOWN.
-func (s *testHost) privilegedImage() string {
-	s.t.Helper()
-	base := containerdtest.Busybox(s.t, func(c *v1.Config) { c.User = "app" })
+func (th *testHost) privilegedImage() string {
+	th.t.Helper()
+	base := containerdtest.Busybox(th.t, func(c *v1.Config) { c.User = "app" })
 	program, err := os.ReadFile("/bin/busybox")
-	s.must(err)
+	th.must(err)
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
 	add := func(h tar.Header, data []byte) {
 		h.Size = int64(len(data))
-		s.must(w.WriteHeader(&h))
+		th.must(w.WriteHeader(&h))
 		_, err := w.Write(data)
-		s.must(err)
+		th.must(err)
 	}
 	// Revision 2 with the flag "effective", then the permitted capability number 0.
 	chown := "\x01\x00\x00\x02\x01" + strings.Repeat("\x00", 15)
 	add(tar.Header{Name: "setuid/id", Mode: 0o4755}, program)
 	add(tar.Header{Name: "capable/grep", Mode: 0o755, PAXRecords: map[string]string{"SCHILY.xattr.security.capability": chown}}, program)
 	add(tar.Header{Name: "etc/busybox.conf", Mode: 0o644}, []byte("[SUID]\nid = ssx root.root\n")) // otherwise busybox gives up setuid
-	s.must(w.Close())
+	th.must(w.Close())
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(files.Bytes())), nil })
-	s.must(err)
+	th.must(err)
 	img, err := mutate.AppendLayers(base, layer)
-	s.must(err)
-	server := containerdtest.NewRegistry(s.t, nil)
-	containerdtest.Alias(s.t, s.HostsDir, "privileged.test", server.URL)
-	containerdtest.Push(s.t, server, "box:1", img)
+	th.must(err)
+	server := containerdtest.NewRegistry(th.t, nil)
+	containerdtest.Alias(th.t, th.HostsDir, "privileged.test", server.URL)
+	containerdtest.Push(th.t, server, "box:1", img)
 	return "privileged.test/box:1"
 }
 
@@ -63,9 +63,9 @@ func hostLibraries() (mounts []*modelv1.Mount) {
 // TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt runs them from the first process, and from an additional
 // one, as health checks are.
 func TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt(t *testing.T) {
-	s := newTestHost(t)
-	renew(guarded(t, s), time.Hour, time.Hour)
-	image := s.privilegedImage()
+	th := newTestHost(t)
+	renew(guarded(t, th), time.Hour, time.Hour)
+	image := th.privilegedImage()
 	const (
 		show    = "/setuid/id -u 2>/dev/null || echo refused; grep NoNewPrivs /proc/self/status; /capable/grep CapEff /proc/self/status"
 		gains   = "0\nNoNewPrivs:\t0\nCapEff:\t0000000000000001\n"
@@ -90,24 +90,24 @@ func TestProgramsGainPrivilegesUnlessTheServiceOrItsDefaultsForbidIt(t *testing.
 		if tt.init {
 			tmpl.Container.Mounts = hostLibraries()
 		}
-		spec := s.spec(tmpl)
+		spec := th.spec(tmpl)
 		spec.Exclusive = tt.exclusive
-		c := s.runtime.Task(spec)
-		s.must(c.Prepare(s.ctx))
-		s.must(c.Start(s.ctx))
-		s.eventually("the container has printed three lines", func() bool { return strings.Count(s.printed(spec), "\n") >= 3 })
-		if got := s.printed(spec); got != tt.want {
+		c := th.runtime.Task(spec)
+		th.must(c.Prepare(th.ctx))
+		th.must(c.Start(th.ctx))
+		th.eventually("the container has printed three lines", func() bool { return strings.Count(th.printed(spec), "\n") >= 3 })
+		if got := th.printed(spec); got != tt.want {
 			t.Errorf("%s: the container printed %q, want %q", tt.name, got, tt.want)
 		}
-		if _, got := s.exec(c, script(show)); got != tt.want {
+		if _, got := th.exec(c, script(show)); got != tt.want {
 			t.Errorf("%s: an additional process printed %q, want %q", tt.name, got, tt.want)
 		}
-		s.must(c.Remove(s.ctx))
+		th.must(c.Remove(th.ctx))
 	}
 }
 
 func TestAUserWithAnEmptyGroupHasItsOwnGroups(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	const show = "id -u; id -g; grep Groups /proc/self/status"
 	const app, root = "1000 2000 Groups: 2000 3000", "0 0 Groups: 0"
 	for _, tt := range []struct {
@@ -119,12 +119,12 @@ func TestAUserWithAnEmptyGroupHasItsOwnGroups(t *testing.T) {
 	} {
 		tmpl := shell(show)
 		tmpl.Defaults, tmpl.Container.User = tt.defaults, tt.user
-		if _, got := s.run(tmpl); strings.Join(strings.Fields(got), " ") != tt.want {
+		if _, got := th.run(tmpl); strings.Join(strings.Fields(got), " ") != tt.want {
 			t.Errorf("user %q with defaults %d: the container printed %q, want %q", tt.user, tt.defaults, got, tt.want)
 		}
 	}
-	_, c := s.start(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: box, Command: []string{"sleep", "600"}}})
-	if _, got := s.exec(c, exec.ProcessSpec{Args: script(show).Args, User: "app:"}); strings.Join(strings.Fields(got), " ") != app {
+	_, c := th.start(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: box, Command: []string{"sleep", "600"}}})
+	if _, got := th.exec(c, exec.ProcessSpec{Args: script(show).Args, User: "app:"}); strings.Join(strings.Fields(got), " ") != app {
 		t.Errorf("an additional process printed %q, want %q", got, app)
 	}
 }

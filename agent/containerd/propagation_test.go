@@ -12,15 +12,15 @@ import (
 
 // TestAMountInASharedDirectoryReachesTheHost: drivers of volumes mount them this way.
 func TestAMountInASharedDirectoryReachesTheHost(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	dir := t.TempDir()
-	s.must(unix.Mount(dir, dir, "", unix.MS_BIND, ""))
+	th.must(unix.Mount(dir, dir, "", unix.MS_BIND, ""))
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
-	s.must(unix.Mount("", dir, "", unix.MS_SHARED, ""))
+	th.must(unix.Mount("", dir, "", unix.MS_SHARED, ""))
 	tmpl := shell("mkdir /shared/x && mount -t tmpfs none /shared/x && echo here > /shared/x/file")
 	tmpl.Container.User, tmpl.Container.CapAdd = "0", []string{"SYS_ADMIN"}
 	tmpl.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: dir, Target: "/shared", Propagation: "rshared"}}
-	if end, got := s.run(tmpl); end.Code != 0 {
+	if end, got := th.run(tmpl); end.Code != 0 {
 		t.Fatalf("exit %d, printed %q", end.Code, got)
 	}
 	if text, err := os.ReadFile(filepath.Join(dir, "x", "file")); string(text) != "here\n" {

@@ -26,8 +26,8 @@ type pull struct {
 }
 
 // do runs work, or waits for running work with the same key, and returns its result.
-func (f *pullGroup) do(ctx context.Context, key string, work func(context.Context) error) error {
-	p, err := f.joinOrStart(ctx, key, work)
+func (g *pullGroup) do(ctx context.Context, key string, work func(context.Context) error) error {
+	p, err := g.joinOrStart(ctx, key, work)
 	if err != nil {
 		return err
 	}
@@ -35,42 +35,42 @@ func (f *pullGroup) do(ctx context.Context, key string, work func(context.Contex
 	case <-p.done:
 		return p.err
 	case <-ctx.Done():
-		f.leave(key, p, ctx.Err())
+		g.leave(key, p, ctx.Err())
 		return ctx.Err()
 	}
 }
 
-func (f *pullGroup) joinOrStart(ctx context.Context, key string, work func(context.Context) error) (*pull, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.closed {
+func (g *pullGroup) joinOrStart(ctx context.Context, key string, work func(context.Context) error) (*pull, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closed {
 		return nil, errClosed
 	}
-	if p := f.running[key]; p != nil {
+	if p := g.running[key]; p != nil {
 		p.waiters++
 		return p, nil
 	}
-	if f.running == nil {
-		f.running = map[string]*pull{}
+	if g.running == nil {
+		g.running = map[string]*pull{}
 	}
 	// The context of the first caller must not end the work, because others may wait for
 	// it.
 	workCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	p := &pull{done: make(chan struct{}), waiters: 1, cancel: cancel}
-	f.running[key] = p
-	f.wg.Go(func() {
+	g.running[key] = p
+	g.wg.Go(func() {
 		err := work(workCtx)
 		cancel(nil)
-		f.finish(key, p, err)
+		g.finish(key, p, err)
 	})
 	return p, nil
 }
 
-func (f *pullGroup) finish(key string, p *pull, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.running[key] == p {
-		delete(f.running, key)
+func (g *pullGroup) finish(key string, p *pull, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.running[key] == p {
+		delete(g.running, key)
 	}
 	p.err = err
 	close(p.done)
@@ -78,25 +78,25 @@ func (f *pullGroup) finish(key string, p *pull, err error) {
 
 // leave ends a caller's wait. It cancels the work if no other caller waits; a later do
 // starts new work.
-func (f *pullGroup) leave(key string, p *pull, cause error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (g *pullGroup) leave(key string, p *pull, cause error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	if p.waiters--; p.waiters > 0 {
 		return
 	}
-	if f.running[key] == p {
-		delete(f.running, key)
+	if g.running[key] == p {
+		delete(g.running, key)
 	}
 	p.cancel(cause)
 }
 
 // close cancels all work and waits for its end.
-func (f *pullGroup) close() {
-	f.mu.Lock()
-	f.closed = true
-	for _, p := range f.running {
+func (g *pullGroup) close() {
+	g.mu.Lock()
+	g.closed = true
+	for _, p := range g.running {
 		p.cancel(errClosed)
 	}
-	f.mu.Unlock()
-	f.wg.Wait()
+	g.mu.Unlock()
+	g.wg.Wait()
 }

@@ -37,26 +37,26 @@ func imageTemplate(image string) *modelv1.TaskTemplate {
 }
 
 func TestImageIsPulledByDigestAndTag(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "other.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "other.test", server.URL)
 	digest := containerdtest.Push(t, server, "deep/path/app:3", containerdtest.Busybox(t, func(c *v1.Config) {
 		c.Entrypoint, c.Cmd, c.User, c.WorkingDir = []string{"sh", "-c"}, []string{"id -u; pwd; exit 6"}, "app:crew", "/etc"
 	}))
 	for _, image := range []string{"other.test/deep/path/app@" + digest, "other.test/deep/path/app:3", "other.test/deep/path/app:3@" + digest} {
-		end, printed := s.run(imageTemplate(image))
+		end, printed := th.run(imageTemplate(image))
 		if end.Code != 6 || printed != "1000\n/etc\n" {
 			t.Errorf("%s: code %d, printed %q; want code 6, user 1000 and /etc", image, end.Code, printed)
 		}
 	}
-	c := s.runtime.Task(s.spec(imageTemplate("other.test/deep/path/app@sha256:" + strings.Repeat("0", 64))))
-	if err := c.Prepare(s.ctx); !errors.Is(err, exec.ErrRejected) {
+	c := th.runtime.Task(th.spec(imageTemplate("other.test/deep/path/app@sha256:" + strings.Repeat("0", 64))))
+	if err := c.Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) {
 		t.Errorf("a digest that the registry lacks: %v, want a rejection", err)
 	}
 }
 
 func TestLocalImageNeedsNoRegistry(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	var requests atomic.Int64
 	server := containerdtest.NewRegistry(t, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -64,19 +64,19 @@ func TestLocalImageNeedsNoRegistry(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 	})
-	containerdtest.Alias(t, s.HostsDir, "once.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "once.test", server.URL)
 	containerdtest.Push(t, server, "app:1", containerdtest.Busybox(t, nil))
-	s.run(imageTemplate("once.test/app:1"))
+	th.run(imageTemplate("once.test/app:1"))
 	before := requests.Load()
-	s.run(imageTemplate("once.test/app:1"))
+	th.run(imageTemplate("once.test/app:1"))
 	server.Close()
-	if end, _ := s.run(imageTemplate("once.test/app:1")); end.Code != 0 || requests.Load() != before {
+	if end, _ := th.run(imageTemplate("once.test/app:1")); end.Code != 0 || requests.Load() != before {
 		t.Errorf("exit code %d, %d requests for a local image; want 0 and none", end.Code, requests.Load()-before)
 	}
 }
 
 func TestConcurrentPullsShareOneDownload(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	var manifests atomic.Int64
 	server := containerdtest.NewRegistry(t, func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -86,12 +86,12 @@ func TestConcurrentPullsShareOneDownload(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 	})
-	containerdtest.Alias(t, s.HostsDir, "busy.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "busy.test", server.URL)
 	containerdtest.Push(t, server, "app:1", containerdtest.Busybox(t, nil))
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
-			if err := s.runtime.Task(s.spec(imageTemplate("busy.test/app:1"))).Prepare(s.ctx); err != nil {
+			if err := th.runtime.Task(th.spec(imageTemplate("busy.test/app:1"))).Prepare(th.ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -119,16 +119,16 @@ func privateRegistry(t *testing.T) *httptest.Server {
 }
 
 func TestPullSendsCredentialsOnlyToRegistry(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := privateRegistry(t)
 	host := strings.TrimPrefix(server.URL, "http://")
 	bee := remote.WithAuth(&authn.Basic{Username: "bee", Password: "honey"})
 	containerdtest.Push(t, server, "app:1", containerdtest.Busybox(t, nil), bee)
 	containerdtest.Push(t, server, "app:2", containerdtest.Busybox(t, func(c *v1.Config) { c.User = "app" }), bee)
 	attempt := func(tag string, auth *modelv1.RegistryAuth) error {
-		spec := s.spec(imageTemplate(host + "/app:" + tag))
+		spec := th.spec(imageTemplate(host + "/app:" + tag))
 		spec.RegistryAuth = auth
-		return s.runtime.Task(spec).Prepare(s.ctx)
+		return th.runtime.Task(spec).Prepare(th.ctx)
 	}
 	for message, auth := range map[string]*modelv1.RegistryAuth{
 		"refuses access without credentials": nil,
@@ -142,8 +142,8 @@ func TestPullSendsCredentialsOnlyToRegistry(t *testing.T) {
 			t.Errorf("Prepare: %v, want a rejection because the registry %s", err, message)
 		}
 	}
-	s.must(attempt("1", &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}))
-	s.must(attempt("2", &modelv1.RegistryAuth{Registry: host, RegistryToken: []byte("pollen")}))
+	th.must(attempt("1", &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}))
+	th.must(attempt("2", &modelv1.RegistryAuth{Registry: host, RegistryToken: []byte("pollen")}))
 }
 
 // unresponsiveAddress returns an address that does not answer connections, because the listener's
@@ -175,7 +175,7 @@ func unresponsiveAddress(t *testing.T) string {
 }
 
 func TestRegistryCAIsReadFromHostsFile(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	var handler http.Handler
 	plain := containerdtest.NewRegistry(t, func(next http.Handler) http.Handler { handler = next; return next })
 	containerdtest.Push(t, plain, "app:1", containerdtest.Busybox(t, nil))
@@ -183,35 +183,35 @@ func TestRegistryCAIsReadFromHostsFile(t *testing.T) {
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	secure.StartTLS()
 	t.Cleanup(secure.Close)
-	containerdtest.Alias(t, s.HostsDir, "stranger.test", secure.URL)
-	err := s.runtime.Task(s.spec(imageTemplate("stranger.test/app:1"))).Prepare(s.ctx)
+	containerdtest.Alias(t, th.HostsDir, "stranger.test", secure.URL)
+	err := th.runtime.Task(th.spec(imageTemplate("stranger.test/app:1"))).Prepare(th.ctx)
 	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
 		t.Errorf("without the root certificate: %v, want a rejection because of the server's certificate", err)
 	}
 	root := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})
-	file := filepath.Join(s.Dir, "root.pem")
-	s.must(os.WriteFile(file, root, 0o644))
-	containerdtest.Alias(t, s.HostsDir, "secure.test", secure.URL)
-	hosts := filepath.Join(s.HostsDir, "secure.test", "hosts.toml")
-	s.must(os.WriteFile(hosts, fmt.Appendf(nil, "server = %q\nca = %q\n", secure.URL, file), 0o644))
-	s.must(s.runtime.Task(s.spec(imageTemplate("secure.test/app:1"))).Prepare(s.ctx))
+	file := filepath.Join(th.Dir, "root.pem")
+	th.must(os.WriteFile(file, root, 0o644))
+	containerdtest.Alias(t, th.HostsDir, "secure.test", secure.URL)
+	hosts := filepath.Join(th.HostsDir, "secure.test", "hosts.toml")
+	th.must(os.WriteFile(hosts, fmt.Appendf(nil, "server = %q\nca = %q\n", secure.URL, file), 0o644))
+	th.must(th.runtime.Task(th.spec(imageTemplate("secure.test/app:1"))).Prepare(th.ctx))
 }
 
 func TestUnreachableRegistriesFailWithinSeconds(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	s.must(err)
-	s.must(closed.Close())
-	containerdtest.Alias(t, s.HostsDir, "closed.test", "http://"+closed.Addr().String())
+	th.must(err)
+	th.must(closed.Close())
+	containerdtest.Alias(t, th.HostsDir, "closed.test", "http://"+closed.Addr().String())
 	dark := unresponsiveAddress(t)
-	containerdtest.Alias(t, s.HostsDir, "dark.test", "http://"+dark)
+	containerdtest.Alias(t, th.HostsDir, "dark.test", "http://"+dark)
 	var wg sync.WaitGroup
 	for host, message := range map[string]string{
 		"closed.test": "connection refused",
 		"dark.test":   "registry " + dark + " did not answer within 10",
 	} {
 		wg.Go(func() {
-			err := s.runtime.Task(s.spec(imageTemplate(host + "/app:1"))).Prepare(s.ctx)
+			err := th.runtime.Task(th.spec(imageTemplate(host + "/app:1"))).Prepare(th.ctx)
 			if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), message) {
 				t.Errorf("%s: %v, want a rejection with %q", host, err, message)
 			}
@@ -222,22 +222,22 @@ func TestUnreachableRegistriesFailWithinSeconds(t *testing.T) {
 }
 
 func TestMissingImageAndMissingPlatformDiffer(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "far.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "far.test", server.URL)
 	index := mutate.AppendManifests(empty.Index, mutate.IndexAddendum{
 		Add:        containerdtest.Busybox(t, nil),
 		Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: "s390x"}},
 	})
 	ref, err := name.ParseReference(strings.TrimPrefix(server.URL, "http://")+"/app:1", name.Insecure)
-	s.must(err)
-	s.must(remote.WriteIndex(ref, index))
+	th.must(err)
+	th.must(remote.WriteIndex(ref, index))
 	for image, message := range map[string]string{
 		"far.test/app:1":    "registry far.test has it, but not for linux/",
 		"far.test/app:2":    "no such image far.test/",
 		"far.test/nobody:1": "no such image far.test/nobody:1: registry far.test does not have it",
 	} {
-		err := s.runtime.Task(s.spec(imageTemplate(image))).Prepare(s.ctx)
+		err := th.runtime.Task(th.spec(imageTemplate(image))).Prepare(th.ctx)
 		if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), message) {
 			t.Errorf("%s: %v, want a rejection with %q", image, err, message)
 		}
@@ -245,14 +245,14 @@ func TestMissingImageAndMissingPlatformDiffer(t *testing.T) {
 }
 
 func TestPullEndsWithItsContext(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	s.must(err)
+	th.must(err)
 	t.Cleanup(func() { silent.Close() })
-	containerdtest.Alias(t, s.HostsDir, "silent.test", "http://"+silent.Addr().String())
-	ctx, stop := context.WithTimeout(s.ctx, 50*time.Millisecond)
+	containerdtest.Alias(t, th.HostsDir, "silent.test", "http://"+silent.Addr().String())
+	ctx, stop := context.WithTimeout(th.ctx, 50*time.Millisecond)
 	defer stop()
-	err = s.runtime.Task(s.spec(imageTemplate("silent.test/app:1"))).Prepare(ctx)
+	err = th.runtime.Task(th.spec(imageTemplate("silent.test/app:1"))).Prepare(ctx)
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, exec.ErrRejected) {
 		t.Errorf("Prepare: %v, want the context's deadline and no rejection", err)
 	}

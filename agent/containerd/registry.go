@@ -53,16 +53,16 @@ type timeoutResolver struct {
 	alone remotes.Resolver
 }
 
-func (b timeoutResolver) Resolve(ctx context.Context, ref string) (string, imagespec.Descriptor, error) {
+func (r timeoutResolver) Resolve(ctx context.Context, ref string) (string, imagespec.Descriptor, error) {
 	late := timeoutError{host: registryOf(ref), after: resolveTimeout}
 	ctx, stop := context.WithTimeoutCause(ctx, resolveTimeout, late)
 	defer stop()
-	name, desc, err := b.Resolver.Resolve(ctx, ref)
+	name, desc, err := r.Resolver.Resolve(ctx, ref)
 	if errdefs.IsNotFound(err) { // that can be the answer of a mirror alone
-		if failure := b.last.failure.Load(); failure != nil {
+		if failure := r.last.failure.Load(); failure != nil {
 			err = failure
-		} else if b.last.unauthorized.Load() { // containerd has dropped the reason
-			name, desc, err = b.alone.Resolve(ctx, ref)
+		} else if r.last.unauthorized.Load() { // containerd has dropped the reason
+			name, desc, err = r.alone.Resolve(ctx, ref)
 		}
 	}
 	if err != nil && errors.Is(context.Cause(ctx), late) {
@@ -187,9 +187,9 @@ type noRetryTransport struct {
 	credentials string // identifies the user
 }
 
-func (o noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	key := req.URL.Host + " " + o.credentials
-	if limit, holds := o.limits.get(key); holds {
+func (t noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	key := req.URL.Host + " " + t.credentials
+	if limit, holds := t.limits.get(key); holds {
 		return nil, limit
 	}
 	begin, sent := time.Now(), req
@@ -202,7 +202,7 @@ func (o noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 		defer stop()
 		sent = req.WithContext(ctx)
 	}
-	resp, err := o.RoundTripper.RoundTrip(sent)
+	resp, err := t.RoundTripper.RoundTrip(sent)
 	var timeout interface{ Timeout() bool }
 	switch {
 	case err != nil && errors.As(err, &timeout) && timeout.Timeout() && req.Context().Err() == nil:
@@ -210,7 +210,7 @@ func (o noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	case err == nil && resp.StatusCode == http.StatusTooManyRequests:
 		defer resp.Body.Close()
 		limit := parseRateLimit(resp)
-		o.limits.add(key, limit)
+		t.limits.add(key, limit)
 		return nil, limit
 	}
 	return resp, err
@@ -222,8 +222,8 @@ type timeoutError struct {
 	after time.Duration
 }
 
-func (s timeoutError) Error() string {
-	return fmt.Sprintf("%s did not answer within %v", s.host, s.after.Round(100*time.Millisecond))
+func (e timeoutError) Error() string {
+	return fmt.Sprintf("%s did not answer within %v", e.host, e.after.Round(100*time.Millisecond))
 }
 
 // An awayError means that a registry has said neither whether it has an image nor whether the caller may pull it.

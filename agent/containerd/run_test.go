@@ -9,25 +9,25 @@ import (
 )
 
 func TestRunRemovesUnusedImages(t *testing.T) {
-	s := newTestHost(t)
-	task := s.runtime.Task(s.spec(shell("true")))
-	s.must(task.Prepare(s.ctx)) // pulls the image
-	s.must(task.Remove(s.ctx))
-	c, own := s.containerd()
+	th := newTestHost(t)
+	task := th.runtime.Task(th.spec(shell("true")))
+	th.must(task.Prepare(th.ctx)) // pulls the image
+	th.must(task.Remove(th.ctx))
+	c, own := th.containerd()
 	_, err := c.ImageService().Get(own, box)
-	s.must(err)
+	th.must(err)
 
-	s.runtime.CleanUpOften()
-	ctx, stop := context.WithCancel(s.ctx)
+	th.runtime.CleanUpOften()
+	ctx, stop := context.WithCancel(th.ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
 	running.Go(func() {
-		if err := s.runtime.Run(ctx); err != nil {
+		if err := th.runtime.Run(ctx); err != nil {
 			t.Errorf("Run: %v, want no error", err)
 		}
 	})
-	s.eventually("Run has removed the unused image", func() bool {
+	th.eventually("Run has removed the unused image", func() bool {
 		_, err := c.ImageService().Get(own, box)
 		return errdefs.IsNotFound(err)
 	})

@@ -23,9 +23,9 @@ import (
 )
 
 // connect connects the networks of two containers. The addresses are 192.0.2.1 and 192.0.2.2.
-func (s *testHost) connect(a, b agentexec.Spec) {
-	s.t.Helper()
-	first, second := filepath.Join(s.network.dir, a.Task.String()), filepath.Join(s.network.dir, b.Task.String())
+func (th *testHost) connect(a, b agentexec.Spec) {
+	th.t.Helper()
+	first, second := filepath.Join(th.network.dir, a.Task.String()), filepath.Join(th.network.dir, b.Task.String())
 	for _, line := range []string{
 		"ip link add eth0 netns " + first + " type veth peer name eth0 netns " + second,
 		"nsenter --net=" + first + " ip address add 192.0.2.1/24 dev eth0",
@@ -34,42 +34,42 @@ func (s *testHost) connect(a, b agentexec.Spec) {
 		"nsenter --net=" + second + " ip link set eth0 up",
 	} {
 		words := strings.Fields(line)
-		if out, err := exec.CommandContext(s.ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
-			s.t.Fatalf("%s: %v: %s", line, err, out)
+		if out, err := exec.CommandContext(th.ctx, words[0], words[1:]...).CombinedOutput(); err != nil {
+			th.t.Fatalf("%s: %v: %s", line, err, out)
 		}
 	}
 }
 
 // taskMetrics returns the metrics of a task as the daemon serves them, by name without "skep_task_".
-func (s *testHost) taskMetrics(spec agentexec.Spec) map[string]float64 {
-	s.t.Helper()
-	usage, err := s.runtime.Usage(spec.Task)
-	s.must(err)
+func (th *testHost) taskMetrics(spec agentexec.Spec) map[string]float64 {
+	th.t.Helper()
+	usage, err := th.runtime.Usage(spec.Task)
+	th.must(err)
 	sample := metrics.Sample{State: "active", Tasks: []metrics.TaskUsage{{RunningTask: worker.RunningTask{Task: spec.Task, Service: "web", Slot: 1}, Usage: usage}}}
 	server := metrics.New(metrics.Config{
 		Sample: func() metrics.Sample { return sample }, Condition: func() metrics.Condition { return metrics.Condition{} }, Log: slog.New(slog.DiscardHandler),
 	})
-	listener, err := new(net.ListenConfig).Listen(s.ctx, "tcp", "127.0.0.1:0")
-	s.must(err)
-	ctx, stop := context.WithCancel(s.ctx)
+	listener, err := new(net.ListenConfig).Listen(th.ctx, "tcp", "127.0.0.1:0")
+	th.must(err)
+	ctx, stop := context.WithCancel(th.ctx)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(ctx, listener) })
 	defer serving.Wait()
 	defer stop()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+listener.Addr().String()+"/metrics", nil)
-	s.must(err)
+	th.must(err)
 	response, err := http.DefaultClient.Do(request)
-	s.must(err)
+	th.must(err)
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
-	s.must(err)
+	th.must(err)
 	values := map[string]float64{}
 	for line := range strings.Lines(string(text)) {
 		name, rest, found := strings.Cut(strings.TrimPrefix(line, "skep_task_"), "{")
 		_, number, _ := strings.Cut(rest, "} ")
 		if found && strings.HasPrefix(line, "skep_task_") && strings.Contains(rest, spec.Task.String()) {
 			values[name], err = strconv.ParseFloat(strings.TrimSpace(number), 64)
-			s.must(err)
+			th.must(err)
 		}
 	}
 	return values
@@ -85,18 +85,18 @@ func countsWritten() bool {
 // TestMetricsOfARunningContainerShowWhatItUses runs a container that uses a known amount of each resource.
 func TestMetricsOfARunningContainerShowWhatItUses(t *testing.T) {
 	const megabyte = 1 << 20
-	s := newTestHost(t)
-	server, _ := s.start(networked(shell("busybox mkdir /srv; busybox head -c 1048576 /dev/zero >/srv/file; exec busybox httpd -f -p 80 -h /srv")))
+	th := newTestHost(t)
+	server, _ := th.start(networked(shell("busybox mkdir /srv; busybox head -c 1048576 /dev/zero >/srv/file; exec busybox httpd -f -p 80 -h /srv")))
 	template := networked(shell(`busybox head -c 20971520 /dev/zero >/dev/shm/data
 busybox dd if=/dev/zero of=/data bs=1048576 count=4 conv=fsync
 until busybox wget -q -O /dev/null http://192.0.2.2/file; do busybox sleep 0.1; done
 echo used; exec busybox sleep 600`))
 	template.Limits = &modelv1.Limits{MemoryBytes: 64 * megabyte}
 	began := time.Now()
-	client, _ := s.start(template)
-	s.connect(client, server)
-	s.eventually("the container has used each resource", func() bool { return strings.Contains(s.printed(client), "used\n") })
-	got := s.taskMetrics(client)
+	client, _ := th.start(template)
+	th.connect(client, server)
+	th.eventually("the container has used each resource", func() bool { return strings.Contains(th.printed(client), "used\n") })
+	got := th.taskMetrics(client)
 	written := [2]float64{4 * megabyte, 64 * megabyte}
 	if !countsWritten() {
 		written = [2]float64{}

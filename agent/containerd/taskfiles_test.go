@@ -76,7 +76,7 @@ func kernelHasNoswap(t *testing.T) bool {
 // TestSecretsAndConfigsAreFilesInMemory checks what the first process of the container sees, and
 // that no file on the host has the data, neither while the container runs nor afterwards.
 func TestSecretsAndConfigsAreFilesInMemory(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	secret, config := id.New(), id.New()
 	const password, script = "\xef\xbb\xbfhunter2-on-no-disk\r\n", "#!/bin/sh\necho script-on-no-disk | sed s/on-no-disk/runs/\n"
 	tmpl := shell(`stat -c '%n %u %g %a' /run/secrets/key /etc/app/key /run.sh
@@ -88,22 +88,22 @@ func TestSecretsAndConfigsAreFilesInMemory(t *testing.T) {
 		{File: secret.Bytes(), Name: "key", Target: "/etc/app/key", Uid: 1000, Gid: 1001, Mode: new(uint32(0o400))},
 	}
 	tmpl.Configs = []*modelv1.FileReference{{File: config.Bytes(), Name: "run.sh", Target: "/run.sh", Mode: new(uint32(0o755))}}
-	spec := s.spec(tmpl)
+	spec := th.spec(tmpl)
 	spec.ReadFile = fileReader(map[id.ID]string{secret: password, config: script})
-	c := s.runtime.Task(spec)
-	s.must(c.Prepare(s.ctx))
-	s.must(c.Start(s.ctx))
-	s.eventually("the container has read its files", func() bool { return strings.Contains(s.printed(spec), "busy") })
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	th.must(c.Start(th.ctx))
+	th.eventually("the container has read its files", func() bool { return strings.Contains(th.printed(spec), "busy") })
 	want := "/run/secrets/key 0 0 444\n/etc/app/key 1000 1001 400\n/run.sh 0 0 755\n"
-	if got := s.printed(spec); !strings.Contains(got, want) || !strings.Contains(got, "\n23\n") || !strings.Contains(got, "script-runs\n") || !strings.Contains(got, "read-only\n") {
+	if got := th.printed(spec); !strings.Contains(got, want) || !strings.Contains(got, "\n23\n") || !strings.Contains(got, "script-runs\n") || !strings.Contains(got, "read-only\n") {
 		t.Errorf("the container printed %q, want %q, 23 unchanged bytes, a config that runs, and a file that it cannot write", got, want)
 	}
 	check := func(when string) {
 		t.Helper()
-		if mounted(t, filepath.Join(s.Dir, "agent")) {
+		if mounted(t, filepath.Join(th.Dir, "agent")) {
 			t.Errorf("%s: the secrets are mounted on the host", when)
 		}
-		s.must(filepath.WalkDir(s.Dir, func(path string, d fs.DirEntry, err error) error {
+		th.must(filepath.WalkDir(th.Dir, func(path string, d fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) || err == nil && !d.Type().IsRegular() {
 				return nil
 			}
@@ -115,8 +115,8 @@ func TestSecretsAndConfigsAreFilesInMemory(t *testing.T) {
 		}))
 	}
 	check("running")
-	s.must(c.Shutdown(s.ctx))
-	s.must(c.Remove(s.ctx))
+	th.must(c.Shutdown(th.ctx))
+	th.must(c.Remove(th.ctx))
 	check("removed")
 }
 
@@ -130,24 +130,24 @@ func ignoreMissing(err error) error {
 // TestAStartWaitsForSecrets checks that an interrupted wait leaves nothing behind, and that the
 // next process of the agent can start the container.
 func TestAStartWaitsForSecrets(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	secret := id.New()
 	tmpl := shell("cat /run/secrets/key")
 	tmpl.Secrets = []*modelv1.FileReference{{File: secret.Bytes(), Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o444))}}
-	spec := s.spec(tmpl)
+	spec := th.spec(tmpl)
 	spec.ReadFile = fileReader(nil)
-	s.must(s.runtime.Task(spec).Prepare(s.ctx))
-	ctx, stop := context.WithTimeout(s.ctx, 100*time.Millisecond)
+	th.must(th.runtime.Task(spec).Prepare(th.ctx))
+	ctx, stop := context.WithTimeout(th.ctx, 100*time.Millisecond)
 	defer stop()
-	if err := s.runtime.Task(spec).Start(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, exec.ErrRejected) {
+	if err := th.runtime.Task(spec).Start(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, exec.ErrRejected) {
 		t.Errorf("start without the secret: %v, want it to wait", err)
 	}
 	spec.ReadFile = fileReader(map[id.ID]string{secret: "hunter2"})
-	c := s.newRuntime(s.cluster, s.node).Task(spec)
-	s.must(c.Start(s.ctx))
-	end, err := c.Wait(s.ctx)
-	s.must(err)
-	if got := s.printed(spec); end.Code != 0 || got != "hunter2" {
+	c := th.newRuntime(th.cluster, th.node).Task(spec)
+	th.must(c.Start(th.ctx))
+	end, err := c.Wait(th.ctx)
+	th.must(err)
+	if got := th.printed(spec); end.Code != 0 || got != "hunter2" {
 		t.Errorf("exit %d, printed %q, want the secret", end.Code, got)
 	}
 }
@@ -155,31 +155,31 @@ func TestAStartWaitsForSecrets(t *testing.T) {
 // TestAnInterruptedStartLeavesNoSecretsOnTheHost stops a task whose start ended before the host
 // unmounted its secrets. Another mount has a copy, as in a container with a bind mount of /.
 func TestAnInterruptedStartLeavesNoSecretsOnTheHost(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	secret := id.New()
 	tmpl := shell("true")
 	tmpl.Secrets = []*modelv1.FileReference{{File: secret.Bytes(), Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o444))}}
-	spec := s.spec(tmpl)
+	spec := th.spec(tmpl)
 	spec.ReadFile = fileReader(map[id.ID]string{secret: "hunter2"})
-	c := s.runtime.Task(spec)
-	s.must(c.Prepare(s.ctx))
-	dir, err := containerd.MountFiles(s.ctx, c)
-	s.must(err)
+	c := th.runtime.Task(spec)
+	th.must(c.Prepare(th.ctx))
+	dir, err := containerd.MountFiles(th.ctx, c)
+	th.must(err)
 	other := t.TempDir()
-	s.must(unix.Mount(dir, other, "", unix.MS_BIND, ""))
-	t.Cleanup(func() { s.must(unix.Unmount(other, unix.MNT_DETACH)) })
+	th.must(unix.Mount(dir, other, "", unix.MS_BIND, ""))
+	t.Cleanup(func() { th.must(unix.Unmount(other, unix.MNT_DETACH)) })
 	if text, err := os.ReadFile(filepath.Join(other, "0")); string(text) != "hunter2" {
 		t.Fatalf("the copy has %q, %v before the task is stopped, want the secret", text, err)
 	}
 	var room unix.Statfs_t
-	s.must(unix.Statfs(dir, &room))
+	th.must(unix.Statfs(dir, &room))
 	if room.Files != 4 {
 		t.Errorf("there is space for %d inodes, want 4: the directory, a file and their security labels", room.Files)
 	}
 	if kernelHasNoswap(t) && !strings.Contains(mountLine(t, dir), ",noswap") {
 		t.Errorf("the kernel can write the secrets to a swap device: %s", mountLine(t, dir))
 	}
-	s.must(c.Shutdown(s.ctx))
+	th.must(c.Shutdown(th.ctx))
 	if mounted(t, dir) {
 		t.Error("the secrets of a stopped task are mounted")
 	}

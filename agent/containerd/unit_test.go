@@ -28,11 +28,11 @@ import (
 
 func TestPullGroupRunsEqualWorkOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var f pullGroup
+		var g pullGroup
 		var runs, results atomic.Int64
 		for range 3 {
 			go func() {
-				err := f.do(t.Context(), "key", func(context.Context) error {
+				err := g.do(t.Context(), "key", func(context.Context) error {
 					runs.Add(1)
 					time.Sleep(time.Second)
 					return errors.New("done")
@@ -46,13 +46,13 @@ func TestPullGroupRunsEqualWorkOnce(t *testing.T) {
 		if runs.Load() != 1 || results.Load() != 3 {
 			t.Errorf("%d runs with %d results, want 1 with 3", runs.Load(), results.Load())
 		}
-		f.close()
+		g.close()
 	})
 }
 
 func TestPullGroupCancelsAbandonedWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var f pullGroup
+		var g pullGroup
 		var cancelled atomic.Int64
 		work := func(ctx context.Context) error {
 			<-ctx.Done()
@@ -61,10 +61,10 @@ func TestPullGroupCancelsAbandonedWork(t *testing.T) {
 			return ctx.Err()
 		}
 		longCtx, stop := context.WithCancel(t.Context())
-		go func() { _ = f.do(longCtx, "key", work) }()
+		go func() { _ = g.do(longCtx, "key", work) }()
 		shortCtx, leave := context.WithTimeout(t.Context(), time.Second)
 		defer leave()
-		if err := f.do(shortCtx, "key", work); !errors.Is(err, context.DeadlineExceeded) || cancelled.Load() != 0 {
+		if err := g.do(shortCtx, "key", work); !errors.Is(err, context.DeadlineExceeded) || cancelled.Load() != 0 {
 			t.Errorf("first caller to leave: %v, %d cancelled; want its deadline and running work", err, cancelled.Load())
 		}
 		stop()
@@ -72,11 +72,11 @@ func TestPullGroupCancelsAbandonedWork(t *testing.T) {
 		if cancelled.Load() != 1 {
 			t.Error("work without a waiting caller was not cancelled")
 		}
-		if err := f.do(t.Context(), "key", func(context.Context) error { return nil }); err != nil {
+		if err := g.do(t.Context(), "key", func(context.Context) error { return nil }); err != nil {
 			t.Errorf("new work after the cancelled one: %v", err)
 		}
-		f.close()
-		if err := f.do(t.Context(), "key", work); !errors.Is(err, errClosed) {
+		g.close()
+		if err := g.do(t.Context(), "key", work); !errors.Is(err, errClosed) {
 			t.Errorf("after close: %v, want %v", err, errClosed)
 		}
 	})

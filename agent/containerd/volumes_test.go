@@ -21,21 +21,21 @@ func volumeMount(name, target string) *modelv1.Mount {
 // TestAVolumeHasTheContentOfTheImageAndOutlivesItsTask also checks volume-nocopy and the owner and mode
 // of an empty directory.
 func TestAVolumeHasTheContentOfTheImageAndOutlivesItsTask(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	tmpl := shell("grep app /etc/passwd; stat -c %a /tmp; ls /bare; echo rows > /etc/table")
 	tmpl.Container.Mounts = []*modelv1.Mount{volumeMount("conf", "/etc"), volumeMount("scratch", "/tmp"), volumeMount("bare", "/bare")}
 	tmpl.Container.Mounts[2].VolumeNocopy = true
-	spec, c := s.start(tmpl)
-	end, err := c.Wait(s.ctx)
-	s.must(err)
-	if got := s.printed(spec); end.Code != 0 || got != "app:x:1000:2000::/tmp:/bin/sh\n1777\n" {
+	spec, c := th.start(tmpl)
+	end, err := c.Wait(th.ctx)
+	th.must(err)
+	if got := th.printed(spec); end.Code != 0 || got != "app:x:1000:2000::/tmp:/bin/sh\n1777\n" {
 		t.Errorf("exit %d, printed %q, want the file of the image and the mode of its directory", end.Code, got)
 	}
-	s.must(c.Remove(s.ctx))
+	th.must(c.Remove(th.ctx))
 	next := shell("cat /data/table; ls /data/passwd; { echo x > /data/table; } 2>/dev/null")
 	next.Container.Mounts = []*modelv1.Mount{volumeMount("conf", "/data")}
 	next.Container.Mounts[0].ReadOnly = true
-	if end, got := s.run(next); end.Code == 0 || !strings.HasPrefix(got, "rows\n/data/passwd\n") {
+	if end, got := th.run(next); end.Code == 0 || !strings.HasPrefix(got, "rows\n/data/passwd\n") {
 		t.Errorf("exit %d, printed %q, want the data of the first task, read-only", end.Code, got)
 	}
 }
@@ -43,9 +43,9 @@ func TestAVolumeHasTheContentOfTheImageAndOutlivesItsTask(t *testing.T) {
 // TestAVolumeThatTheImageDeclaresEndsWithItsTask runs a container with a read-only root file system. One of
 // the volumes is in a mount of the service, which gets the data instead.
 func TestAVolumeThatTheImageDeclaresEndsWithItsTask(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	server := containerdtest.NewRegistry(t, nil)
-	containerdtest.Alias(t, s.HostsDir, "declares.test", server.URL)
+	containerdtest.Alias(t, th.HostsDir, "declares.test", server.URL)
 	containerdtest.Push(t, server, "box:1", containerdtest.Busybox(t, func(c *v1.Config) {
 		c.Volumes = map[string]struct{}{"/tmp": {}, "/etc/": {}, "/mnt/db": {}, "/proc/x": {}, "/": {}}
 	}))
@@ -54,28 +54,28 @@ func TestAVolumeThatTheImageDeclaresEndsWithItsTask(t *testing.T) {
 	tmpl.Container.Mounts = []*modelv1.Mount{volumeMount("data", "/mnt")}
 	for defaults, code := range []int32{1, 0} {
 		tmpl.Defaults = uint32(defaults)
-		spec, c := s.start(tmpl)
-		end, err := c.Wait(s.ctx)
-		s.must(err)
-		if got := s.printed(spec); end.Code != code || !strings.HasPrefix(got, "1777\n1\n1\n") {
+		spec, c := th.start(tmpl)
+		end, err := c.Wait(th.ctx)
+		th.must(err)
+		if got := th.printed(spec); end.Code != code || !strings.HasPrefix(got, "1777\n1\n1\n") {
 			t.Errorf("defaults %d: exit %d, printed %q; want exit %d, the mode and file of the image, and the hosts of the task", defaults, end.Code, got, code)
 		}
-		s.must(c.Remove(s.ctx))
-		if names, err := filepath.Glob(filepath.Join(s.Dir, "volumes", "*")); err != nil || len(names) != 1 || filepath.Base(names[0]) != "data" {
+		th.must(c.Remove(th.ctx))
+		if names, err := filepath.Glob(filepath.Join(th.Dir, "volumes", "*")); err != nil || len(names) != 1 || filepath.Base(names[0]) != "data" {
 			t.Errorf("defaults %d: after the task, the node has the volumes %v, %v; want only data", defaults, names, err)
 		}
 	}
-	if text, err := os.ReadFile(filepath.Join(s.Dir, "volumes", "data", "_data", "db", "table")); string(text) != "row\n" {
+	if text, err := os.ReadFile(filepath.Join(th.Dir, "volumes", "data", "_data", "db", "table")); string(text) != "row\n" {
 		t.Errorf("the volume of the service has %q, %v; want the row", text, err)
 	}
 }
 
 // TestAPartOfAVolumeIsMounted checks volume-subpath, also with a link that leads out of the volume.
 func TestAPartOfAVolumeIsMounted(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	first := shell("mkdir -p /v/a/b; echo inside > /v/a/b/file; ln -s /etc /v/out")
 	first.Container.Mounts = []*modelv1.Mount{volumeMount("tree", "/v")}
-	s.run(first)
+	th.run(first)
 	part := func(path string) *modelv1.TaskTemplate {
 		tmpl := shell("cat /part/file 2>/dev/null || cat /part")
 		tmpl.Container.Mounts = []*modelv1.Mount{volumeMount("tree", "/part")}
@@ -83,23 +83,23 @@ func TestAPartOfAVolumeIsMounted(t *testing.T) {
 		return tmpl
 	}
 	for _, path := range []string{"a/b", "a/b/file"} {
-		spec, c := s.start(part(path))
-		_, err := c.Wait(s.ctx)
-		s.must(err)
-		if got := s.printed(spec); !strings.HasSuffix(got, "inside\n") {
+		spec, c := th.start(part(path))
+		_, err := c.Wait(th.ctx)
+		th.must(err)
+		if got := th.printed(spec); !strings.HasSuffix(got, "inside\n") {
 			t.Errorf("volume-subpath %s: printed %q, want the file", path, got)
 		}
-		if mounted(t, filepath.Join(s.Dir, "agent")) {
+		if mounted(t, filepath.Join(th.Dir, "agent")) {
 			t.Errorf("volume-subpath %s: the host still has the volume mounted", path)
 		}
-		s.must(c.Remove(s.ctx))
+		th.must(c.Remove(th.ctx))
 	}
 	for _, path := range []string{"none", "out"} {
-		if err := s.runtime.Task(s.spec(part(path))).Prepare(s.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "must exist in the volume") {
+		if err := th.runtime.Task(th.spec(part(path))).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "must exist in the volume") {
 			t.Errorf("volume-subpath %s: %v, want a rejection", path, err)
 		}
 	}
-	if text, err := os.ReadFile(filepath.Join(s.Dir, "volumes", "tree", "_data", "a", "b", "file")); string(text) != "inside\n" {
+	if text, err := os.ReadFile(filepath.Join(th.Dir, "volumes", "tree", "_data", "a", "b", "file")); string(text) != "inside\n" {
 		t.Errorf("after the tasks were removed, the volume has %q, %v", text, err)
 	}
 }
@@ -107,24 +107,24 @@ func TestAPartOfAVolumeIsMounted(t *testing.T) {
 // TestAContainerThatNeverRanLeavesNoFileSystemMounted: the container stays for the history of its task, while the next task can
 // mount the same disk on another host.
 func TestAContainerThatNeverRanLeavesNoFileSystemMounted(t *testing.T) {
-	s := newTestHost(t)
+	th := newTestHost(t)
 	for _, name := range []string{"prepared", "refused"} {
 		tmpl := shell("true")
 		tmpl.Container.Command = []string{"no-such-program"}
 		tmpl.Container.Mounts = []*modelv1.Mount{volumeMount(name, "/data")}
 		tmpl.Container.Mounts[0].VolumeOptions = map[string]string{"type": "tmpfs", "device": "tmpfs"}
-		c, dir := s.runtime.Task(s.spec(tmpl)), filepath.Join(s.Dir, "volumes", name)
-		s.must(c.Prepare(s.ctx))
+		c, dir := th.runtime.Task(th.spec(tmpl)), filepath.Join(th.Dir, "volumes", name)
+		th.must(c.Prepare(th.ctx))
 		if name == "refused" {
-			if err := c.Start(s.ctx); !errors.Is(err, exec.ErrRejected) {
+			if err := c.Start(th.ctx); !errors.Is(err, exec.ErrRejected) {
 				t.Errorf("the start of a missing program: %v, want a rejection", err)
 			}
 		}
 		before := mounted(t, dir)
-		s.must(c.Shutdown(s.ctx))
+		th.must(c.Shutdown(th.ctx))
 		if after := mounted(t, dir); !before || after {
 			t.Errorf("%s: mounted before the shutdown: %v, after it: %v; want only before", name, before, after)
 		}
-		s.must(c.Remove(s.ctx))
+		th.must(c.Remove(th.ctx))
 	}
 }

@@ -145,18 +145,18 @@ type fileExpansion struct {
 }
 
 // functions returns Docker's functions, and those of text/template with limits.
-func (x *fileExpansion) functions() template.FuncMap {
-	all := x.templateFunctions.functions()
+func (e *fileExpansion) functions() template.FuncMap {
+	all := e.templateFunctions.functions()
 	all["secret"] = func(target string) (string, error) {
-		return x.file("secret", "/run/secrets", x.spec.Template.GetSecrets(), target)
+		return e.file("secret", "/run/secrets", e.spec.Template.GetSecrets(), target)
 	}
 	all["config"] = func(target string) (string, error) {
-		return x.file("config", "/", x.spec.Template.GetConfigs(), target)
+		return e.file("config", "/", e.spec.Template.GetConfigs(), target)
 	}
 	all["env"] = func(name string) (string, error) {
-		for _, variable := range x.env {
+		for _, variable := range e.env {
 			if key, value, found := strings.Cut(variable, "="); found && key == name {
-				return x.result(value, nil)
+				return e.result(value, nil)
 			}
 		}
 		return "", nil
@@ -165,16 +165,16 @@ func (x *fileExpansion) functions() template.FuncMap {
 }
 
 // file returns the data of the secret or config with the target, which can be relative to dir.
-func (x *fileExpansion) file(kind, dir string, refs []*modelv1.FileReference, target string) (string, error) {
+func (e *fileExpansion) file(kind, dir string, refs []*modelv1.FileReference, target string) (string, error) {
 	full := target
 	if !path.IsAbs(target) {
 		full = path.Join(dir, target)
 	}
 	for _, r := range refs {
 		if r.GetTarget() == full {
-			data, err := x.read(r)
-			return x.result(string(data), err)
+			data, err := e.read(r)
+			return e.result(string(data), err)
 		}
 	}
-	return x.fail(Rejected(fmt.Errorf("the service has no %s with the target %.100q", kind, target)))
+	return e.fail(Rejected(fmt.Errorf("the service has no %s with the target %.100q", kind, target)))
 }

@@ -23,30 +23,30 @@ const maxPadding = 999
 // widePadding matches a larger one.
 var widePadding = regexp.MustCompile(`%[^a-zA-Z%]*\d{4}`)
 
-func (x *templateFunctions) functions() template.FuncMap {
+func (t *templateFunctions) functions() template.FuncMap {
 	return template.FuncMap{
-		"print":    x.text(fmt.Sprint),
-		"println":  x.text(fmt.Sprintln),
-		"html":     x.text(template.HTMLEscaper),
-		"js":       x.text(template.JSEscaper),
-		"urlquery": x.text(template.URLQueryEscaper),
-		"printf":   x.printf,
+		"print":    t.text(fmt.Sprint),
+		"println":  t.text(fmt.Sprintln),
+		"html":     t.text(template.HTMLEscaper),
+		"js":       t.text(template.JSEscaper),
+		"urlquery": t.text(template.URLQueryEscaper),
+		"printf":   t.printf,
 	}
 }
 
-func (x *templateFunctions) printf(format string, args ...any) (string, error) {
-	if err := x.count(len(format)); err != nil {
+func (t *templateFunctions) printf(format string, args ...any) (string, error) {
+	if err := t.count(len(format)); err != nil {
 		return "", err
 	}
 	if widePadding.MatchString(strings.ReplaceAll(format, "%%", "")) || strings.Contains(format, "*") && hasWideArgument(args) {
-		return x.fail(errTooLong)
+		return t.fail(errTooLong)
 	}
 	if strings.Contains(format, "[") { // each verb can contain the largest argument, with padding
-		if err := x.count(strings.Count(format, "%") * (len(fmt.Sprint(args...)) + maxPadding)); err != nil {
+		if err := t.count(strings.Count(format, "%") * (len(fmt.Sprint(args...)) + maxPadding)); err != nil {
 			return "", err
 		}
 	}
-	return x.text(func(args ...any) string { return fmt.Sprintf(format, args...) })(args...)
+	return t.text(func(args ...any) string { return fmt.Sprintf(format, args...) })(args...)
 }
 
 // hasWideArgument reports whether an argument is a width above maxPadding.
@@ -60,38 +60,38 @@ func hasWideArgument(args []any) bool {
 }
 
 // text limits the arguments and the result of a function.
-func (x *templateFunctions) text(f func(...any) string) func(...any) (string, error) {
+func (t *templateFunctions) text(f func(...any) string) func(...any) (string, error) {
 	return func(args ...any) (string, error) {
 		for _, arg := range args {
 			if text, ok := arg.(string); ok {
-				if err := x.count(len(text)); err != nil {
+				if err := t.count(len(text)); err != nil {
 					return "", err
 				}
 			}
 		}
-		return x.result(f(args...), nil)
+		return t.result(f(args...), nil)
 	}
 }
 
 // result counts the result of a function.
-func (x *templateFunctions) result(text string, err error) (string, error) {
+func (t *templateFunctions) result(text string, err error) (string, error) {
 	if err != nil {
-		return x.fail(err)
+		return t.fail(err)
 	}
-	return text, x.count(len(text))
+	return text, t.count(len(text))
 }
 
-func (x *templateFunctions) count(bytes int) error {
-	if x.used += bytes; x.used > x.limit {
-		_, err := x.fail(errTooLong)
+func (t *templateFunctions) count(bytes int) error {
+	if t.used += bytes; t.used > t.limit {
+		_, err := t.fail(errTooLong)
 		return err
 	}
 	return nil
 }
 
-func (x *templateFunctions) fail(err error) (string, error) {
-	if x.err == nil {
-		x.err = err
+func (t *templateFunctions) fail(err error) (string, error) {
+	if t.err == nil {
+		t.err = err
 	}
 	return "", err
 }

@@ -29,38 +29,38 @@ type fixture struct {
 
 func newFixture(t *testing.T, check *modelv1.HealthCheck, script string) *fixture {
 	t.Helper()
-	s := &fixture{host: exectest.NewHost(), script: script, spec: exec.Spec{
+	f := &fixture{host: exectest.NewHost(), script: script, spec: exec.Spec{
 		Task: id.New(), Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Health: check}},
 	}}
 	began := time.Now()
-	s.host.SetScript(func(exec.Spec) exectest.Script {
+	f.host.SetScript(func(exec.Spec) exectest.Script {
 		return exectest.Script{Process: func(exec.ProcessSpec) string {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.checks = append(s.checks, time.Since(began))
-			return s.script
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.checks = append(f.checks, time.Since(began))
+			return f.script
 		}}
 	})
-	c := s.agent()
+	c := f.agent()
 	if err := errors.Join(c.Prepare(t.Context()), c.Start(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	return s
+	return f
 }
 
 // agent returns the controller of a newly started agent.
-func (s *fixture) agent() exec.Controller { return s.host.Runtime(id.ID{}, id.ID{}).Task(s.spec) }
+func (f *fixture) agent() exec.Controller { return f.host.Runtime(id.ID{}, id.ID{}).Task(f.spec) }
 
-func (s *fixture) set(script string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.script = script
+func (f *fixture) set(script string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.script = script
 }
 
-func (s *fixture) count() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.checks)
+func (f *fixture) count() int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.checks)
 }
 
 func command(h *modelv1.HealthCheck) *modelv1.HealthCheck {
@@ -73,10 +73,10 @@ var discard = slog.New(slog.DiscardHandler)
 func TestContainerIsHealthyAfterFirstSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{}), "exit 1")
+		f := newFixture(t, command(&modelv1.HealthCheck{}), "exit 1")
 		began := time.Now()
-		time.AfterFunc(12*time.Second, func() { s.set("exit 0") })
-		if err := AwaitHealthy(t.Context(), s.agent(), discard); err != nil {
+		time.AfterFunc(12*time.Second, func() { f.set("exit 0") })
+		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took != 15*time.Second {
@@ -100,9 +100,9 @@ func TestFailuresCountAsInDocker(t *testing.T) {
 		{"a short interval", &modelv1.HealthCheck{Interval: int64(time.Second)}, 3 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture(t, command(tt.check), "exit 1")
+			f := newFixture(t, command(tt.check), "exit 1")
 			began := time.Now()
-			err := AwaitHealthy(t.Context(), s.agent(), discard)
+			err := AwaitHealthy(t.Context(), f.agent(), discard)
 			if took := time.Since(began); !errors.Is(err, UnhealthyError("unhealthy: the check exited with code 1")) || took != tt.want {
 				t.Errorf("%s: %v after %v, want unhealthy after %v", tt.name, err, took, tt.want)
 			}
@@ -123,9 +123,9 @@ func (c clockSetBack) Health(ctx context.Context) (exec.Health, error) {
 func TestFailuresCountAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{StartPeriod: int64(time.Minute)}), "exit 1")
+		f := newFixture(t, command(&modelv1.HealthCheck{StartPeriod: int64(time.Minute)}), "exit 1")
 		began := time.Now()
-		err := AwaitHealthy(t.Context(), clockSetBack{s.agent()}, discard)
+		err := AwaitHealthy(t.Context(), clockSetBack{f.agent()}, discard)
 		if took := time.Since(began); !errors.Is(err, UnhealthyError("unhealthy: the check exited with code 1")) || took != 2*time.Minute {
 			t.Errorf("%v after %v, want unhealthy after 2m: three failures after the start period", err, took)
 		}
@@ -135,18 +135,18 @@ func TestFailuresCountAfterTheClockWasSetBack(t *testing.T) {
 func TestHealthyContainerBecomesUnhealthy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(10 * time.Second)}), "exit 0")
-		if err := AwaitHealthy(t.Context(), s.agent(), discard); err != nil {
+		f := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(10 * time.Second)}), "exit 0")
+		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
 			t.Fatal(err)
 		}
 		result := make(chan error, 1)
-		go func() { result <- AwaitUnhealthy(t.Context(), s.agent(), discard) }()
+		go func() { result <- AwaitUnhealthy(t.Context(), f.agent(), discard) }()
 		time.Sleep(time.Hour)
-		s.set("exit 1")
+		f.set("exit 1")
 		time.Sleep(25 * time.Second) // two failures
-		s.set("exit 0")
+		f.set("exit 0")
 		time.Sleep(time.Hour)
-		s.set("echo connection refused; exit 1")
+		f.set("echo connection refused; exit 1")
 		failing := time.Now()
 		if err := <-result; !errors.Is(err, UnhealthyError("unhealthy: connection refused")) {
 			t.Errorf("AwaitUnhealthy: %v, want the output of the last check", err)
@@ -161,19 +161,19 @@ func TestHealthyContainerBecomesUnhealthy(t *testing.T) {
 func TestNextAgentContinuesCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(10 * time.Second)}), "exit 0")
-		if err := AwaitHealthy(t.Context(), s.agent(), discard); err != nil {
+		f := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(10 * time.Second)}), "exit 0")
+		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
 			t.Fatal(err)
 		}
-		checks := s.count()
-		if err := AwaitHealthy(t.Context(), s.agent(), discard); err != nil || s.count() != checks {
-			t.Errorf("the next agent: %v after %d checks, want that the container is still healthy, without a check", err, s.count()-checks)
+		checks := f.count()
+		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil || f.count() != checks {
+			t.Errorf("the next agent: %v after %d checks, want that the container is still healthy, without a check", err, f.count()-checks)
 		}
-		s.set("exit 1")
+		f.set("exit 1")
 		ctx, stop := context.WithCancel(t.Context())
 		result := make(chan error, 1)
-		go func() { result <- AwaitUnhealthy(ctx, s.agent(), discard) }()
-		for s.count() < checks+2 {
+		go func() { result <- AwaitUnhealthy(ctx, f.agent(), discard) }()
+		for f.count() < checks+2 {
 			time.Sleep(time.Second)
 		}
 		synctest.Wait()
@@ -182,11 +182,11 @@ func TestNextAgentContinuesCheck(t *testing.T) {
 			t.Fatalf("the first agent: %v, want %v", err, context.Canceled)
 		}
 		for _, agent := range []string{"second", "third"} {
-			if err := AwaitUnhealthy(t.Context(), s.agent(), discard); !errors.Is(err, UnhealthyError("unhealthy: the check exited with code 1")) {
+			if err := AwaitUnhealthy(t.Context(), f.agent(), discard); !errors.Is(err, UnhealthyError("unhealthy: the check exited with code 1")) {
 				t.Errorf("the %s agent: %v, want unhealthy", agent, err)
 			}
 		}
-		if n := s.count() - checks; n != 3 {
+		if n := f.count() - checks; n != 3 {
 			t.Errorf("unhealthy after %d failures, want 3 over all agents", n)
 		}
 	})
@@ -195,9 +195,9 @@ func TestNextAgentContinuesCheck(t *testing.T) {
 func TestCheckThatHangsFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(time.Second), Timeout: int64(3 * time.Second), Retries: 1}), "echo waiting; sleep 1h")
+		f := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(time.Second), Timeout: int64(3 * time.Second), Retries: 1}), "echo waiting; sleep 1h")
 		began := time.Now()
-		err := AwaitHealthy(t.Context(), s.agent(), discard)
+		err := AwaitHealthy(t.Context(), f.agent(), discard)
 		if !errors.Is(err, UnhealthyError("unhealthy: the check took longer than 3s: waiting")) || time.Since(began) != 4*time.Second {
 			t.Errorf("%v after %v, want the timeout after 4s", err, time.Since(began))
 		}
@@ -207,16 +207,16 @@ func TestCheckThatHangsFails(t *testing.T) {
 func TestRuntimeThatDoesNotAnswerChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(time.Second), Retries: 1}), "exit 0")
-		if err := AwaitHealthy(t.Context(), s.agent(), discard); err != nil {
+		f := newFixture(t, command(&modelv1.HealthCheck{Interval: int64(time.Second), Retries: 1}), "exit 0")
+		if err := AwaitHealthy(t.Context(), f.agent(), discard); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithTimeout(t.Context(), time.Hour)
 		defer stop()
-		time.AfterFunc(time.Minute-2*time.Second, func() { s.set("sleep 1h") }) // this check takes too long while the runtime is down
-		time.AfterFunc(time.Minute, func() { s.host.SetDown(true) })
-		time.AfterFunc(30*time.Minute, func() { s.set("exit 0"); s.host.SetDown(false) })
-		if err := AwaitUnhealthy(ctx, s.agent(), discard); !errors.Is(err, context.DeadlineExceeded) {
+		time.AfterFunc(time.Minute-2*time.Second, func() { f.set("sleep 1h") }) // this check takes too long while the runtime is down
+		time.AfterFunc(time.Minute, func() { f.host.SetDown(true) })
+		time.AfterFunc(30*time.Minute, func() { f.set("exit 0"); f.host.SetDown(false) })
+		if err := AwaitUnhealthy(ctx, f.agent(), discard); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("AwaitUnhealthy: %v, want that the container stays healthy", err)
 		}
 	})
@@ -226,9 +226,9 @@ func TestContainerWithoutCheckIsNotChecked(t *testing.T) {
 	t.Parallel()
 	for _, check := range []*modelv1.HealthCheck{nil, {Test: []string{exec.TestNone}}, {Interval: 1}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture(t, check, "exit 1")
+			f := newFixture(t, check, "exit 1")
 			for name, await := range map[string]func(context.Context, exec.Controller, *slog.Logger) error{"AwaitHealthy": AwaitHealthy, "AwaitUnhealthy": AwaitUnhealthy} {
-				if err := await(t.Context(), s.agent(), discard); !errors.Is(err, ErrNoCheck) {
+				if err := await(t.Context(), f.agent(), discard); !errors.Is(err, ErrNoCheck) {
 					t.Errorf("%s with check %v: %v, want %v", name, check, err, ErrNoCheck)
 				}
 			}

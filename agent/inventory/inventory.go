@@ -44,11 +44,11 @@ type Inventory struct {
 }
 
 // containers returns the containers and networks of the agent, if the role may call a method of the control API.
-func (v Inventory) containers(method string) ([]worker.Container, []*dispatchv1.Network, error) {
-	if err := rpc.CheckSocketRole(v.Role, method); err != nil {
+func (inv Inventory) containers(method string) ([]worker.Container, []*dispatchv1.Network, error) {
+	if err := rpc.CheckSocketRole(inv.Role, method); err != nil {
 		return nil, nil, err
 	}
-	containers, networks, err := v.Agent.Containers()
+	containers, networks, err := inv.Agent.Containers()
 	if err != nil {
 		return nil, nil, unavailable(err)
 	}
@@ -60,8 +60,8 @@ func unavailable(err error) error {
 }
 
 // container returns the container of a task, if the role may call a method.
-func (v Inventory) container(method string, task []byte) (worker.Container, error) {
-	all, _, err := v.containers(method)
+func (inv Inventory) container(method string, task []byte) (worker.Container, error) {
+	all, _, err := inv.containers(method)
 	if err != nil {
 		return worker.Container{}, err
 	}
@@ -73,20 +73,20 @@ func (v Inventory) container(method string, task []byte) (worker.Container, erro
 }
 
 // Tasks returns the tasks that have a container, with their templates, the newest first.
-func (v Inventory) Tasks() ([]*controlv1.TaskView, error) {
-	all, _, err := v.containers(controlv1.Control_ListTasks_FullMethodName)
+func (inv Inventory) Tasks() ([]*controlv1.TaskView, error) {
+	all, _, err := inv.containers(controlv1.Control_ListTasks_FullMethodName)
 	slices.SortFunc(all, func(a, b worker.Container) int {
 		return cmp.Or(cmp.Compare(b.Spec.CreatedIndex, a.Spec.CreatedIndex), bytes.Compare(a.Spec.Task[:], b.Spec.Task[:]))
 	})
 	tasks := make([]*controlv1.TaskView, len(all))
 	for i, c := range all {
-		tasks[i] = v.task(c)
+		tasks[i] = inv.task(c)
 	}
 	return tasks, err
 }
 
 // task returns what the role may see of a container. Its times are those of the node.
-func (v Inventory) task(c worker.Container) *controlv1.TaskView {
+func (inv Inventory) task(c worker.Container) *controlv1.TaskView {
 	spec := c.Spec
 	out := &controlv1.TaskView{
 		Task: &modelv1.Task{
@@ -97,7 +97,7 @@ func (v Inventory) task(c worker.Container) *controlv1.TaskView {
 		ServiceName: spec.ServiceName, NodeName: spec.NodeHostname, Image: spec.Template.GetContainer().GetImage(),
 		Template: clusterspec.DiscoveredTemplate(spec.Template),
 	}
-	if rpc.Grants(v.Role, rpcv1.Need_NEED_VIEW) {
+	if rpc.Grants(inv.Role, rpcv1.Need_NEED_VIEW) {
 		out.Task.Status.Error, out.Template = c.Status.GetError(), exec.VisibleTaskTemplate(spec)
 	}
 	return out
@@ -115,8 +115,8 @@ func attachmentsOf(c worker.Container) (out []*modelv1.Attachment) {
 }
 
 // Networks returns the networks in which the node has a task. An agent does not know their labels and options.
-func (v Inventory) Networks() (out []*modelv1.Network, err error) {
-	_, networks, err := v.containers(controlv1.Control_ListNetworks_FullMethodName)
+func (inv Inventory) Networks() (out []*modelv1.Network, err error) {
+	_, networks, err := inv.containers(controlv1.Control_ListNetworks_FullMethodName)
 	for _, n := range networks {
 		out = append(out, &modelv1.Network{
 			Id: n.GetId(), Subnets: n.GetSubnets(), Removing: n.GetName() == "",
@@ -127,24 +127,24 @@ func (v Inventory) Networks() (out []*modelv1.Network, err error) {
 }
 
 // Processes returns the processes in the container of a task.
-func (v Inventory) Processes(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error) {
-	return v.processes(ctx, controlv1.Control_ListProcesses_FullMethodName, task)
+func (inv Inventory) Processes(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error) {
+	return inv.processes(ctx, controlv1.Control_ListProcesses_FullMethodName, task)
 }
 
 // ProcessIDs is Processes for every role that may list tasks. A process has only its id, its parent and its start.
-func (v Inventory) ProcessIDs(ctx context.Context, task []byte) (out []*controlv1.ProcessInfo, err error) {
-	all, err := v.processes(ctx, controlv1.Control_ListTasks_FullMethodName, task)
+func (inv Inventory) ProcessIDs(ctx context.Context, task []byte) (out []*controlv1.ProcessInfo, err error) {
+	all, err := inv.processes(ctx, controlv1.Control_ListTasks_FullMethodName, task)
 	for _, p := range all {
 		out = append(out, &controlv1.ProcessInfo{Pid: p.GetPid(), Parent: p.GetParent(), StartedAt: p.GetStartedAt()})
 	}
 	return out, err
 }
 
-func (v Inventory) processes(ctx context.Context, method string, task []byte) ([]*controlv1.ProcessInfo, error) {
-	c, err := v.container(method, task)
+func (inv Inventory) processes(ctx context.Context, method string, task []byte) ([]*controlv1.ProcessInfo, error) {
+	c, err := inv.container(method, task)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := v.Agent.Processes(ctx, &controlv1.ListProcessesRequest{Ref: c.Spec.Task.String()})
+	resp, err := inv.Agent.Processes(ctx, &controlv1.ListProcessesRequest{Ref: c.Spec.Task.String()})
 	return resp.GetProcesses(), err
 }

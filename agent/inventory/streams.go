@@ -17,8 +17,8 @@ import (
 )
 
 // ReadLogs sends the output of a task. It ignores the references in req. Like the managers, it refuses a task that stores no output.
-func (v Inventory) ReadLogs(ctx context.Context, task []byte, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error {
-	c, err := v.container(controlv1.Control_ReadServiceLogs_FullMethodName, task)
+func (inv Inventory) ReadLogs(ctx context.Context, task []byte, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error {
+	c, err := inv.container(controlv1.Control_ReadServiceLogs_FullMethodName, task)
 	if err != nil {
 		return err
 	}
@@ -28,25 +28,25 @@ func (v Inventory) ReadLogs(ctx context.Context, task []byte, req *controlv1.Rea
 	}
 	tasks := []*controlv1.LogTask{{Id: task, Service: c.Spec.Service.Bytes(), Node: c.Spec.Node.Bytes(), Attributes: exec.LogDetails(c.Spec)}}
 	own := &localv1.ReadLogsRequest{Tasks: []*localv1.LogPosition{{Task: task}}, Since: req.GetSince(), Until: req.GetUntil(), Tail: req.Tail, Follow: req.GetFollow()}
-	return v.Agent.ReadLogs(ctx, own, func(m proto.Message) error {
+	return inv.Agent.ReadLogs(ctx, own, func(m proto.Message) error {
 		resp, _ := m.(*localv1.ReadLogsResponse) // see Agent
 		return send(&controlv1.ReadServiceLogsResponse{Tasks: tasks, Lines: resp.GetLines()})
 	})
 }
 
 // WatchUsage sends what the container of a task uses, every second. It returns nil when the container has ended.
-func (v Inventory) WatchUsage(ctx context.Context, task []byte, send func(*controlv1.TaskUsage) error) error {
+func (inv Inventory) WatchUsage(ctx context.Context, task []byte, send func(*controlv1.TaskUsage) error) error {
 	const method = controlv1.Control_WatchStats_FullMethodName
-	if _, err := v.container(method, task); err != nil {
+	if _, err := inv.container(method, task); err != nil {
 		return err
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	return v.Agent.WatchUsage(ctx, &controlv1.NodeStatsRequest{Tasks: [][]byte{task}}, func(m *controlv1.NodeStatsResponse) error {
+	return inv.Agent.WatchUsage(ctx, &controlv1.NodeStatsRequest{Tasks: [][]byte{task}}, func(m *controlv1.NodeStatsResponse) error {
 		if len(m.GetTasks()) > 0 {
 			return send(m.GetTasks()[0])
 		}
-		c, err := v.container(method, task)
+		c, err := inv.container(method, task)
 		if taskstate.Terminal(c.Status.GetState()) {
 			stop()
 		}
@@ -59,8 +59,8 @@ var actions = map[worker.Action]string{worker.Started: "running", worker.Removed
 
 // WatchEvents calls began when the watch has begun. Then it sends each event between the times of req: its time in Unix
 // nanoseconds, its action and the task. The actions are "running", the state with which a container has exited, and "destroy".
-func (v Inventory) WatchEvents(ctx context.Context, req *controlv1.WatchEventsRequest, began func() error, send func(at int64, action string, task *controlv1.TaskView) error) error {
-	if err := rpc.CheckSocketRole(v.Role, controlv1.Control_WatchEvents_FullMethodName); err != nil {
+func (inv Inventory) WatchEvents(ctx context.Context, req *controlv1.WatchEventsRequest, began func() error, send func(at int64, action string, task *controlv1.TaskView) error) error {
+	if err := rpc.CheckSocketRole(inv.Role, controlv1.Control_WatchEvents_FullMethodName); err != nil {
 		return err
 	}
 	since, until := req.GetSince(), req.GetUntil()
@@ -70,7 +70,7 @@ func (v Inventory) WatchEvents(ctx context.Context, req *controlv1.WatchEventsRe
 		defer stop()
 	}
 	first := true
-	err := v.Agent.WatchEvents(ctx, func(batch []worker.Event) error {
+	err := inv.Agent.WatchEvents(ctx, func(batch []worker.Event) error {
 		if first { // the events before the request
 			first = false
 			if err := began(); err != nil || since == 0 {
@@ -79,7 +79,7 @@ func (v Inventory) WatchEvents(ctx context.Context, req *controlv1.WatchEventsRe
 		}
 		for _, e := range batch {
 			if at := e.At.UnixNano(); at >= since && (until == 0 || at <= until) {
-				if err := send(at, cmp.Or(actions[e.Action], taskstate.Name(e.Container.Status.GetState())), v.task(e.Container)); err != nil {
+				if err := send(at, cmp.Or(actions[e.Action], taskstate.Name(e.Container.Status.GetState())), inv.task(e.Container)); err != nil {
 					return err
 				}
 			}

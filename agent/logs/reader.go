@@ -46,43 +46,43 @@ type reading struct {
 // Read sends the lines that req requests, as [localv1.ReadLogsResponse] messages. It waits while send
 // does. With follow, it returns when ctx ends or no requested log can grow.
 func (r Reader) Read(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
-	g := &reading{Reader: r, req: req, send: send, cursors: map[id.ID]*cursor{}, response: &localv1.ReadLogsResponse{}}
-	defer g.close()
+	rea := &reading{Reader: r, req: req, send: send, cursors: map[id.ID]*cursor{}, response: &localv1.ReadLogsResponse{}}
+	defer rea.close()
 	for _, p := range req.GetTasks() {
 		task, err := id.FromBytes(p.GetTask())
 		if err != nil {
 			return err
 		}
-		g.cursors[task] = &cursor{task: task, after: p.GetAfter(), since: max(req.GetSince(), p.GetAfter()+1), until: req.GetUntil()}
+		rea.cursors[task] = &cursor{task: task, after: p.GetAfter(), since: max(req.GetSince(), p.GetAfter()+1), until: req.GetUntil()}
 	}
 	for first := true; ; first = false {
-		if err := g.findLogs(ctx, first); err != nil {
+		if err := rea.findLogs(ctx, first); err != nil {
 			return err
 		}
-		if err := g.sendNew(ctx, first); err != nil {
+		if err := rea.sendNew(ctx, first); err != nil {
 			return err
 		}
-		if !req.GetFollow() || !g.canGrow() || !wait.Sleep(ctx, followInterval) {
+		if !req.GetFollow() || !rea.canGrow() || !wait.Sleep(ctx, followInterval) {
 			return nil
 		}
 	}
 }
 
-func (g *reading) close() {
-	for _, c := range g.cursors {
+func (r *reading) close() {
+	for _, c := range r.cursors {
 		c.close()
 	}
 }
 
 // canGrow reports whether there can be more lines later.
-func (g *reading) canGrow() bool {
-	if until := g.req.GetUntil(); until != 0 && time.Now().UnixNano() > until+int64(time.Second) {
+func (r *reading) canGrow() bool {
+	if until := r.req.GetUntil(); until != 0 && time.Now().UnixNano() > until+int64(time.Second) {
 		return false
 	}
-	if len(g.req.GetServices()) > 0 {
+	if len(r.req.GetServices()) > 0 {
 		return true
 	}
-	for _, c := range g.cursors {
+	for _, c := range r.cursors {
 		if !c.done {
 			return true
 		}
@@ -91,8 +91,8 @@ func (g *reading) canGrow() bool {
 }
 
 // findLogs looks for the logs of the requested tasks, and for new tasks.
-func (g *reading) findLogs(ctx context.Context, first bool) error {
-	files, err := os.ReadDir(g.LogDir)
+func (r *reading) findLogs(ctx context.Context, first bool) error {
+	files, err := os.ReadDir(r.LogDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -101,48 +101,48 @@ func (g *reading) findLogs(ctx context.Context, first bool) error {
 		if task.IsZero() {
 			continue
 		}
-		c := g.cursors[task]
-		if c == nil && slices.Contains(g.req.GetServices(), service) {
-			c = &cursor{task: task, since: g.req.GetSince(), until: g.req.GetUntil()}
-			g.cursors[task] = c
+		c := r.cursors[task]
+		if c == nil && slices.Contains(r.req.GetServices(), service) {
+			c = &cursor{task: task, since: r.req.GetSince(), until: r.req.GetUntil()}
+			r.cursors[task] = c
 		} else if c == nil || c.path != "" {
 			continue
 		}
-		c.path = filepath.Join(g.LogDir, f.Name())
-		if first && c.after == 0 && g.req.Tail != nil && g.isRequested(task) {
-			if err := g.seekTail(ctx, c); err != nil {
+		c.path = filepath.Join(r.LogDir, f.Name())
+		if first && c.after == 0 && r.req.Tail != nil && r.isRequested(task) {
+			if err := r.seekTail(ctx, c); err != nil {
 				return err
 			}
 		}
 	}
-	return g.findRawLogs(first)
+	return r.findRawLogs(first)
 }
 
 // seekTail skips all but the requested number of lines, or of matches.
-func (g *reading) seekTail(ctx context.Context, c *cursor) error {
-	if g.req.GetMatch() == "" {
-		return c.seekTail(g.req.GetTail())
+func (r *reading) seekTail(ctx context.Context, c *cursor) error {
+	if r.req.GetMatch() == "" {
+		return c.seekTail(r.req.GetTail())
 	}
-	return c.seekMatches(ctx, NewMatch(g.req.GetMatch()), g.req.GetTail())
+	return c.seekMatches(ctx, NewMatch(r.req.GetMatch()), r.req.GetTail())
 }
 
 // source returns the requested lines of a log.
-func (g *reading) source(ctx context.Context, c *cursor) Source {
-	if g.req.GetMatch() == "" {
+func (r *reading) source(ctx context.Context, c *cursor) Source {
+	if r.req.GetMatch() == "" {
 		return c
 	}
-	return matches{ctx, c, NewMatch(g.req.GetMatch())}
+	return matches{ctx, c, NewMatch(r.req.GetMatch())}
 }
 
 // isRequested reports whether the request names the task itself.
-func (g *reading) isRequested(task id.ID) bool {
-	return slices.ContainsFunc(g.req.GetTasks(), func(p *localv1.LogPosition) bool { return string(p.GetTask()) == string(task[:]) })
+func (r *reading) isRequested(task id.ID) bool {
+	return slices.ContainsFunc(r.req.GetTasks(), func(p *localv1.LogPosition) bool { return string(p.GetTask()) == string(task[:]) })
 }
 
 // findRawLogs looks for the logs of tasks that an agent of feature level 1 started.
-func (g *reading) findRawLogs(first bool) error {
-	for _, c := range g.cursors {
-		raw := filepath.Join(g.RawDir, c.task.String(), "log")
+func (r *reading) findRawLogs(first bool) error {
+	for _, c := range r.cursors {
+		raw := filepath.Join(r.RawDir, c.task.String(), "log")
 		if _, err := os.Stat(raw); c.path != "" || err != nil {
 			continue
 		}
@@ -151,8 +151,8 @@ func (g *reading) findRawLogs(first bool) error {
 		switch {
 		case c.after != 0: // its lines have no positions
 			err = c.seekTail(0)
-		case first && g.req.Tail != nil:
-			err = c.seekTail(g.req.GetTail())
+		case first && r.req.Tail != nil:
+			err = c.seekTail(r.req.GetTail())
 		}
 		if err != nil {
 			return err
@@ -175,15 +175,15 @@ func parseFileName(name string) (service string, task id.ID) {
 }
 
 // sendNew sends all lines that exist now.
-func (g *reading) sendNew(ctx context.Context, first bool) error {
+func (r *reading) sendNew(ctx context.Context, first bool) error {
 	var sources []Source
 	var complete []*cursor
-	for _, c := range g.cursors {
+	for _, c := range r.cursors {
 		if c.done || c.path == "" {
 			continue
 		}
-		sources = append(sources, g.source(ctx, c))
-		if g.isComplete(c) { // before its last lines are read
+		sources = append(sources, r.source(ctx, c))
+		if r.isComplete(c) { // before its last lines are read
 			complete = append(complete, c)
 		}
 	}
@@ -194,30 +194,30 @@ func (g *reading) sendNew(ctx context.Context, first bool) error {
 		}
 	}()
 	err := Merge(sources, func(l *localv1.LogLine) error {
-		g.response.Lines = append(g.response.Lines, l)
-		if g.size += len(l.GetText()) + prefixLen; g.size < maxResponse {
+		r.response.Lines = append(r.response.Lines, l)
+		if r.size += len(l.GetText()) + prefixLen; r.size < maxResponse {
 			return nil
 		}
-		return errors.Join(g.flush(), ctx.Err())
+		return errors.Join(r.flush(), ctx.Err())
 	})
 	if err != nil {
 		return err
 	}
-	if g.response.Current = first; first || len(g.response.GetLines()) > 0 {
-		return g.flush()
+	if r.response.Current = first; first || len(r.response.GetLines()) > 0 {
+		return r.flush()
 	}
 	return nil
 }
 
 // isComplete reports whether the writer has written all output of a task. It then removes the
 // task's pipes.
-func (g *reading) isComplete(c *cursor) bool {
-	_, err := os.Stat(filepath.Join(g.RunDir, c.task.String()))
+func (r *reading) isComplete(c *cursor) bool {
+	_, err := os.Stat(filepath.Join(r.RunDir, c.task.String()))
 	return !c.raw && errors.Is(err, fs.ErrNotExist)
 }
 
-func (g *reading) flush() error {
-	err := g.send(g.response)
-	g.response, g.size = &localv1.ReadLogsResponse{}, 0
+func (r *reading) flush() error {
+	err := r.send(r.response)
+	r.response, r.size = &localv1.ReadLogsResponse{}, 0
 	return err
 }

@@ -10,8 +10,8 @@ import (
 )
 
 func TestHostStopIsSentOncePerManager(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
-		s.start(t)
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.start(t)
 		count := func(m *manager) (n int) {
 			for _, req := range m.messages() {
 				if req.GetStopping() {
@@ -20,52 +20,52 @@ func TestHostStopIsSentOncePerManager(t *testing.T) {
 			}
 			return n
 		}
-		first := s.current(t)
-		s.AnnounceHostStop()
+		first := f.current(t)
+		f.AnnounceHostStop()
 		synctest.Wait()
 		if count(first) != 1 {
 			t.Errorf("the manager received Stopping %d times, want once", count(first))
 		}
 		first.kill()
-		within(t, time.Second, "another session", func() bool { return s.Status().Manager != nil && s.Status().Manager != first.entry })
+		within(t, time.Second, "another session", func() bool { return f.Status().Manager != nil && f.Status().Manager != first.entry })
 		time.Sleep(10 * time.Second)
-		if next := s.current(t); count(next) != 1 {
+		if next := f.current(t); count(next) != 1 {
 			t.Errorf("the next manager received Stopping %d times, want once", count(next))
 		}
 	})
 }
 
 func TestUnsentFarewellGoesToNextManager(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
-		s.start(t)
-		s.current(t)
-		s.managers[0].kill()
-		s.managers[1].kill()
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.start(t)
+		f.current(t)
+		f.managers[0].kill()
+		f.managers[1].kill()
 		synctest.Wait()
-		err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
+		err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
 		if !errors.Is(err, ErrNoSession) {
 			t.Fatalf("AnnounceStop without a session: %v, want %v", err, ErrNoSession)
 		}
-		s.managers[1].start(t)
+		f.managers[1].start(t)
 		for wait := time.After(time.Minute); err != nil; {
 			select {
 			case <-time.After(20 * time.Millisecond):
 			case <-wait:
 				t.Fatalf("no manager received the farewell within a minute: %v", err)
 			}
-			err = s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
+			err = f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
 		}
-		if got := s.managers[1].receivedFarewells(); len(got) != 1 {
+		if got := f.managers[1].receivedFarewells(); len(got) != 1 {
 			t.Errorf("the restarted manager received farewells %v, want one", got)
 		}
 	})
 }
 
 func TestFarewellIsSentBeforeStreamCloses(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
-		s.start(t)
-		m := s.current(t)
-		if err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		f.start(t)
+		m := f.current(t)
+		if err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
 			t.Fatal(err)
 		}
 		if len(m.receivedFarewells()) != 1 || m.receivedFarewells()[0] != modelv1.Farewell_FAREWELL_RESTARTING {
@@ -73,10 +73,10 @@ func TestFarewellIsSentBeforeStreamCloses(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if s.managers[0].connected()+s.managers[1].connected() != 0 {
+		if f.managers[0].connected()+f.managers[1].connected() != 0 {
 			t.Error("a session was opened after the farewell")
 		}
-		if err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_LEAVING); !errors.Is(err, ErrNoSession) {
+		if err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_LEAVING); !errors.Is(err, ErrNoSession) {
 			t.Errorf("a second AnnounceStop: %v, want %v", err, ErrNoSession)
 		}
 	})

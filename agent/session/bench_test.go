@@ -28,9 +28,9 @@ func (e *encoder) Send(m *dispatchv1.SessionRequest) error {
 // through the outbox and into one message.
 func BenchmarkSend(b *testing.B) {
 	const tasks = 100
-	l := &managerStream{client: &Client{outbox: newOutbox()}}
+	ms := &managerStream{client: &Client{outbox: newOutbox()}}
 	s := &encoder{}
-	w := writer{session: l, stream: s}
+	w := writer{session: ms, stream: s}
 	status := &modelv1.TaskStatus{State: modelv1.TaskState_TASK_STATE_RUNNING, AgentAt: 1_700_000_000_000_000_000}
 	var ids [tasks]id.ID
 	for i := range ids {
@@ -39,15 +39,15 @@ func BenchmarkSend(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, task := range ids {
-			l.client.outbox.put(task, status)
+			ms.client.outbox.put(task, status)
 		}
 		if err := w.write(&dispatchv1.SessionRequest{}); err != nil {
 			b.Fatal(err)
 		}
-		if n := len(l.client.outbox.acknowledged(w.cursor)); n != tasks {
+		if n := len(ms.client.outbox.acknowledged(w.cursor)); n != tasks {
 			b.Fatalf("%d states were acknowledged, want %d", n, tasks)
 		}
-		l.batches = l.batches[:0] // as the acknowledgement does
+		ms.batches = ms.batches[:0] // as the acknowledgement does
 	}
 	b.ReportMetric(float64(s.bytes)/tasks, "B-sent/task")
 }

@@ -251,16 +251,16 @@ func (c *Client) Status() Status {
 	return s
 }
 
-// setMain makes l, which may be nil, the current stream.
-func (c *Client) setMain(l *managerStream) {
+// setMain makes ms, which may be nil, the current stream.
+func (c *Client) setMain(ms *managerStream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.main, c.disconnected = l, Disconnected{}
-	if l == nil {
+	c.main, c.disconnected = ms, Disconnected{}
+	if ms == nil {
 		c.disconnected.Since = time.Now()
 		return
 	}
-	notify(l.wake) // the description may have changed since the stream was opened
+	notify(ms.wake) // the description may have changed since the stream was opened
 }
 
 // setDisconnected records why there is still no current stream.

@@ -27,7 +27,7 @@ func (m *manager) conditions() (lists [][]string) {
 }
 
 func TestConditionsAreSentOnChangeAndPerSession(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
 		equal := func(what string, m *manager, want ...[]string) {
 			t.Helper()
 			synctest.Wait()
@@ -35,28 +35,28 @@ func TestConditionsAreSentOnChangeAndPerSession(t *testing.T) {
 				t.Errorf("%s: the manager received %q, want %q", what, got, want)
 			}
 		}
-		s.SetConditions(nil)
-		s.start(t)
-		first := s.current(t)
+		f.SetConditions(nil)
+		f.start(t)
+		first := f.current(t)
 		time.Sleep(10 * time.Second)
 		equal("a node without conditions", first)
-		s.SetConditions([]*modelv1.NodeCondition{{Message: "disk"}})
+		f.SetConditions([]*modelv1.NodeCondition{{Message: "disk"}})
 		equal("a condition", first, []string{"disk"})
 		first.kill()
-		within(t, time.Second, "another session", func() bool { return s.Status().Manager != nil && s.Status().Manager != first.entry })
-		next := s.current(t)
+		within(t, time.Second, "another session", func() bool { return f.Status().Manager != nil && f.Status().Manager != first.entry })
+		next := f.current(t)
 		equal("with the next session", next, []string{"disk"})
-		s.SetConditions(nil)
+		f.SetConditions(nil)
 		time.Sleep(10 * time.Second)
 		equal("without conditions again", next, []string{"disk"}, []string{})
 	})
 }
 
 func TestAppliedIndexIsSentWithHeartbeat(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		s.worker.setApplied(7) // by an earlier session
-		s.start(t)
-		m := s.current(t)
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.worker.setApplied(7) // by an earlier session
+		f.start(t)
+		m := f.current(t)
 		applied := func() (got []uint64) {
 			synctest.Wait()
 			for _, req := range m.messages() {
@@ -82,7 +82,7 @@ func TestAppliedIndexIsSentWithHeartbeat(t *testing.T) {
 		if got := applied(); !slices.Equal(got, []uint64{7}) {
 			t.Errorf("the agent sent the applied index %v, want 7 once", got)
 		}
-		s.worker.setApplied(8)
+		f.worker.setApplied(8)
 		time.Sleep(10 * time.Second)
 		if got := applied(); !slices.Equal(got, []uint64{7, 8}) {
 			t.Errorf("the agent sent the applied index %v, want 7 and 8", got)
@@ -91,13 +91,13 @@ func TestAppliedIndexIsSentWithHeartbeat(t *testing.T) {
 }
 
 func TestAnnounceStopWaitsForCommit(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		m := s.managers[0]
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		m := f.managers[0]
 		m.level, m.commits = 2, 300*time.Millisecond
-		s.start(t)
-		s.current(t)
+		f.start(t)
+		f.current(t)
 		began := time.Now()
-		if err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
+		if err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took != m.commits {
@@ -112,22 +112,22 @@ func TestAnnounceStopWaitsForCommit(t *testing.T) {
 }
 
 func TestUncommittedFarewellGoesToNextManager(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
-		for _, m := range s.managers {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
+		for _, m := range f.managers {
 			m.level = 2
 		}
-		s.start(t)
-		first := s.current(t)
+		f.start(t)
+		first := f.current(t)
 		first.set(func() { first.noCommit = true })
-		err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
+		err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING)
 		if !errors.Is(err, ErrNoSession) {
 			t.Fatalf("the manager ended the stream without a commit: %v, want %v", err, ErrNoSession)
 		}
 		first.kill()
 		within(t, time.Second, "a committed farewell", func() bool {
-			return s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING) == nil
+			return f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING) == nil
 		})
-		for _, m := range s.managers {
+		for _, m := range f.managers {
 			if got := m.receivedFarewells(); len(got) != 1 {
 				t.Errorf("manager %s received farewells %v, want one", m.entry.GetAddress(), got)
 			}

@@ -10,14 +10,14 @@ import (
 )
 
 func TestTheClientPassesOnRequestsForStreams(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		want := &dispatchv1.DialRequest{Stream: []byte("stream"), Manager: s.managers[0].entry.GetNode()}
-		s.managers[0].first = []*dispatchv1.SessionResponse{{Dials: []*dispatchv1.DialRequest{want}}}
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		want := &dispatchv1.DialRequest{Stream: []byte("stream"), Manager: f.managers[0].entry.GetNode()}
+		f.managers[0].first = []*dispatchv1.SessionResponse{{Dials: []*dispatchv1.DialRequest{want}}}
 		var got []*dispatchv1.DialRequest
-		s.cfg.OnDial = func(r *dispatchv1.DialRequest) { s.record(func() { got = append(got, r) }) }
-		s.start(t)
+		f.cfg.OnDial = func(r *dispatchv1.DialRequest) { f.record(func() { got = append(got, r) }) }
+		f.start(t)
 		synctest.Wait()
-		s.record(func() {
+		f.record(func() {
 			if len(got) != 1 || !proto.Equal(got[0], want) {
 				t.Errorf("received %v, want %v", got, want)
 			}

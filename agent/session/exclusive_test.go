@@ -11,17 +11,17 @@ import (
 
 // TestALeaseNeedsAppliedAssignments: before, the node may know only the tasks of an earlier history.
 func TestALeaseNeedsAppliedAssignments(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		m := s.managers[0]
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		m := f.managers[0]
 		m.set(func() {
 			m.exclusive = &dispatchv1.ExclusiveLease{StopAfter: int64(time.Hour), KillAfter: int64(2 * time.Hour), Ended: 9}
 		})
 		leases := func() (got []exec.Lease) {
 			synctest.Wait()
-			s.record(func() { got = s.leases })
+			f.record(func() { got = f.leases })
 			return got
 		}
-		s.start(t)
+		f.start(t)
 		time.Sleep(10 * time.Second)
 		if got := leases(); len(got) > 0 {
 			t.Errorf("leases before any assignments = %v, want none", got)
@@ -41,15 +41,15 @@ func TestALeaseNeedsAppliedAssignments(t *testing.T) {
 
 func TestALeaseCountsFromTheSendTime(t *testing.T) {
 	t.Parallel()
-	p := newHeartbeats()
+	h := newHeartbeats()
 	before := exec.Uptime()
-	p.next(time.Now())
+	h.next(time.Now())
 	after := exec.Uptime()
 	for exec.Uptime() == after { // until the clock advances
 	}
-	p.next(time.Now())
-	p.confirm(1)
-	if got := p.leaseStart(); got < before || got > after {
+	h.next(time.Now())
+	h.confirm(1)
+	if got := h.leaseStart(); got < before || got > after {
 		t.Errorf("the lease starts at %v, want the time between %v and %v at which the confirmed heartbeat was sent", got, before, after)
 	}
 }
@@ -57,17 +57,17 @@ func TestALeaseCountsFromTheSendTime(t *testing.T) {
 // TestALeaseNeverCountsFromALaterHeartbeat also when more heartbeats wait for their confirmation than the client stores.
 func TestALeaseNeverCountsFromALaterHeartbeat(t *testing.T) {
 	t.Parallel()
-	p := newHeartbeats()
+	h := newHeartbeats()
 	for range maxUnconfirmed + 10 {
-		p.next(time.Now())
+		h.next(time.Now())
 	}
-	p.confirm(100)
+	h.confirm(100)
 	sent := exec.Uptime()
 	for exec.Uptime() == sent { // until the clock advances
 	}
-	p.next(time.Now())
-	p.confirm(maxUnconfirmed + 10)
-	if got := p.leaseStart(); got > sent {
+	h.next(time.Now())
+	h.confirm(maxUnconfirmed + 10)
+	if got := h.leaseStart(); got > sent {
 		t.Errorf("the lease starts %v after the confirmed heartbeat was sent", got-sent)
 	}
 }

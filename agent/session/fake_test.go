@@ -109,11 +109,11 @@ func (m *manager) Session(s dispatchv1.Dispatch_SessionServer) error {
 	if end != nil {
 		return s.Send(&dispatchv1.SessionResponse{End: end})
 	}
-	welcome := &dispatchv1.SessionParameters{
+	parameters := &dispatchv1.SessionParameters{
 		Hello:           &rpcv1.Hello{Cluster: cluster.Bytes(), FeatureLevel: level},
 		HeartbeatPeriod: int64(2 * time.Second), Lease: int64(12 * time.Second),
 	}
-	if err := s.Send(&dispatchv1.SessionResponse{Welcome: welcome, Managers: list}); err != nil {
+	if err := s.Send(&dispatchv1.SessionResponse{Welcome: parameters, Managers: list}); err != nil {
 		return err
 	}
 	for _, r := range first {
@@ -212,91 +212,91 @@ type fakeWorker struct {
 	holds    int // calls of HoldTasks(true)
 }
 
-func (h *fakeWorker) HoldTasks(hold bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.held = hold; hold {
-		h.holds++
+func (w *fakeWorker) HoldTasks(hold bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.held = hold; hold {
+		w.holds++
 	}
 }
 
 // heldTasks reports whether new tasks may not start now, and how often that has begun.
-func (h *fakeWorker) heldTasks() (held bool, holds int) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.held, h.holds
+func (w *fakeWorker) heldTasks() (held bool, holds int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.held, w.holds
 }
 
-func (h *fakeWorker) Applied() uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.applied
+func (w *fakeWorker) Applied() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.applied
 }
 
-func (h *fakeWorker) setApplied(index uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.applied = index
+func (w *fakeWorker) setApplied(index uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.applied = index
 }
 
-func (h *fakeWorker) Position() (id.ID, uint64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.sets) == 0 {
+func (w *fakeWorker) Position() (id.ID, uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.sets) == 0 {
 		return id.ID{}, 0
 	}
-	return history, h.sets[len(h.sets)-1].GetIndex()
+	return history, w.sets[len(w.sets)-1].GetIndex()
 }
 
-func (h *fakeWorker) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Duration) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.refuse != nil {
-		return h.refuse
+func (w *fakeWorker) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Duration) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.refuse != nil {
+		return w.refuse
 	}
-	h.sets = append(h.sets, a)
+	w.sets = append(w.sets, a)
 	return nil
 }
 
-func (h *fakeWorker) NextSession() (uint64, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.session++
-	return h.session, nil
+func (w *fakeWorker) NextSession() (uint64, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.session++
+	return w.session, nil
 }
 
-func (h *fakeWorker) Managers() *cav1.ManagerList {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.managers
+func (w *fakeWorker) Managers() *cav1.ManagerList {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.managers
 }
 
-func (h *fakeWorker) KeepManagers(list *cav1.ManagerList) (bool, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if list.GetIndex() <= h.managers.GetIndex() {
+func (w *fakeWorker) KeepManagers(list *cav1.ManagerList) (bool, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if list.GetIndex() <= w.managers.GetIndex() {
 		return false, nil
 	}
-	h.managers = list
+	w.managers = list
 	return true, nil
 }
 
-func (h *fakeWorker) Acknowledge(_ context.Context, task id.ID, status *modelv1.TaskStatus) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.acked[task] = status.GetState()
+func (w *fakeWorker) Acknowledge(_ context.Context, task id.ID, status *modelv1.TaskStatus) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.acked[task] = status.GetState()
 }
 
-func (h *fakeWorker) appliedSets() []*dispatchv1.Assignments {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return slices.Clone(h.sets)
+func (w *fakeWorker) appliedSets() []*dispatchv1.Assignments {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.sets)
 }
 
-func (h *fakeWorker) acknowledged(task id.ID) modelv1.TaskState {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.acked[task]
+func (w *fakeWorker) acknowledged(task id.ID) modelv1.TaskState {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.acked[task]
 }
 
 // fixture is one client and its managers, inside a synctest bubble.
@@ -319,78 +319,80 @@ type fixture struct {
 
 // withFixture runs a test with n managers inside a synctest bubble. The test starts the
 // client.
-func withFixture(t *testing.T, n int, test func(t *testing.T, s *fixture)) {
+func withFixture(t *testing.T, n int, test func(t *testing.T, f *fixture)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &fixture{worker: &fakeWorker{acked: make(map[id.ID]modelv1.TaskState)}, ran: make(chan struct{})}
+		f := &fixture{worker: &fakeWorker{acked: make(map[id.ID]modelv1.TaskState)}, ran: make(chan struct{})}
 		list := &cav1.ManagerList{Index: 1, History: history.Bytes()}
 		for i := range n {
 			m := newManager(t, string(rune('a'+i)))
-			s.managers = append(s.managers, m)
+			f.managers = append(f.managers, m)
 			list.Managers = append(list.Managers, m.entry)
 		}
-		s.worker.managers = list
+		f.worker.managers = list
 		c, err := New(Config{
-			Worker: s.worker, Dial: s.dial, Hello: &rpcv1.Hello{Cluster: cluster.Bytes()},
-			OnDesiredState: func(w *dispatchv1.DesiredNodeState) { s.record(func() { s.desired = append(s.desired, w) }) },
-			OnRevoked:      func(message string) { s.record(func() { s.revoked = append(s.revoked, message) }) },
-			OnLease:        func(l exec.Lease) { s.record(func() { s.leases = append(s.leases, l) }) },
+			Worker: f.worker, Dial: f.dial, Hello: &rpcv1.Hello{Cluster: cluster.Bytes()},
+			OnDesiredState: func(desired *dispatchv1.DesiredNodeState) {
+				f.record(func() { f.desired = append(f.desired, desired) })
+			},
+			OnRevoked: func(message string) { f.record(func() { f.revoked = append(f.revoked, message) }) },
+			OnLease:   func(l exec.Lease) { f.record(func() { f.leases = append(f.leases, l) }) },
 			Log: slog.New(slog.NewMultiHandler(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}),
-				slog.NewTextHandler(&s.log, nil))),
+				slog.NewTextHandler(&f.log, nil))),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.Client = c
-		test(t, s)
-		if s.stop != nil {
-			s.stop()
-			<-s.ran
+		f.Client = c
+		test(t, f)
+		if f.stop != nil {
+			f.stop()
+			<-f.ran
 		}
-		for _, m := range s.managers {
+		for _, m := range f.managers {
 			m.kill()
 		}
 	})
 }
 
-func (s *fixture) record(what func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (f *fixture) record(what func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	what()
 }
 
-func (s *fixture) revocations() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.revoked)
+func (f *fixture) revocations() []string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.revoked)
 }
 
-func (s *fixture) desiredStates() []*dispatchv1.DesiredNodeState {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.desired)
+func (f *fixture) desiredStates() []*dispatchv1.DesiredNodeState {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.desired)
 }
 
-func (s *fixture) start(t *testing.T) {
-	s.Client.named = s.named
+func (f *fixture) start(t *testing.T) {
+	f.Client.named = f.named
 	ctx, stop := context.WithCancel(t.Context())
-	s.stop = stop
+	f.stop = stop
 	go func() {
-		defer close(s.ran)
-		if err := s.Run(ctx); err != nil {
+		defer close(f.ran)
+		if err := f.Run(ctx); err != nil {
 			t.Errorf("run: %v", err)
 		}
 	}()
 	synctest.Wait()
 }
 
-func (s *fixture) dial(_ context.Context, to *cav1.Manager) (*grpc.ClientConn, error) {
+func (f *fixture) dial(_ context.Context, to *cav1.Manager) (*grpc.ClientConn, error) {
 	i := int(to.GetAddress()[0] - 'a')
 	return grpc.NewClient("passthrough:///"+to.GetAddress(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			m := s.managers[i]
+			m := f.managers[i]
 			m.mu.Lock()
 			dark, lis := m.unreachable, m.lis
 			m.mu.Unlock()
@@ -403,14 +405,14 @@ func (s *fixture) dial(_ context.Context, to *cav1.Manager) (*grpc.ClientConn, e
 }
 
 // current returns the manager that the client is connected to.
-func (s *fixture) current(t *testing.T) *manager {
+func (f *fixture) current(t *testing.T) *manager {
 	t.Helper()
 	synctest.Wait()
-	to := s.Status().Manager
+	to := f.Status().Manager
 	if to == nil {
 		t.Fatal("no session is open")
 	}
-	return s.managers[to.GetAddress()[0]-'a']
+	return f.managers[to.GetAddress()[0]-'a']
 }
 
 // within fails the test unless ok returns true before d has passed. It returns the time

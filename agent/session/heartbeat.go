@@ -54,107 +54,107 @@ func newHeartbeats() *heartbeats {
 // first call the wait of all sent heartbeats starts again, because the manager may have
 // taken long to accept the session. It also starts again with a shorter lease, because
 // the managers had more time to confirm them under the old one.
-func (p *heartbeats) set(period, lease time.Duration, now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.helloReceived || lease > 0 && lease < p.lease {
-		p.waitFrom = now
+func (h *heartbeats) set(period, lease time.Duration, now time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.helloReceived || lease > 0 && lease < h.lease {
+		h.waitFrom = now
 	}
-	p.helloReceived = true
+	h.helloReceived = true
 	if period > 0 {
-		p.period = period
+		h.period = period
 	}
 	if lease > 0 {
-		p.lease = lease
+		h.lease = lease
 	}
 }
 
 // next records that a heartbeat is sent now and returns its number.
-func (p *heartbeats) next(now time.Time) uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.last++
-	sent := sendTime{p.last, now, exec.Uptime()}
-	if p.last == 1 {
-		p.alive = sent
+func (h *heartbeats) next(now time.Time) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.last++
+	sent := sendTime{h.last, now, exec.Uptime()}
+	if h.last == 1 {
+		h.alive = sent
 	}
-	if len(p.sent) < maxUnconfirmed {
-		p.sent = append(p.sent, sent)
+	if len(h.sent) < maxUnconfirmed {
+		h.sent = append(h.sent, sent)
 	}
-	return p.last
+	return h.last
 }
 
 // confirm records that the leader has confirmed all heartbeats up to beat. It reports
 // whether any of them was unconfirmed.
-func (p *heartbeats) confirm(beat uint64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (h *heartbeats) confirm(beat uint64) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	n := 0
-	for n < len(p.sent) && p.sent[n].beat <= beat {
+	for n < len(h.sent) && h.sent[n].beat <= beat {
 		n++
 	}
-	if n == 0 || beat > p.last {
+	if n == 0 || beat > h.last {
 		return false
 	}
-	p.alive = p.sent[n-1]
-	p.sent = p.sent[n:]
-	p.everConfirmed = true
+	h.alive = h.sent[n-1]
+	h.sent = h.sent[n:]
+	h.everConfirmed = true
 	return true
 }
 
 // allConfirmed reports whether all heartbeats are confirmed.
-func (p *heartbeats) allConfirmed() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.sent) == 0
+func (h *heartbeats) allConfirmed() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.sent) == 0
 }
 
 // confirmDeadline returns the time when the oldest unconfirmed heartbeat has waited for a third
 // of the lease. It is zero if none waits or the manager has not sent its hello.
-func (p *heartbeats) confirmDeadline() time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.sent) == 0 || !p.helloReceived {
+func (h *heartbeats) confirmDeadline() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.sent) == 0 || !h.helloReceived {
 		return time.Time{}
 	}
-	return p.waitStart().Add(p.lease / confirmShare)
+	return h.waitStart().Add(h.lease / confirmShare)
 }
 
 // waitStart returns the time since which the oldest unconfirmed heartbeat waits. The caller holds
-// p.mu and has checked that there is one.
-func (p *heartbeats) waitStart() time.Time {
-	if p.sent[0].at.Before(p.waitFrom) {
-		return p.waitFrom
+// h.mu and has checked that there is one.
+func (h *heartbeats) waitStart() time.Time {
+	if h.sent[0].at.Before(h.waitFrom) {
+		return h.waitFrom
 	}
-	return p.sent[0].at
+	return h.sent[0].at
 }
 
 // lastAlive returns the send time of the newest heartbeat that the leader has confirmed. lost is true
 // if that was half a lease ago: the leader then places no tasks on this node, and soon replaces those
 // that it has.
-func (p *heartbeats) lastAlive(now time.Time) (at time.Time, lost bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.alive.at, now.Sub(p.alive.at) >= p.lease/2
+func (h *heartbeats) lastAlive(now time.Time) (at time.Time, lost bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.alive.at, now.Sub(h.alive.at) >= h.lease/2
 }
 
 // leaseStart returns the uptime at which the newest confirmed heartbeat was sent.
-func (p *heartbeats) leaseStart() time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.alive.uptime
+func (h *heartbeats) leaseStart() time.Duration {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.alive.uptime
 }
 
 // confirmed reports whether the leader counts this stream as alive.
-func (p *heartbeats) confirmed(now time.Time) bool {
-	at := p.confirmDeadline()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.everConfirmed && (at.IsZero() || now.Before(at))
+func (h *heartbeats) confirmed(now time.Time) bool {
+	at := h.confirmDeadline()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.everConfirmed && (at.IsZero() || now.Before(at))
 }
 
-func (p *heartbeats) timings() (period, lease time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.period, p.lease
+func (h *heartbeats) timings() (period, lease time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.period, h.lease
 }

@@ -10,8 +10,8 @@ import (
 func TestShorterLeaseRestartsConfirmDeadline(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
-	p := newHeartbeats()
-	p.next(now)
+	h := newHeartbeats()
+	h.next(now)
 	for _, tt := range []struct {
 		after, lease, doubt time.Duration // since now
 	}{
@@ -20,8 +20,8 @@ func TestShorterLeaseRestartsConfirmDeadline(t *testing.T) {
 		{1500 * time.Millisecond, 3 * time.Second, 2 * time.Second},
 		{1500 * time.Millisecond, 6 * time.Second, 3 * time.Second}, // longer
 	} {
-		p.set(time.Second, tt.lease, now.Add(tt.after))
-		if got := p.confirmDeadline().Sub(now); got != tt.doubt {
+		h.set(time.Second, tt.lease, now.Add(tt.after))
+		if got := h.confirmDeadline().Sub(now); got != tt.doubt {
 			t.Errorf("lease %v after %v: the confirm deadline is after %v, want %v", tt.lease, tt.after, got, tt.doubt)
 		}
 	}

@@ -12,15 +12,15 @@ import (
 //
 // Each stream merges the messages of its own manager. While two streams are open, an increment of
 // one manager does not fit the state that the other has sent.
-func (l *managerStream) mergeNetworks(a *dispatchv1.Assignments) {
+func (ms *managerStream) mergeNetworks(a *dispatchv1.Assignments) {
 	drop := droppedNetworks(a.GetDropObjects())
 	if a.GetComplete() {
-		l.networks = nil
+		ms.networks = nil
 	} else if a.GetNetworks() == nil && drop == nil {
 		return
 	}
-	l.networks = mergedNetworks(l.networks, a.GetNetworks(), drop)
-	a.Networks = l.networks
+	ms.networks = mergedNetworks(ms.networks, a.GetNetworks(), drop)
+	a.Networks = ms.networks
 }
 
 // mergedNetworks returns the state old with the objects in put, and without those in drop. It does

@@ -48,9 +48,9 @@ func TestIncrementsGiveTheSameNetworksAsACompleteSet(t *testing.T) {
 			}
 			return n
 		}
-		l := &managerStream{}
+		ms := &managerStream{}
 		for step := range rapid.IntRange(1, 20).Draw(r, "steps") {
-			a := &dispatchv1.Assignments{Complete: l.networks == nil || rapid.IntRange(0, 9).Draw(r, "complete") == 0, Networks: &dispatchv1.NetworkState{}}
+			a := &dispatchv1.Assignments{Complete: ms.networks == nil || rapid.IntRange(0, 9).Draw(r, "complete") == 0, Networks: &dispatchv1.NetworkState{}}
 			if a.GetComplete() {
 				clear(model)
 			}
@@ -75,15 +75,15 @@ func TestIncrementsGiveTheSameNetworksAsACompleteSet(t *testing.T) {
 					}
 				}
 			}
-			if l.networks.GetDataPath() == nil || a.GetComplete() { // the manager sends it with the first object
+			if ms.networks.GetDataPath() == nil || a.GetComplete() { // the manager sends it with the first object
 				a.Networks.DataPath = complete().GetDataPath()
 			}
-			old, before := l.networks, proto.CloneOf(l.networks)
+			old, before := ms.networks, proto.CloneOf(ms.networks)
 			if a.GetNetworks().GetDataPath() != nil && !a.GetComplete() { // large changes come in parts
-				l.mergeNetworks(&dispatchv1.Assignments{Networks: &dispatchv1.NetworkState{DataPath: a.GetNetworks().GetDataPath()}})
+				ms.mergeNetworks(&dispatchv1.Assignments{Networks: &dispatchv1.NetworkState{DataPath: a.GetNetworks().GetDataPath()}})
 				a.Networks.DataPath = nil
 			}
-			l.mergeNetworks(a)
+			ms.mergeNetworks(a)
 			if !proto.Equal(old, before) {
 				r.Fatalf("the merge has changed the state before it to %v", old)
 			}
@@ -92,7 +92,7 @@ func TestIncrementsGiveTheSameNetworksAsACompleteSet(t *testing.T) {
 			}
 		}
 		other := &dispatchv1.Assignments{Drop: [][]byte{{1}}}
-		if l.mergeNetworks(other); other.GetNetworks() != nil {
+		if ms.mergeNetworks(other); other.GetNetworks() != nil {
 			r.Fatalf("a message without networks changes them to %v", other.GetNetworks())
 		}
 	})
@@ -100,7 +100,7 @@ func TestIncrementsGiveTheSameNetworksAsACompleteSet(t *testing.T) {
 
 // TestEachStreamMergesItsOwnNetworks uses two managers, one of which has sent a newer set.
 func TestEachStreamMergesItsOwnNetworks(t *testing.T) {
-	withFixture(t, 2, func(t *testing.T, s *fixture) {
+	withFixture(t, 2, func(t *testing.T, f *fixture) {
 		ctx := t.Context()
 		peers := func(numbers ...uint32) *dispatchv1.NetworkState {
 			n := &dispatchv1.NetworkState{Networks: []*dispatchv1.Network{{Id: []byte{1}}}}
@@ -109,7 +109,7 @@ func TestEachStreamMergesItsOwnNetworks(t *testing.T) {
 			}
 			return n
 		}
-		a, b := s.newStream(s.managers[0].entry, func() {}), s.newStream(s.managers[1].entry, func() {})
+		a, b := f.newStream(f.managers[0].entry, func() {}), f.newStream(f.managers[1].entry, func() {})
 		for _, m := range []struct {
 			from *managerStream
 			set  *dispatchv1.Assignments
@@ -123,7 +123,7 @@ func TestEachStreamMergesItsOwnNetworks(t *testing.T) {
 			if err := m.from.handle(ctx, &dispatchv1.SessionResponse{Assignments: m.set}); err != nil {
 				t.Fatal(err)
 			}
-			applied := s.worker.appliedSets()
+			applied := f.worker.appliedSets()
 			if got := applied[len(applied)-1].GetNetworks(); !proto.Equal(got, m.want) {
 				t.Errorf("index %d: the worker received %v, want %v", m.set.GetIndex(), got, m.want)
 			}

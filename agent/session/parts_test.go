@@ -36,24 +36,24 @@ func TestJoinParts(t *testing.T) {
 // TestPartsAreAppliedTogether: a part alone would look like a set without the
 // tasks of the others, which the agent would remove.
 func TestPartsAreAppliedTogether(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		ctx, left := context.WithCancel(t.Context())
 		defer left()
-		l := s.newStream(s.managers[0].entry, left)
+		ms := f.newStream(f.managers[0].entry, left)
 		part := func(task byte) *dispatchv1.Assignments {
 			return &dispatchv1.Assignments{Index: 5, Put: []*dispatchv1.Assignment{{Task: []byte{task}}}}
 		}
 		for task := range byte(2) {
-			if err := l.handle(ctx, &dispatchv1.SessionResponse{AssignmentsPart: part(task)}); err != nil || len(s.worker.appliedSets()) != 0 {
-				t.Fatalf("after part %d: %v, %d sets applied, want none", task+1, err, len(s.worker.appliedSets()))
+			if err := ms.handle(ctx, &dispatchv1.SessionResponse{AssignmentsPart: part(task)}); err != nil || len(f.worker.appliedSets()) != 0 {
+				t.Fatalf("after part %d: %v, %d sets applied, want none", task+1, err, len(f.worker.appliedSets()))
 			}
 		}
 		last := part(2)
 		last.Complete = true
-		if err := l.handle(ctx, &dispatchv1.SessionResponse{Assignments: last}); err != nil {
+		if err := ms.handle(ctx, &dispatchv1.SessionResponse{Assignments: last}); err != nil {
 			t.Fatal(err)
 		}
-		if did := s.worker.appliedSets(); len(did) != 1 || len(did[0].GetPut()) != 3 || !did[0].GetComplete() {
+		if did := f.worker.appliedSets(); len(did) != 1 || len(did[0].GetPut()) != 3 || !did[0].GetComplete() {
 			t.Errorf("applied %v, want one complete set of three tasks", did)
 		}
 	})

@@ -28,18 +28,18 @@ const (
 
 // watchManager sends the event unconfirmed if the manager does not answer a ping, until ctx ends. It sends at most one
 // ping between two confirmations.
-func (l *managerStream) watchManager(ctx context.Context, conn *grpc.ClientConn) {
+func (ms *managerStream) watchManager(ctx context.Context, conn *grpc.ClientConn) {
 	var pinged uint64
 	for {
-		beat, at := l.heartbeats.pingTime()
-		period, lease := l.heartbeats.timings()
+		beat, at := ms.heartbeats.pingTime()
+		period, lease := ms.heartbeats.timings()
 		pause := time.Until(at)
 		if beat == pinged || period > lease*pingPeriod/pingParts {
 			pause = period
 		} else if pause <= 0 {
 			pinged = beat
-			if !answersPing(ctx, conn, lease*pingTimeout/pingParts) && !l.heartbeats.allConfirmed() {
-				l.client.sendEvent(ctx, event{stream: l, kind: unconfirmed})
+			if !answersPing(ctx, conn, lease*pingTimeout/pingParts) && !ms.heartbeats.allConfirmed() {
+				ms.client.sendEvent(ctx, event{stream: ms, kind: unconfirmed})
 			}
 			continue
 		}
@@ -60,11 +60,11 @@ func answersPing(ctx context.Context, conn *grpc.ClientConn, limit time.Duration
 
 // pingTime returns the number of the newest confirmed heartbeat, 0 if there is none, and the time for a ping
 // unless the leader confirms another one.
-func (p *heartbeats) pingTime() (beat uint64, at time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.everConfirmed {
+func (h *heartbeats) pingTime() (beat uint64, at time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.everConfirmed {
 		return 0, time.Time{}
 	}
-	return p.alive.beat, p.alive.at.Add(p.lease * pingAfter / pingParts)
+	return h.alive.beat, h.alive.at.Add(h.lease * pingAfter / pingParts)
 }

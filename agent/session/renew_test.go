@@ -23,19 +23,19 @@ func checkDuring(d, step time.Duration, do func()) {
 }
 
 func TestRenewalReplacesStreamWithoutGap(t *testing.T) {
-	withFixture(t, 3, func(t *testing.T, s *fixture) {
-		for _, m := range s.managers {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		for _, m := range f.managers {
 			m.set(func() { m.noCommit = true })
 		}
-		s.start(t)
+		f.start(t)
 		task := id.New()
-		s.Report(task, state(taskstate.Running))
-		m := s.current(t)
+		f.Report(task, state(taskstate.Running))
+		m := f.current(t)
 		for n := 2; n <= 4; n++ {
-			s.Renewed()
+			f.Renewed()
 			overlapped := false
 			checkDuring(time.Second, time.Millisecond, func() {
-				if st := s.Status(); st.Manager != m.entry || !st.Confirmed {
+				if st := f.Status(); st.Manager != m.entry || !st.Confirmed {
 					t.Fatalf("session with %v, confirmed %v; want the same manager, always confirmed", st.Manager, st.Confirmed)
 				}
 				overlapped = overlapped || m.connected() == 2
@@ -75,14 +75,14 @@ func TestFailedRenewalKeepsOldStream(t *testing.T) {
 		"no confirmed heartbeat": {func(m *manager) { m.upTo = 1 }, func(m *manager) { m.upTo = 0 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFixture(t, 2, func(t *testing.T, s *fixture) {
-				s.start(t)
-				m := s.current(t)
+			withFixture(t, 2, func(t *testing.T, f *fixture) {
+				f.start(t)
+				m := f.current(t)
 				m.set(func() { tt.fail(m) })
-				s.Renewed()
+				f.Renewed()
 				began := time.Now()
 				checkDuring(time.Minute, 20*time.Millisecond, func() {
-					if st := s.Status(); st.Manager != m.entry || !st.Confirmed {
+					if st := f.Status(); st.Manager != m.entry || !st.Confirmed {
 						t.Fatalf("after %v: session with %v, confirmed %v; want the old one, confirmed", time.Since(began), st.Manager, st.Confirmed)
 					}
 				})
@@ -91,10 +91,10 @@ func TestFailedRenewalKeepsOldStream(t *testing.T) {
 				}
 				m.set(func() { tt.mend(m) })
 				within(t, maxPause+maxHelloTimeout+time.Second, "the new session alone", func() bool {
-					s.Client.mu.Lock()
-					fresh := s.main.certificate == s.renewals
-					s.Client.mu.Unlock()
-					return fresh && m.connected() == 1 && s.Status().Confirmed
+					f.Client.mu.Lock()
+					fresh := f.main.certificate == f.renewals
+					f.Client.mu.Unlock()
+					return fresh && m.connected() == 1 && f.Status().Confirmed
 				})
 			})
 		})
@@ -104,17 +104,17 @@ func TestFailedRenewalKeepsOldStream(t *testing.T) {
 // TestARenewalSoonAfterALossPausesBetweenAttempts renews the certificate while the client still has managers left that
 // it would have tried without a pause.
 func TestARenewalSoonAfterALossPausesBetweenAttempts(t *testing.T) {
-	withFixture(t, 3, func(t *testing.T, s *fixture) {
-		s.start(t)
-		lost := s.current(t)
-		for _, m := range s.managers {
+	withFixture(t, 3, func(t *testing.T, f *fixture) {
+		f.start(t)
+		lost := f.current(t)
+		for _, m := range f.managers {
 			m.set(func() { m.noConfirm = true })
 		}
 		lost.kill()
-		within(t, time.Second, "a session with another manager", func() bool { st := s.Status(); return st.Manager != nil && st.Manager != lost.entry })
-		m := s.current(t)
+		within(t, time.Second, "a session with another manager", func() bool { st := f.Status(); return st.Manager != nil && st.Manager != lost.entry })
+		m := f.current(t)
 		m.set(func() { m.end = &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND} })
-		s.Renewed()
+		f.Renewed()
 		time.Sleep(2 * time.Second)
 		if n := len(m.openings()); n < 4 || n > 10 {
 			t.Errorf("another session was tried %d times in two seconds, want 3 to 9", n-1)
@@ -123,31 +123,31 @@ func TestARenewalSoonAfterALossPausesBetweenAttempts(t *testing.T) {
 }
 
 func TestMessagesOfReplacedStreamAreIgnored(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		ctx, left := context.WithCancel(t.Context())
-		l := s.newStream(s.managers[0].entry, left)
+		ms := f.newStream(f.managers[0].entry, left)
 		order := &dispatchv1.SessionResponse{Assignments: &dispatchv1.Assignments{Index: 5, Complete: true}, Wish: &dispatchv1.DesiredNodeState{}}
-		if err := l.handle(ctx, order); err != nil || len(s.worker.appliedSets()) != 1 {
-			t.Errorf("%v, %d messages applied; want the one of the current stream", err, len(s.worker.appliedSets()))
+		if err := ms.handle(ctx, order); err != nil || len(f.worker.appliedSets()) != 1 {
+			t.Errorf("%v, %d messages applied; want the one of the current stream", err, len(f.worker.appliedSets()))
 		}
 		left()
-		if err := l.handle(ctx, order); !errors.Is(err, context.Canceled) || len(s.worker.appliedSets()) != 1 || len(s.desiredStates()) != 1 {
-			t.Errorf("%v, %d messages applied; want none of a replaced stream", err, len(s.worker.appliedSets()))
+		if err := ms.handle(ctx, order); !errors.Is(err, context.Canceled) || len(f.worker.appliedSets()) != 1 || len(f.desiredStates()) != 1 {
+			t.Errorf("%v, %d messages applied; want none of a replaced stream", err, len(f.worker.appliedSets()))
 		}
 	})
 }
 
 // A manager ends the stream of the old certificate when its root is no longer trusted.
 func TestRefusalOfReplacedCertificateIsNotReported(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		s.start(t)
-		m := s.current(t)
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.start(t)
+		m := f.current(t)
 		var old []dispatchv1.Dispatch_SessionServer
 		m.set(func() {
 			old = slices.Collect(maps.Keys(m.sessions))
 			m.slow = time.Second // the old stream ends before the new one is welcomed
 		})
-		s.Renewed()
+		f.Renewed()
 		synctest.Wait()
 		end := &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REVOKED, Words: "its root was rotated"}
 		for _, stream := range old {
@@ -155,8 +155,8 @@ func TestRefusalOfReplacedCertificateIsNotReported(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		within(t, 5*time.Second, "a session with the new certificate", func() bool { return len(m.openings()) == 2 && s.Status().Confirmed })
-		if got := s.revocations(); len(old) != 1 || len(got) != 0 {
+		within(t, 5*time.Second, "a session with the new certificate", func() bool { return len(m.openings()) == 2 && f.Status().Confirmed })
+		if got := f.revocations(); len(old) != 1 || len(got) != 0 {
 			t.Errorf("OnRevoked received %q after the end of %d old streams, want no call after the end of one", got, len(old))
 		}
 	})

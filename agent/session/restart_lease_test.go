@@ -11,8 +11,8 @@ import (
 
 // TestTheManagersCanGiveALeaseForARestart: they answer the announcement with it.
 func TestTheManagersCanGiveALeaseForARestart(t *testing.T) {
-	withFixture(t, 1, func(t *testing.T, s *fixture) {
-		m := s.managers[0]
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		m := f.managers[0]
 		lease := func(grace time.Duration) {
 			m.set(func() {
 				m.exclusive = &dispatchv1.ExclusiveLease{StopAfter: int64(time.Hour), KillAfter: int64(time.Hour + grace)}
@@ -25,17 +25,17 @@ func TestTheManagersCanGiveALeaseForARestart(t *testing.T) {
 		})
 		var last exec.Lease
 		newest := func() time.Duration {
-			s.record(func() {
-				if len(s.leases) > 0 {
-					last = s.leases[len(s.leases)-1]
+			f.record(func() {
+				if len(f.leases) > 0 {
+					last = f.leases[len(f.leases)-1]
 				}
 			})
 			return last.Kill - last.Stop
 		}
-		s.start(t)
+		f.start(t)
 		within(t, time.Minute, "a lease", func() bool { return newest() == time.Second })
 		lease(time.Minute)
-		if err := s.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
+		if err := f.AnnounceStop(t.Context(), modelv1.Farewell_FAREWELL_RESTARTING); err != nil {
 			t.Fatal(err)
 		}
 		if got := newest(); got != time.Minute {

@@ -17,42 +17,42 @@ import (
 // A period starts with the answer to the previous heartbeat, if that arrives within the
 // period. A manager answers heartbeats in groups, so the nodes of a group stay together
 // and the manager wakes once for many nodes.
-func (l *managerStream) send(ctx context.Context, s stream, open *dispatchv1.Open) error {
-	w := writer{session: l, stream: s}
-	if err := w.write(&dispatchv1.SessionRequest{Open: open, Heartbeat: l.heartbeats.next(time.Now()), Clock: time.Now().UnixNano()}); err != nil {
+func (ms *managerStream) send(ctx context.Context, s stream, open *dispatchv1.Open) error {
+	w := writer{session: ms, stream: s}
+	if err := w.write(&dispatchv1.SessionRequest{Open: open, Heartbeat: ms.heartbeats.next(time.Now()), Clock: time.Now().UnixNano()}); err != nil {
 		return ignoreEOF(err)
 	}
-	period, _ := l.heartbeats.timings()
+	period, _ := ms.heartbeats.timings()
 	heartbeat := time.NewTicker(period)
 	defer heartbeat.Stop()
-	doubt := time.NewTimer(l.untilConfirmDeadline())
+	doubt := time.NewTimer(ms.untilConfirmDeadline())
 	defer doubt.Stop()
 	for {
 		m := &dispatchv1.SessionRequest{}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-l.periodReset:
-			period, _ = l.heartbeats.timings()
+		case <-ms.periodReset:
+			period, _ = ms.heartbeats.timings()
 			heartbeat.Reset(period)
-			doubt.Reset(l.untilConfirmDeadline())
+			doubt.Reset(ms.untilConfirmDeadline())
 			continue
 		case <-doubt.C:
-			if at := l.heartbeats.confirmDeadline(); !at.IsZero() && !time.Now().Before(at) {
-				l.client.sendEvent(ctx, event{stream: l, kind: unconfirmed})
+			if at := ms.heartbeats.confirmDeadline(); !at.IsZero() && !time.Now().Before(at) {
+				ms.client.sendEvent(ctx, event{stream: ms, kind: unconfirmed})
 				doubt.Reset(period)
 			} else {
-				doubt.Reset(l.untilConfirmDeadline())
+				doubt.Reset(ms.untilConfirmDeadline())
 			}
 			continue
 		case <-heartbeat.C:
-			m.Heartbeat, m.Clock = l.heartbeats.next(time.Now()), time.Now().UnixNano()
-		case <-l.heartbeatNow:
-			m.Heartbeat, m.Clock = l.heartbeats.next(time.Now()), time.Now().UnixNano()
-		case <-l.wake:
-		case m.Farewell = <-l.farewell:
+			m.Heartbeat, m.Clock = ms.heartbeats.next(time.Now()), time.Now().UnixNano()
+		case <-ms.heartbeatNow:
+			m.Heartbeat, m.Clock = ms.heartbeats.next(time.Now()), time.Now().UnixNano()
+		case <-ms.wake:
+		case m.Farewell = <-ms.farewell:
 			// With a heartbeat, so that the managers can answer with a lease for the time of a restart.
-			m.Heartbeat, m.Clock = l.heartbeats.next(time.Now()), time.Now().UnixNano()
+			m.Heartbeat, m.Clock = ms.heartbeats.next(time.Now()), time.Now().UnixNano()
 			if err := w.write(m); err != nil {
 				return ignoreEOF(err)
 			}
@@ -66,10 +66,10 @@ func (l *managerStream) send(ctx context.Context, s stream, open *dispatchv1.Ope
 
 // untilConfirmDeadline returns the time until the oldest unconfirmed heartbeat has waited too long.
 // If none waits, it returns the time until the next check.
-func (l *managerStream) untilConfirmDeadline() time.Duration {
-	at := l.heartbeats.confirmDeadline()
+func (ms *managerStream) untilConfirmDeadline() time.Duration {
+	at := ms.heartbeats.confirmDeadline()
 	if at.IsZero() {
-		period, lease := l.heartbeats.timings()
+		period, lease := ms.heartbeats.timings()
 		return min(period, lease/confirmShare)
 	}
 	return max(time.Until(at), 0)
@@ -146,11 +146,11 @@ func empty(m *dispatchv1.SessionRequest) bool {
 // drops the older half: the acknowledgement of a later batch covers them.
 const maxBatches = 1024
 
-func (l *managerStream) recordBatch(b sentBatch) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.batches) == maxBatches {
-		l.batches = append([]sentBatch(nil), l.batches[maxBatches/2:]...)
+func (ms *managerStream) recordBatch(b sentBatch) {
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
+	if len(ms.batches) == maxBatches {
+		ms.batches = append([]sentBatch(nil), ms.batches[maxBatches/2:]...)
 	}
-	l.batches = append(l.batches, b)
+	ms.batches = append(ms.batches, b)
 }

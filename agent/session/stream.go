@@ -87,9 +87,9 @@ func (c *Client) newStream(m *cav1.Manager, stop context.CancelFunc) *managerStr
 
 // run opens the stream and serves it until it ends, and returns the reason. timeout
 // limits the wait for the manager's hello.
-func (l *managerStream) run(ctx context.Context, timeout time.Duration) error {
-	defer close(l.done)
-	defer l.client.outbox.unlisten(l.wake)
+func (ms *managerStream) run(ctx context.Context, timeout time.Duration) error {
+	defer close(ms.done)
+	defer ms.client.outbox.unlisten(ms.wake)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	late := time.AfterFunc(timeout, func() {
@@ -97,12 +97,12 @@ func (l *managerStream) run(ctx context.Context, timeout time.Duration) error {
 	})
 	defer late.Stop()
 
-	conn, err := l.client.cfg.Dial(ctx, l.manager)
+	conn, err := ms.client.cfg.Dial(ctx, ms.manager)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	stream, open, err := l.open(ctx, conn)
+	stream, open, err := ms.open(ctx, conn)
 	if err != nil {
 		return cause(ctx, err)
 	}
@@ -110,12 +110,12 @@ func (l *managerStream) run(ctx context.Context, timeout time.Duration) error {
 	defer sending.Wait()
 	defer stop(nil)
 	sending.Go(func() {
-		if err := l.send(ctx, stream, open); err != nil {
+		if err := ms.send(ctx, stream, open); err != nil {
 			stop(fmt.Errorf("send: %w", err))
 		}
 	})
-	sending.Go(func() { l.watchManager(ctx, conn) })
-	return cause(ctx, l.receive(ctx, stream, late))
+	sending.Go(func() { ms.watchManager(ctx, conn) })
+	return cause(ctx, ms.receive(ctx, stream, late))
 }
 
 // cause returns the reason with which ctx was cancelled, if there is one, else err.
@@ -130,8 +130,8 @@ type stream = grpc.BidiStreamingClient[dispatchv1.SessionRequest, dispatchv1.Ses
 
 // open draws a session counter and opens the stream. The caller sends the returned
 // message first.
-func (l *managerStream) open(ctx context.Context, conn *grpc.ClientConn) (stream, *dispatchv1.Open, error) {
-	w := l.client.cfg.Worker
+func (ms *managerStream) open(ctx context.Context, conn *grpc.ClientConn) (stream, *dispatchv1.Open, error) {
+	w := ms.client.cfg.Worker
 	session, err := w.NextSession()
 	if err != nil {
 		return nil, nil, err
@@ -141,7 +141,7 @@ func (l *managerStream) open(ctx context.Context, conn *grpc.ClientConn) (stream
 		return nil, nil, err
 	}
 	history, index := w.Position()
-	hello := proto.CloneOf(l.client.cfg.Hello)
+	hello := proto.CloneOf(ms.client.cfg.Hello)
 	hello.History = history.Bytes()
 	return s, &dispatchv1.Open{
 		Hello: hello, Session: session, History: history.Bytes(), Index: index,
@@ -161,7 +161,7 @@ func (e endError) Error() string {
 }
 
 // receive handles the manager's messages until the stream ends.
-func (l *managerStream) receive(ctx context.Context, s stream, late *time.Timer) error {
+func (ms *managerStream) receive(ctx context.Context, s stream, late *time.Timer) error {
 	greeted, complete := false, false
 	for {
 		m, err := s.Recv()
@@ -170,12 +170,12 @@ func (l *managerStream) receive(ctx context.Context, s stream, late *time.Timer)
 			return errors.New("the manager closed the session")
 		case err != nil:
 			if isRefusal(err) {
-				l.reportRevoked(err.Error())
+				ms.reportRevoked(err.Error())
 			}
 			return err
 		}
 		if !greeted {
-			if err := l.handleWelcome(ctx, m.GetWelcome(), m.GetEnd()); err != nil {
+			if err := ms.handleWelcome(ctx, m.GetWelcome(), m.GetEnd()); err != nil {
 				return err
 			}
 			greeted = true
@@ -186,7 +186,7 @@ func (l *managerStream) receive(ctx context.Context, s stream, late *time.Timer)
 				return errors.New("the manager sent an increment before a complete set")
 			}
 		}
-		if err := l.handle(ctx, m); err != nil {
+		if err := ms.handle(ctx, m); err != nil {
 			return err
 		}
 	}
@@ -194,9 +194,9 @@ func (l *managerStream) receive(ctx context.Context, s stream, late *time.Timer)
 
 // reportRevoked reports that the manager refuses this node, unless the node has renewed its
 // certificate since it opened the stream: the next stream shows whether the new one is valid.
-func (l *managerStream) reportRevoked(message string) {
-	if l.certificate == l.client.certificate() {
-		l.client.cfg.OnRevoked(message)
+func (ms *managerStream) reportRevoked(message string) {
+	if ms.certificate == ms.client.certificate() {
+		ms.client.cfg.OnRevoked(message)
 	}
 }
 
@@ -212,46 +212,46 @@ func isRefusal(err error) bool {
 }
 
 // handleWelcome checks the manager's first message: its hello, or the end of the session.
-func (l *managerStream) handleWelcome(ctx context.Context, w *dispatchv1.SessionParameters, end *dispatchv1.SessionEnd) error {
-	if w == nil {
+func (ms *managerStream) handleWelcome(ctx context.Context, params *dispatchv1.SessionParameters, end *dispatchv1.SessionEnd) error {
+	if params == nil {
 		if end != nil {
 			return nil // handle returns the reason
 		}
 		return errors.New("the manager's first message is not a welcome")
 	}
-	if got, want := w.GetHello().GetCluster(), l.client.cfg.Hello.GetCluster(); string(got) != string(want) {
+	if got, want := params.GetHello().GetCluster(), ms.client.cfg.Hello.GetCluster(); string(got) != string(want) {
 		return fmt.Errorf("the manager belongs to another cluster (%x, want %x)", got, want)
 	}
-	l.applyTimings(w)
-	l.level = w.GetHello().GetFeatureLevel()
-	close(l.helloReceived)
-	l.client.sendEvent(ctx, event{stream: l, kind: welcomed})
+	ms.applyTimings(params)
+	ms.level = params.GetHello().GetFeatureLevel()
+	close(ms.helloReceived)
+	ms.client.sendEvent(ctx, event{stream: ms, kind: welcomed})
 	return nil
 }
 
 // applyTimings applies the heartbeat period and lease that the manager sends: in its welcome, and
 // again when the cluster's settings change.
-func (l *managerStream) applyTimings(w *dispatchv1.SessionParameters) {
-	l.heartbeats.set(time.Duration(w.GetHeartbeatPeriod()), time.Duration(w.GetLease()), time.Now())
-	l.resetPeriod()
+func (ms *managerStream) applyTimings(params *dispatchv1.SessionParameters) {
+	ms.heartbeats.set(time.Duration(params.GetHeartbeatPeriod()), time.Duration(params.GetLease()), time.Now())
+	ms.resetPeriod()
 }
 
 // resetPeriod restarts the heartbeat period.
-func (l *managerStream) resetPeriod() {
+func (ms *managerStream) resetPeriod() {
 	select {
-	case l.periodReset <- struct{}{}:
+	case ms.periodReset <- struct{}{}:
 	default: // a restart is already pending
 	}
 }
 
 // handle handles one message, unless another stream is the current one.
-func (l *managerStream) handle(ctx context.Context, m *dispatchv1.SessionResponse) error {
-	c := l.client
+func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionResponse) error {
+	c := ms.client
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if m.GetWelcome() != nil {
-		l.applyTimings(m.GetWelcome())
+		ms.applyTimings(m.GetWelcome())
 	}
 	if m.GetManagers() != nil {
 		if err := c.keepManagers(ctx, m.GetManagers()); err != nil {
@@ -259,39 +259,39 @@ func (l *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespons
 		}
 	}
 	if part := m.GetAssignmentsPart(); part != nil {
-		l.parts = append(l.parts, part)
+		ms.parts = append(ms.parts, part)
 	}
 	if a := m.GetAssignments(); a != nil {
-		a, err := joinParts(l.parts, a)
+		a, err := joinParts(ms.parts, a)
 		if err != nil {
 			return err
 		}
-		l.parts = nil
-		l.mergeNetworks(a)
-		if _, lost := l.heartbeats.lastAlive(time.Now()); lost {
+		ms.parts = nil
+		ms.mergeNetworks(a)
+		if _, lost := ms.heartbeats.lastAlive(time.Now()); lost {
 			c.holdTasks(ctx)
-			notify(l.heartbeatNow)
+			notify(ms.heartbeatNow)
 		}
-		_, lease := l.heartbeats.timings()
+		_, lease := ms.heartbeats.timings()
 		if err := c.cfg.Worker.Apply(ctx, a, lease); err != nil {
 			return err
 		}
-		l.hasApplied.Store(true)
+		ms.hasApplied.Store(true)
 		if err := c.keepManagers(ctx, nil); err != nil {
 			return err
 		}
 	}
-	if m.GetHeartbeat() != 0 && l.heartbeats.confirm(m.GetHeartbeat()) {
-		at, _ := l.heartbeats.lastAlive(time.Now())
+	if m.GetHeartbeat() != 0 && ms.heartbeats.confirm(m.GetHeartbeat()) {
+		at, _ := ms.heartbeats.lastAlive(time.Now())
 		c.releaseTasks(at)
-		l.renewLease(m.GetExclusive())
-		c.sendEvent(ctx, event{stream: l, kind: confirmed})
-		if l.heartbeats.allConfirmed() {
-			l.resetPeriod()
+		ms.renewLease(m.GetExclusive())
+		c.sendEvent(ctx, event{stream: ms, kind: confirmed})
+		if ms.heartbeats.allConfirmed() {
+			ms.resetPeriod()
 		}
 	}
 	if m.GetReports() != 0 {
-		l.acknowledge(ctx, m.GetReports())
+		ms.acknowledge(ctx, m.GetReports())
 	}
 	if m.GetWish() != nil {
 		c.cfg.OnDesiredState(m.GetWish())
@@ -301,11 +301,11 @@ func (l *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespons
 	}
 	if end := m.GetEnd(); end != nil {
 		if end.GetReason() == dispatchv1.SessionEnd_REASON_REVOKED {
-			l.reportRevoked(end.GetWords())
+			ms.reportRevoked(end.GetWords())
 		}
 		return endError{end}
 	}
-	if l.farewellCommitted = m.GetFarewellCommitted(); l.farewellCommitted {
+	if ms.farewellCommitted = m.GetFarewellCommitted(); ms.farewellCommitted {
 		return errFarewellCommitted
 	}
 	return nil
@@ -313,12 +313,12 @@ func (l *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespons
 
 // renewLease passes on the lease that the node got with the newest confirmed heartbeat. It ignores a lease before the
 // worker has applied assignments of this stream: until then, the worker may follow an earlier history of the cluster.
-func (l *managerStream) renewLease(lease *dispatchv1.ExclusiveLease) {
-	if lease == nil || !l.hasApplied.Load() {
+func (ms *managerStream) renewLease(lease *dispatchv1.ExclusiveLease) {
+	if lease == nil || !ms.hasApplied.Load() {
 		return
 	}
-	start := l.heartbeats.leaseStart()
-	l.client.cfg.OnLease(exec.Lease{
+	start := ms.heartbeats.leaseStart()
+	ms.client.cfg.OnLease(exec.Lease{
 		Stop: start + time.Duration(lease.GetStopAfter()), Kill: start + time.Duration(lease.GetKillAfter()), Ended: lease.GetEnded(),
 	})
 }
@@ -349,30 +349,30 @@ func joinParts(parts []*dispatchv1.Assignments, last *dispatchv1.Assignments) (*
 }
 
 // acknowledge records that all batches up to sequence are committed.
-func (l *managerStream) acknowledge(ctx context.Context, sequence uint64) {
-	l.mu.Lock()
+func (ms *managerStream) acknowledge(ctx context.Context, sequence uint64) {
+	ms.mu.Lock()
 	n, number := 0, uint64(0)
-	for n < len(l.batches) && l.batches[n].sequence <= sequence {
-		number = l.batches[n].number
+	for n < len(ms.batches) && ms.batches[n].sequence <= sequence {
+		number = ms.batches[n].number
 		n++
 	}
-	l.batches = l.batches[n:]
-	l.mu.Unlock()
+	ms.batches = ms.batches[n:]
+	ms.mu.Unlock()
 	if n == 0 {
 		return
 	}
-	for task, status := range l.client.outbox.acknowledged(number) {
-		l.client.cfg.Worker.Acknowledge(ctx, task, status)
+	for task, status := range ms.client.outbox.acknowledged(number) {
+		ms.client.cfg.Worker.Acknowledge(ctx, task, status)
 	}
 }
 
 // welcomed reports whether the stream exists and its manager has sent its hello.
-func (l *managerStream) welcomed() bool {
-	if l == nil {
+func (ms *managerStream) welcomed() bool {
+	if ms == nil {
 		return false
 	}
 	select {
-	case <-l.helloReceived:
+	case <-ms.helloReceived:
 		return true
 	default:
 		return false

@@ -34,15 +34,15 @@ func TestATaskThatCannotStartIsShutDownBeforeItsEndIsReported(t *testing.T) {
 		"the start is rejected":   {StartErr: exec.Rejected(refused)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture()
-			s.host.SetScript(func(exec.Spec) exectest.Script { return script })
-			c, calls := &countedShutdowns{Controller: s.host.Runtime(s.spec.Cluster, s.spec.Node).Task(s.spec)}, 0
+			f := newFixture()
+			f.host.SetScript(func(exec.Spec) exectest.Script { return script })
+			c, calls := &countedShutdowns{Controller: f.host.Runtime(f.spec.Cluster, f.spec.Node).Task(f.spec)}, 0
 			report := func(_ context.Context, status *modelv1.TaskStatus) {
 				if taskstate.Terminal(status.GetState()) {
 					calls = c.calls
 				}
 			}
-			r := NewRunner(Config{Name: s.spec.Name(), Controller: c, Desired: taskstate.Running, Report: report, Log: slog.New(slog.DiscardHandler)})
+			r := NewRunner(Config{Name: f.spec.Name(), Controller: c, Desired: taskstate.Running, Report: report, Log: slog.New(slog.DiscardHandler)})
 			if err := r.Run(t.Context()); err != nil || calls != 1 {
 				t.Errorf("%s: %v, %d shutdowns before the report; want 1", name, err, calls)
 			}

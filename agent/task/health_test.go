@@ -17,28 +17,28 @@ import (
 // newCheckedFixture returns a fixture whose container has a health check, and a function that sets
 // the script of the check. The container takes 3 seconds to stop, with exit code 0.
 func newCheckedFixture(script string) (*fixture, func(script string)) {
-	s := newFixture()
-	s.spec.Template.Container.Health = &modelv1.HealthCheck{
+	f := newFixture()
+	f.spec.Template.Container.Health = &modelv1.HealthCheck{
 		Test: []string{exec.TestCommand, "check"}, Interval: int64(10 * time.Second), Retries: 2,
 	}
 	var current atomic.Value
 	current.Store(script)
-	s.host.SetScript(func(exec.Spec) exectest.Script {
+	f.host.SetScript(func(exec.Spec) exectest.Script {
 		return exectest.Script{StopDelay: 3 * time.Second, Process: func(exec.ProcessSpec) string { return current.Load().(string) }}
 	})
-	return s, func(script string) { current.Store(script) }
+	return f, func(script string) { current.Store(script) }
 }
 
 func TestTaskIsStartingUntilHealthy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, set := newCheckedFixture("exit 1")
-		go s.runner(taskstate.Running, nil).Run(t.Context())
+		f, set := newCheckedFixture("exit 1")
+		go f.runner(taskstate.Running, nil).Run(t.Context())
 		time.Sleep(11 * time.Second)
-		s.want(t, "accepted preparing ready starting")
+		f.want(t, "accepted preparing ready starting")
 		set("exit 0")
 		time.Sleep(5 * time.Second)
-		s.want(t, "accepted preparing ready starting running")
+		f.want(t, "accepted preparing ready starting running")
 	})
 }
 
@@ -49,17 +49,17 @@ func TestUnhealthyTaskIsStoppedAndFails(t *testing.T) {
 		{"echo no answer; exit 1", "echo no answer; exit 1", "accepted preparing ready starting failed"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, set := newCheckedFixture(tt.first)
+			f, set := newCheckedFixture(tt.first)
 			over := make(chan error, 1)
-			go func() { over <- s.runner(taskstate.Running, nil).Run(t.Context()) }()
+			go func() { over <- f.runner(taskstate.Running, nil).Run(t.Context()) }()
 			time.Sleep(6 * time.Second)
 			set(tt.then)
 			if err := <-over; err != nil {
 				t.Fatal(err)
 			}
-			got := s.want(t, tt.states)
-			if got.GetError() != "unhealthy: no answer" || got.ExitCode == nil || len(s.host.Running()) != 0 {
-				t.Errorf("status %v with containers %v, want the output of the check, an exit code and no container", got, s.host.Running())
+			got := f.want(t, tt.states)
+			if got.GetError() != "unhealthy: no answer" || got.ExitCode == nil || len(f.host.Running()) != 0 {
+				t.Errorf("status %v with containers %v, want the output of the check, an exit code and no container", got, f.host.Running())
 			}
 		})
 	}
@@ -71,25 +71,25 @@ func TestNextAgentFailsUnhealthyTask(t *testing.T) {
 	t.Parallel()
 	for name, exited := range map[string]bool{"the container still runs": false, "the container has ended": true} {
 		synctest.Test(t, func(t *testing.T) {
-			s, set := newCheckedFixture("exit 0")
+			f, set := newCheckedFixture("exit 0")
 			ctx, stop := context.WithCancel(t.Context())
 			over := make(chan error, 1)
-			go func() { over <- s.runner(taskstate.Running, nil).Run(ctx) }()
+			go func() { over <- f.runner(taskstate.Running, nil).Run(ctx) }()
 			time.Sleep(6 * time.Second)
 			set("exit 1")
-			c := s.host.Runtime(s.spec.Cluster, s.spec.Node).Task(s.spec)
+			c := f.host.Runtime(f.spec.Cluster, f.spec.Node).Task(f.spec)
 			for h := (exec.Health{}); h.State.Unhealthy == ""; h, _ = c.Health(t.Context()) {
 				time.Sleep(time.Second)
 			}
 			stop()
 			<-over
 			if exited {
-				s.host.Exit(s.spec.Task, exec.Exit{})
+				f.host.Exit(f.spec.Task, exec.Exit{})
 			}
-			if err := s.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Running}).Run(t.Context()); err != nil {
+			if err := f.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Running}).Run(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if got := s.want(t, "accepted preparing ready starting running failed"); !strings.HasPrefix(got.GetError(), "unhealthy: ") {
+			if got := f.want(t, "accepted preparing ready starting running failed"); !strings.HasPrefix(got.GetError(), "unhealthy: ") {
 				t.Errorf("%s: status %v, want that the task was unhealthy", name, got)
 			}
 		})
@@ -101,25 +101,25 @@ func TestNextAgentFailsUnhealthyTask(t *testing.T) {
 func TestNextAgentStopsUnhealthyTaskThatIsStarting(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newCheckedFixture("exit 1")
+		f, _ := newCheckedFixture("exit 1")
 		ctx, stop := context.WithCancel(t.Context())
 		over := make(chan error, 1)
-		go func() { over <- s.runner(taskstate.Running, nil).Run(ctx) }()
-		c := s.host.Runtime(s.spec.Cluster, s.spec.Node).Task(s.spec)
+		go func() { over <- f.runner(taskstate.Running, nil).Run(ctx) }()
+		c := f.host.Runtime(f.spec.Cluster, f.spec.Node).Task(f.spec)
 		for h := (exec.Health{}); h.State.Unhealthy == ""; h, _ = c.Health(t.Context()) {
 			time.Sleep(time.Second)
 		}
 		stop()
 		<-over
-		if len(s.host.Running()) != 1 {
+		if len(f.host.Running()) != 1 {
 			t.Fatal("the container ended with the agent")
 		}
-		if err := s.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Starting}).Run(t.Context()); err != nil {
+		if err := f.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Starting}).Run(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		got := s.want(t, "accepted preparing ready starting failed")
-		if !strings.HasPrefix(got.GetError(), "unhealthy: ") || len(s.host.Running()) != 0 {
-			t.Errorf("status %v with containers %v, want that the task was unhealthy and no container", got, s.host.Running())
+		got := f.want(t, "accepted preparing ready starting failed")
+		if !strings.HasPrefix(got.GetError(), "unhealthy: ") || len(f.host.Running()) != 0 {
+			t.Errorf("status %v with containers %v, want that the task was unhealthy and no container", got, f.host.Running())
 		}
 	})
 }
@@ -128,11 +128,11 @@ func TestExitBeforeFirstSuccessfulCheckCounts(t *testing.T) {
 	t.Parallel()
 	for code, want := range map[int32]string{0: "complete", 3: "failed"} {
 		synctest.Test(t, func(t *testing.T) {
-			s, _ := newCheckedFixture("exit 1")
-			go s.runner(taskstate.Running, nil).Run(t.Context())
+			f, _ := newCheckedFixture("exit 1")
+			go f.runner(taskstate.Running, nil).Run(t.Context())
 			time.Sleep(7 * time.Second)
-			s.host.Exit(s.spec.Task, exec.Exit{Code: code})
-			if got := s.want(t, "accepted preparing ready starting "+want); got.GetExitCode() != code || strings.Contains(got.GetError(), "unhealthy") {
+			f.host.Exit(f.spec.Task, exec.Exit{Code: code})
+			if got := f.want(t, "accepted preparing ready starting "+want); got.GetExitCode() != code || strings.Contains(got.GetError(), "unhealthy") {
 				t.Errorf("status %v, want exit code %d and not that it was unhealthy", got, code)
 			}
 		})
@@ -142,13 +142,13 @@ func TestExitBeforeFirstSuccessfulCheckCounts(t *testing.T) {
 func TestTaskThatWaitsForHealthCanBeStopped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newCheckedFixture("sleep 1h")
-		r := s.runner(taskstate.Running, nil)
+		f, _ := newCheckedFixture("sleep 1h")
+		r := f.runner(taskstate.Running, nil)
 		go r.Run(t.Context())
 		time.Sleep(6 * time.Second) // the check runs
 		r.SetDesired(taskstate.Shutdown)
 		time.Sleep(3 * time.Second)
-		s.want(t, "accepted preparing ready starting shutdown")
+		f.want(t, "accepted preparing ready starting shutdown")
 	})
 }
 
@@ -160,13 +160,13 @@ func (panickingCheck) Exec(context.Context, exec.ProcessSpec) (exec.Process, err
 func TestPanicInHealthCheckFailsTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, _ := newCheckedFixture("exit 0")
-		r := s.runner(taskstate.Running, nil)
+		f, _ := newCheckedFixture("exit 0")
+		r := f.runner(taskstate.Running, nil)
 		r.ctrl = panickingCheck{r.ctrl}
 		if err := r.Run(t.Context()); err == nil {
 			t.Error("run returned no error after a panic")
 		}
-		s.want(t, "accepted preparing ready starting failed")
+		f.want(t, "accepted preparing ready starting failed")
 	})
 }
 

@@ -184,11 +184,11 @@ func waitTransition(o Outcome) Transition {
 // unhealthyTransition returns the effect of Stop on a task that the managers want to run, but that
 // is stopped because its container is unhealthy.
 func unhealthyTransition(o Outcome, reason string) Transition {
-	v := NextTransition(Stop, o, 0)
-	if v.State == taskstate.Shutdown {
-		v.State, v.Error = taskstate.Failed, reason
+	tr := NextTransition(Stop, o, 0)
+	if tr.State == taskstate.Shutdown {
+		tr.State, tr.Error = taskstate.Failed, reason
 	}
-	return v
+	return tr
 }
 
 // hostStopTransition returns the effect of Stop on a task that the managers want to run, but
@@ -199,11 +199,11 @@ func hostStopTransition(o Outcome, began time.Time) Transition {
 	if o.Exit != nil && !o.Exit.At.IsZero() && o.Exit.At.Before(began) {
 		return waitTransition(o)
 	}
-	v := NextTransition(Stop, o, 0)
-	if v.State == taskstate.Shutdown {
-		v.State, v.Error = taskstate.Orphaned, "task: stopped because its host shuts down"
+	tr := NextTransition(Stop, o, 0)
+	if tr.State == taskstate.Shutdown {
+		tr.State, tr.Error = taskstate.Orphaned, "task: stopped because its host shuts down"
 	}
-	return v
+	return tr
 }
 
 // lostError returns the error for a container that ended without a known exit: its host or

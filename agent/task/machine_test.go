@@ -112,12 +112,12 @@ func TestStateOnlyMovesForward(t *testing.T) {
 			}
 			o := rapid.SampledFrom(outcomes).Draw(t, fmt.Sprint("outcome", i))
 			failures++
-			v := NextTransition(action, o, failures)
-			if exec.Unavailable(o.Err) && v.State != 0 {
-				t.Fatalf("action %s changed the state to %s while the runtime was unavailable", action, taskstate.Name(v.State))
+			tr := NextTransition(action, o, failures)
+			if exec.Unavailable(o.Err) && tr.State != 0 {
+				t.Fatalf("action %s changed the state to %s while the runtime was unavailable", action, taskstate.Name(tr.State))
 			}
-			if v.State != 0 {
-				status = advance(status, statusOf(v, time.Unix(1, 0))) // panics if it moves back
+			if tr.State != 0 {
+				status = advance(status, statusOf(tr, time.Unix(1, 0))) // panics if it moves back
 			}
 		}
 	})

@@ -180,18 +180,18 @@ func (r *Runner) Run(ctx context.Context) (err error) {
 			r.panicked(ctx, p)
 		}
 	}()
-	var t attempts
+	var a attempts
 	for ctx.Err() == nil {
 		action, stepCtx, stop := r.begin(ctx)
 		if action == End {
 			stop()
 			return nil
 		}
-		if action != t.action {
+		if action != a.action {
 			r.setRetry(action, nil)
-			t = attempts{action: action}
+			a = attempts{action: action}
 		}
-		r.step(ctx, stepCtx, &t)
+		r.step(ctx, stepCtx, &a)
 		r.end(stop)
 	}
 	return nil
@@ -204,13 +204,13 @@ type attempts struct {
 	unanswered int // attempts that the runtime did not answer
 }
 
-func (t *attempts) count(err error) {
+func (a *attempts) count(err error) {
 	switch {
 	case err == nil:
 	case exec.Unavailable(err):
-		t.unanswered++
+		a.unanswered++
 	default:
-		t.failures++
+		a.failures++
 	}
 }
 
@@ -234,40 +234,40 @@ func (r *Runner) end(stop context.CancelFunc) {
 // step executes one action and moves the task to the resulting state. If the action must
 // be retried, it waits until the next attempt is due. The context step ends when the task
 // does not need the action any more; ctx lives longer.
-func (r *Runner) step(ctx, step context.Context, t *attempts) {
-	for _, s := range EntryStates(t.action, r.state()) {
+func (r *Runner) step(ctx, step context.Context, a *attempts) {
+	for _, s := range EntryStates(a.action, r.state()) {
 		r.transition(ctx, Transition{State: s})
 	}
 	began := time.Now()
-	o := r.execute(step, t.action)
+	o := r.execute(step, a.action)
 	if o.Err != nil && step.Err() != nil {
 		return // the action was interrupted, so its error means nothing
 	}
-	if t.action == Idle {
+	if a.action == Idle {
 		return
 	}
 	if o.Unhealthy != "" {
 		r.setUnhealthy(o.Unhealthy)
 		return
 	}
-	t.count(o.Err)
-	v := NextTransition(t.action, o, t.failures)
-	if t.action == Stop {
-		v = r.stopTransition(o, began)
+	a.count(o.Err)
+	tr := NextTransition(a.action, o, a.failures)
+	if a.action == Stop {
+		tr = r.stopTransition(o, began)
 	}
-	if v.State != 0 {
-		r.setRetry(t.action, nil)
-		if o.Err != nil && (t.action == Prepare || t.action == Start) {
+	if tr.State != 0 {
+		r.setRetry(a.action, nil)
+		if o.Err != nil && (a.action == Prepare || a.action == Start) {
 			r.giveUp(ctx)
 		}
-		r.transition(ctx, v)
+		r.transition(ctx, tr)
 		return
 	}
-	r.setRetry(t.action, o.Err)
-	wait := RetryDelay(t.failures + t.unanswered)
+	r.setRetry(a.action, o.Err)
+	wait := RetryDelay(a.failures + a.unanswered)
 	r.log.LogAttrs(ctx, exec.LogLevel(o.Err), "a task's step failed, will retry",
-		slog.String("task", r.name), slog.String("step", t.action.String()),
-		slog.Int("tries", t.failures+t.unanswered), slog.Duration("wait", wait), slog.Any("err", o.Err))
+		slog.String("task", r.name), slog.String("step", a.action.String()),
+		slog.Int("tries", a.failures+a.unanswered), slog.Duration("wait", wait), slog.Any("err", o.Err))
 	sleep(step, wait/2+rand.N(wait/2+1))
 }
 
@@ -333,8 +333,8 @@ func (r *Runner) state() State {
 }
 
 // transition moves the task to its next state and reports it.
-func (r *Runner) transition(ctx context.Context, v Transition) {
-	next := statusOf(v, time.Now())
+func (r *Runner) transition(ctx context.Context, tr Transition) {
+	next := statusOf(tr, time.Now())
 	r.mu.Lock()
 	r.status = advance(r.status, next)
 	r.mu.Unlock()

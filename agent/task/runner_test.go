@@ -34,37 +34,37 @@ func newFixture() *fixture {
 	}}
 }
 
-func (s *fixture) report(_ context.Context, status *modelv1.TaskStatus) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.reports = append(s.reports, status)
+func (f *fixture) report(_ context.Context, status *modelv1.TaskStatus) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reports = append(f.reports, status)
 }
 
 // last returns the newest status and the names of all reported states.
-func (s *fixture) last() (*modelv1.TaskStatus, string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (f *fixture) last() (*modelv1.TaskStatus, string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	var names []string
-	for _, r := range s.reports {
+	for _, r := range f.reports {
 		names = append(names, taskstate.Name(r.GetState()))
 	}
-	if len(s.reports) == 0 {
+	if len(f.reports) == 0 {
 		return nil, ""
 	}
-	return s.reports[len(s.reports)-1], strings.Join(names, " ")
+	return f.reports[len(f.reports)-1], strings.Join(names, " ")
 }
 
-func (s *fixture) runner(desired State, status *modelv1.TaskStatus) *Runner {
+func (f *fixture) runner(desired State, status *modelv1.TaskStatus) *Runner {
 	return NewRunner(Config{
-		Name: s.spec.Name(), Controller: s.host.Runtime(s.spec.Cluster, s.spec.Node).Task(s.spec),
-		Desired: desired, Status: status, Report: s.report, Log: slog.New(slog.DiscardHandler),
+		Name: f.spec.Name(), Controller: f.host.Runtime(f.spec.Cluster, f.spec.Node).Task(f.spec),
+		Desired: desired, Status: status, Report: f.report, Log: slog.New(slog.DiscardHandler),
 	})
 }
 
-func (s *fixture) want(t *testing.T, states string) *modelv1.TaskStatus {
+func (f *fixture) want(t *testing.T, states string) *modelv1.TaskStatus {
 	t.Helper()
 	synctest.Wait()
-	last, got := s.last()
+	last, got := f.last()
 	if got != states {
 		t.Errorf("reported %q, want %q", got, states)
 	}
@@ -74,14 +74,14 @@ func (s *fixture) want(t *testing.T, states string) *modelv1.TaskStatus {
 func TestTaskRunsUntilShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		r := s.runner(taskstate.Ready, nil)
+		f := newFixture()
+		r := f.runner(taskstate.Ready, nil)
 		go r.Run(t.Context())
-		s.want(t, "accepted preparing ready")
+		f.want(t, "accepted preparing ready")
 		r.SetDesired(taskstate.Running)
-		s.want(t, "accepted preparing ready starting running")
+		f.want(t, "accepted preparing ready starting running")
 		r.SetDesired(taskstate.Shutdown)
-		got := s.want(t, "accepted preparing ready starting running shutdown")
+		got := f.want(t, "accepted preparing ready starting running shutdown")
 		if got.ExitCode == nil || got.GetExitCode() != 0 {
 			t.Errorf("status after shutdown: %v, want exit code 0", got)
 		}
@@ -100,15 +100,15 @@ func TestExitDeterminesFinalState(t *testing.T) {
 		{exec.Exit{Code: 137, OOM: true}, taskstate.Failed, "task: non-zero exit (137): out of memory"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture()
-			s.host.SetScript(func(exec.Spec) exectest.Script {
+			f := newFixture()
+			f.host.SetScript(func(exec.Spec) exectest.Script {
 				return exectest.Script{Ends: true, RunFor: time.Minute, Exit: tt.exit}
 			})
-			r := s.runner(taskstate.Running, nil)
+			r := f.runner(taskstate.Running, nil)
 			if err := r.Run(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			got, _ := s.last()
+			got, _ := f.last()
 			if got.GetState() != tt.state || got.GetError() != tt.err || got.GetExitCode() != tt.exit.Code {
 				t.Errorf("exit %+v: %v, want %s and %q", tt.exit, got, taskstate.Name(tt.state), tt.err)
 			}
@@ -119,12 +119,12 @@ func TestExitDeterminesFinalState(t *testing.T) {
 func TestMissingImageIsRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		s.spec.Template.Container.Image = "missing"
-		if err := s.runner(taskstate.Running, nil).Run(t.Context()); err != nil {
+		f := newFixture()
+		f.spec.Template.Container.Image = "missing"
+		if err := f.runner(taskstate.Running, nil).Run(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.want(t, "accepted preparing rejected"); got.GetError() != "no such image: missing" {
+		if got := f.want(t, "accepted preparing rejected"); got.GetError() != "no such image: missing" {
 			t.Errorf("rejected with error %q, want the missing image", got.GetError())
 		}
 	})
@@ -138,9 +138,9 @@ func TestARunnerKnowsTheErrorOfTheStepThatItRetries(t *testing.T) {
 		"connection refused (trying again to start the task)":   {StartErr: refused},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newFixture()
-			s.host.SetScript(func(exec.Spec) exectest.Script { return script })
-			r := s.runner(taskstate.Running, nil)
+			f := newFixture()
+			f.host.SetScript(func(exec.Spec) exectest.Script { return script })
+			r := f.runner(taskstate.Running, nil)
 			go r.Run(t.Context())
 			synctest.Wait()
 			if got := r.Retry(); !strings.HasSuffix(got, want) {
@@ -158,17 +158,17 @@ func TestARunnerKnowsTheErrorOfTheStepThatItRetries(t *testing.T) {
 func TestShutdownCancelsPrepare(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		s.host.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{PrepareDelay: time.Hour} })
-		r := s.runner(taskstate.Running, nil)
+		f := newFixture()
+		f.host.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{PrepareDelay: time.Hour} })
+		r := f.runner(taskstate.Running, nil)
 		began := time.Now()
 		go r.Run(t.Context())
-		s.want(t, "accepted preparing")
+		f.want(t, "accepted preparing")
 		r.SetDesired(taskstate.Shutdown)
 		r.SetDesired(taskstate.Running) // never moves back
-		s.want(t, "accepted preparing shutdown")
-		if time.Since(began) > time.Second || s.host.Starts(s.spec.Task) != 0 {
-			t.Errorf("shutdown took %v with %d starts, want at most 1s and none", time.Since(began), s.host.Starts(s.spec.Task))
+		f.want(t, "accepted preparing shutdown")
+		if time.Since(began) > time.Second || f.host.Starts(f.spec.Task) != 0 {
+			t.Errorf("shutdown took %v with %d starts, want at most 1s and none", time.Since(began), f.host.Starts(f.spec.Task))
 		}
 	})
 }
@@ -176,43 +176,43 @@ func TestShutdownCancelsPrepare(t *testing.T) {
 func TestUnavailableRuntimeDoesNotFailTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		s.host.SetDown(true)
-		go s.runner(taskstate.Running, nil).Run(t.Context())
+		f := newFixture()
+		f.host.SetDown(true)
+		go f.runner(taskstate.Running, nil).Run(t.Context())
 		time.Sleep(24 * time.Hour)
-		s.want(t, "accepted preparing")
-		s.host.SetDown(false)
+		f.want(t, "accepted preparing")
+		f.host.SetDown(false)
 		time.Sleep(11 * time.Second)
-		s.want(t, "accepted preparing ready starting running")
-		s.host.SetDown(true)
+		f.want(t, "accepted preparing ready starting running")
+		f.host.SetDown(true)
 		time.Sleep(24 * time.Hour)
-		s.host.SetDown(false)
-		s.want(t, "accepted preparing ready starting running")
-		s.host.Exit(s.spec.Task, exec.Exit{Code: 2})
+		f.host.SetDown(false)
+		f.want(t, "accepted preparing ready starting running")
+		f.host.Exit(f.spec.Task, exec.Exit{Code: 2})
 		time.Sleep(11 * time.Second)
-		s.want(t, "accepted preparing ready starting running failed")
+		f.want(t, "accepted preparing ready starting running failed")
 	})
 }
 
 func TestRestartedAgentContinuesTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
+		f := newFixture()
 		ctx, stop := context.WithCancel(t.Context())
 		var first sync.WaitGroup
-		first.Go(func() { _ = s.runner(taskstate.Running, nil).Run(ctx) })
+		first.Go(func() { _ = f.runner(taskstate.Running, nil).Run(ctx) })
 		synctest.Wait()
 		stop()
 		first.Wait()
-		if got := s.host.Running(); !slices.Equal(got, []id.ID{s.spec.Task}) {
+		if got := f.host.Running(); !slices.Equal(got, []id.ID{f.spec.Task}) {
 			t.Fatalf("running %v after the runner ended, want the task", got)
 		}
-		s.reports = nil
-		go s.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Running}).Run(t.Context())
-		s.want(t, "")
-		s.host.Exit(s.spec.Task, exec.Exit{Code: 1})
-		s.want(t, "failed")
-		if n := s.host.Starts(s.spec.Task); n != 1 {
+		f.reports = nil
+		go f.runner(taskstate.Running, &modelv1.TaskStatus{State: taskstate.Running}).Run(t.Context())
+		f.want(t, "")
+		f.host.Exit(f.spec.Task, exec.Exit{Code: 1})
+		f.want(t, "failed")
+		if n := f.host.Starts(f.spec.Task); n != 1 {
 			t.Errorf("started %d times, want once", n)
 		}
 	})
@@ -221,11 +221,11 @@ func TestRestartedAgentContinuesTask(t *testing.T) {
 func TestRebootFailsTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		go s.runner(taskstate.Running, nil).Run(t.Context())
+		f := newFixture()
+		go f.runner(taskstate.Running, nil).Run(t.Context())
 		synctest.Wait()
-		s.host.Reboot()
-		if got := s.want(t, "accepted preparing ready starting running failed"); got.GetError() != "task: container was lost: the container is gone" {
+		f.host.Reboot()
+		if got := f.want(t, "accepted preparing ready starting running failed"); got.GetError() != "task: container was lost: the container is gone" {
 			t.Errorf("failed with error %q, want a lost container", got.GetError())
 		}
 	})
@@ -239,13 +239,13 @@ func (panickingController) Start(context.Context) error { panic("nil map") }
 func TestPanicFailsTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		r := s.runner(taskstate.Running, nil)
+		f := newFixture()
+		r := f.runner(taskstate.Running, nil)
 		r.ctrl = panickingController{r.ctrl}
 		if err := r.Run(t.Context()); err == nil {
 			t.Error("run returned no error after a panic")
 		}
-		if got := s.want(t, "accepted preparing ready starting failed"); !strings.Contains(got.GetError(), "nil map") {
+		if got := f.want(t, "accepted preparing ready starting failed"); !strings.Contains(got.GetError(), "nil map") {
 			t.Errorf("failed with error %q, want the text of the panic", got.GetError())
 		}
 	})
@@ -256,18 +256,18 @@ func TestPanicFailsTask(t *testing.T) {
 func TestHostStopOrphansTask(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		s.host.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{StopDelay: 3 * time.Second} })
-		r := s.runner(taskstate.Running, nil)
+		f := newFixture()
+		f.host.SetScript(func(exec.Spec) exectest.Script { return exectest.Script{StopDelay: 3 * time.Second} })
+		r := f.runner(taskstate.Running, nil)
 		over := make(chan error, 1)
 		go func() { over <- r.Run(t.Context()) }()
-		s.want(t, "accepted preparing ready starting running")
+		f.want(t, "accepted preparing ready starting running")
 		began := time.Now()
 		r.StopWithHost()
 		if err := <-over; err != nil || time.Since(began) != 3*time.Second {
 			t.Errorf("Run ended after %v with %v, want 3s and no error", time.Since(began), err)
 		}
-		got := s.want(t, "accepted preparing ready starting running orphaned")
+		got := f.want(t, "accepted preparing ready starting running orphaned")
 		if got.ExitCode == nil || !strings.Contains(got.GetError(), "host shuts down") {
 			t.Errorf("status %v, want an exit code and the reason", got)
 		}
@@ -277,13 +277,13 @@ func TestHostStopOrphansTask(t *testing.T) {
 func TestHostStopKeepsRequestedShutdown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newFixture()
-		r := s.runner(taskstate.Running, nil)
+		f := newFixture()
+		r := f.runner(taskstate.Running, nil)
 		go r.Run(t.Context())
-		s.want(t, "accepted preparing ready starting running")
+		f.want(t, "accepted preparing ready starting running")
 		r.SetDesired(taskstate.Shutdown)
 		r.StopWithHost()
-		s.want(t, "accepted preparing ready starting running shutdown")
+		f.want(t, "accepted preparing ready starting running shutdown")
 	})
 }
 

@@ -12,14 +12,14 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// statusOf returns the status of a task that reaches v.State at now, by the agent's
+// statusOf returns the status of a task that reaches tr.State at now, by the agent's
 // clock.
-func statusOf(v Transition, now time.Time) *modelv1.TaskStatus {
-	s := &modelv1.TaskStatus{State: v.State, AgentAt: now.UnixNano(), Error: sanitizeError(v.Error)}
-	if v.Exit != nil {
-		s.ExitCode = proto.Int32(v.Exit.Code)
-		if !v.Exit.At.IsZero() {
-			s.AgentAt = v.Exit.At.UnixNano()
+func statusOf(tr Transition, now time.Time) *modelv1.TaskStatus {
+	s := &modelv1.TaskStatus{State: tr.State, AgentAt: now.UnixNano(), Error: sanitizeError(tr.Error)}
+	if tr.Exit != nil {
+		s.ExitCode = proto.Int32(tr.Exit.Code)
+		if !tr.Exit.At.IsZero() {
+			s.AgentAt = tr.Exit.At.UnixNano()
 		}
 	}
 	return s

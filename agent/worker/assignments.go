@@ -153,8 +153,8 @@ func (w *Worker) change(a *dispatchv1.Assignments) (*change, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, p := range a.GetPut() {
-		if err := c.addPut(w, p, a.GetComplete()); err != nil {
+	for _, assignment := range a.GetPut() {
+		if err := c.addPut(w, assignment, a.GetComplete()); err != nil {
 			return nil, err
 		}
 	}
@@ -166,12 +166,12 @@ func (w *Worker) change(a *dispatchv1.Assignments) (*change, error) {
 // ago and its revision is deleted. An increment without a needed template is an error,
 // because this session has not sent the template; another session will. The same applies to the
 // data of secrets and configs.
-func (c *change) addPut(w *Worker, p *dispatchv1.Assignment, complete bool) error {
-	t, err := id.FromBytes(p.GetTask())
+func (c *change) addPut(w *Worker, a *dispatchv1.Assignment, complete bool) error {
+	t, err := id.FromBytes(a.GetTask())
 	if err != nil || t.IsZero() {
 		return fmt.Errorf("%w: an assignment without a task", ErrMalformed)
 	}
-	k, err := keyOf(p.GetService(), p.GetRevision())
+	k, err := keyOf(a.GetService(), a.GetRevision())
 	if err != nil {
 		return fmt.Errorf("%w: task %s: %w", ErrMalformed, t.Short(), err)
 	}
@@ -179,10 +179,10 @@ func (c *change) addPut(w *Worker, p *dispatchv1.Assignment, complete bool) erro
 	if template == nil {
 		template = w.templates[k]
 	}
-	if template == nil && !complete && p.GetDesired() <= taskstate.Complete {
+	if template == nil && !complete && a.GetDesired() <= taskstate.Complete {
 		return fmt.Errorf("%w: task %s of revision %d has no template", ErrMalformed, t.Short(), k.revision)
 	}
-	c.put[t] = &assigned{assignment: p, template: template}
+	c.put[t] = &assigned{assignment: a, template: template}
 	if complete {
 		return nil
 	}

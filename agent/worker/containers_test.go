@@ -16,16 +16,16 @@ import (
 )
 
 func TestContainersHaveAddressesAndNoCredentials(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
+	withFixture(t, func(t *testing.T, f *fixture) {
 		running, waiting := id.New(), id.New()
-		all := s.complete(5, s.put(running, 4, taskstate.Running), s.put(waiting, 4, taskstate.Ready))
+		all := f.complete(5, f.put(running, 4, taskstate.Running), f.put(waiting, 4, taskstate.Ready))
 		all.Templates[0].RegistryAuth = &modelv1.RegistryAuth{Password: []byte("honey")}
 		all.Networks = &dispatchv1.NetworkState{Tasks: []*dispatchv1.NetworkTask{
 			{Task: id.New().Bytes(), Attachments: []*modelv1.Attachment{{Address: []byte{10, 0, 0, 2}}}},
 			{Task: running.Bytes(), Attachments: []*modelv1.Attachment{{Address: []byte{10, 0, 0, 3}}}},
 		}}
-		s.apply(all)
-		got := s.Containers()
+		f.apply(all)
+		got := f.Containers()
 		if len(got) != 1 || got[0].Spec.Task != running || got[0].Attachments[0].GetAddress()[3] != 3 || got[0].Spec.RegistryAuth != nil || got[0].Spec.ReadFile != nil {
 			t.Errorf("got %+v, want only the running container, with 10.0.0.3", got)
 		}
@@ -33,16 +33,16 @@ func TestContainersHaveAddressesAndNoCredentials(t *testing.T) {
 }
 
 func TestAContainerKeepsTheTimeOfItsCreation(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
+	withFixture(t, func(t *testing.T, f *fixture) {
 		a, created := id.New(), time.Now()
-		s.apply(s.complete(5, s.put(a, 4, taskstate.Running)))
+		f.apply(f.complete(5, f.put(a, 4, taskstate.Running)))
 		for when, step := range map[string]func(){
-			"a new assignment": func() { s.apply(s.complete(6, s.put(a, 4, taskstate.Running))) },
-			"a restart":        func() { s.halt(); s.start() },
+			"a new assignment": func() { f.apply(f.complete(6, f.put(a, 4, taskstate.Running))) },
+			"a restart":        func() { f.halt(); f.start() },
 		} {
 			time.Sleep(time.Hour)
 			step()
-			if got := s.Containers()[0].CreatedAt; !got.Equal(created) {
+			if got := f.Containers()[0].CreatedAt; !got.Equal(created) {
 				t.Errorf("after %s: created at %v, want %v", when, got, created)
 			}
 		}
@@ -50,24 +50,24 @@ func TestAContainerKeepsTheTimeOfItsCreation(t *testing.T) {
 }
 
 func TestEventsFollowTheLifeOfAContainerOnce(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
+	withFixture(t, func(t *testing.T, f *fixture) {
 		a := id.New()
-		s.apply(s.complete(5, s.put(a, 4, taskstate.Running)))
+		f.apply(f.complete(5, f.put(a, 4, taskstate.Running)))
 		var got []Action
 		ended := make(chan error, 1)
 		go func() {
-			ended <- s.WatchEvents(context.WithoutCancel(t.Context()), func(batch []Event) error {
+			ended <- f.WatchEvents(context.WithoutCancel(t.Context()), func(batch []Event) error {
 				for _, e := range batch {
 					got = append(got, e.Action)
 				}
 				return nil
 			})
 		}()
-		s.apply(s.complete(6, s.put(a, 4, taskstate.Running)))
-		s.host.Exit(a, exec.Exit{Code: 9})
+		f.apply(f.complete(6, f.put(a, 4, taskstate.Running)))
+		f.host.Exit(a, exec.Exit{Code: 9})
 		synctest.Wait()
-		s.apply(s.complete(7))
-		s.halt()
+		f.apply(f.complete(7))
+		f.halt()
 		if err, want := <-ended, []Action{Started, Exited, Removed}; err != nil || !slices.Equal(got, want) {
 			t.Errorf("got the actions %v and the error %v, want %v and the end with the worker", got, err, want)
 		}
@@ -75,14 +75,14 @@ func TestEventsFollowTheLifeOfAContainerOnce(t *testing.T) {
 }
 
 func TestASlowReaderOfEventsGetsAnError(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
-		err := s.WatchEvents(t.Context(), func([]Event) error {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		err := f.WatchEvents(t.Context(), func([]Event) error {
 			var tasks []*dispatchv1.Assignment
 			for range 513 { // with two events each, more than the worker keeps
-				tasks = append(tasks, s.put(id.New(), 4, taskstate.Running))
+				tasks = append(tasks, f.put(id.New(), 4, taskstate.Running))
 			}
-			s.apply(s.complete(5, tasks...))
-			s.apply(s.complete(6))
+			f.apply(f.complete(5, tasks...))
+			f.apply(f.complete(6))
 			return nil
 		})
 		if !errors.Is(err, ErrEventsLost) {

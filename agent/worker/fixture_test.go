@@ -62,11 +62,11 @@ type receivedNetworks struct {
 var discard = slog.New(slog.DiscardHandler)
 
 // runtime returns the runtime of a newly started agent.
-func (s *fixture) runtime() exec.Runtime {
-	if s.host == nil {
-		s.host = exectest.NewHost()
+func (f *fixture) runtime() exec.Runtime {
+	if f.host == nil {
+		f.host = exectest.NewHost()
 	}
-	return fullDisk{s.host.Runtime(s.cluster, s.node), &s.diskFull}
+	return fullDisk{f.host.Runtime(f.cluster, f.node), &f.diskFull}
 }
 
 // fullDisk is a runtime that cannot remove containers while its host's disk is full.
@@ -82,15 +82,15 @@ type fullDiskTask struct {
 	is *atomic.Bool
 }
 
-func (c fullDiskTask) Remove(ctx context.Context) error {
-	if c.is.Load() {
+func (t fullDiskTask) Remove(ctx context.Context) error {
+	if t.is.Load() {
 		return errors.New("no space left on device")
 	}
-	return c.Controller.Remove(ctx)
+	return t.Controller.Remove(ctx)
 }
 
 // withFixture runs a test with a running worker inside a synctest bubble.
-func withFixture(t *testing.T, test func(t *testing.T, s *fixture)) {
+func withFixture(t *testing.T, test func(t *testing.T, f *fixture)) {
 	t.Helper()
 	t.Parallel()
 	dir, err := os.OpenRoot(t.TempDir())
@@ -99,142 +99,142 @@ func withFixture(t *testing.T, test func(t *testing.T, s *fixture)) {
 	}
 	t.Cleanup(func() { dir.Close() })
 	synctest.Test(t, func(t *testing.T) {
-		s := &fixture{
+		f := &fixture{
 			t: t, dir: dir, kek: sealed.NewSecret(slices.Repeat([]byte{7}, 32)), cluster: id.New(), node: id.New(),
 			history: id.New(), service: id.New(), host: exectest.NewHost(),
 		}
-		s.start()
-		test(t, s)
-		s.halt()
+		f.start()
+		test(t, f)
+		f.halt()
 	})
 }
 
 // start starts the worker, as an agent does when it starts.
-func (s *fixture) start() {
-	s.t.Helper()
-	j, err := OpenJournal(s.dir, s.kek, s.cluster, s.node)
+func (f *fixture) start() {
+	f.t.Helper()
+	j, err := OpenJournal(f.dir, f.kek, f.cluster, f.node)
 	if err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	if s.readOnly {
-		setReadOnly(s.t, j, true)
+	if f.readOnly {
+		setReadOnly(f.t, j, true)
 	}
-	s.journalErrors, s.networks = nil, nil
+	f.journalErrors, f.networks = nil, nil
 	w, err := New(Config{
-		Cluster: s.cluster, Node: s.node, Hostname: "h", Journal: j,
-		Runtime: s.runtime(), Report: s.report, OnJournal: s.onJournal, Log: discard,
-		OnNetworks: s.onNetworks(false), OnNetworksCopy: s.onNetworks(true), EndGuard: s.endGuard,
+		Cluster: f.cluster, Node: f.node, Hostname: "h", Journal: j,
+		Runtime: f.runtime(), Report: f.report, OnJournal: f.onJournal, Log: discard,
+		OnNetworks: f.onNetworks(false), OnNetworksCopy: f.onNetworks(true), EndGuard: f.endGuard,
 	})
 	if err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	s.Worker, s.journal, s.stop, s.ran = w, j, stop, make(chan struct{})
-	s.reported = make(map[id.ID][]modelv1.TaskState)
+	f.Worker, f.journal, f.stop, f.ran = w, j, stop, make(chan struct{})
+	f.reported = make(map[id.ID][]modelv1.TaskState)
 	go func() {
-		defer close(s.ran)
+		defer close(f.ran)
 		if err := w.Run(ctx); err != nil {
-			s.t.Errorf("run: %v", err)
+			f.t.Errorf("run: %v", err)
 		}
 	}()
 	synctest.Wait()
 }
 
 // halt stops the worker cleanly.
-func (s *fixture) halt() {
-	s.t.Helper()
-	s.stop()
-	<-s.ran
-	if err := s.journal.Close(); err != nil && !s.readOnly {
-		s.t.Error(err)
+func (f *fixture) halt() {
+	f.t.Helper()
+	f.stop()
+	<-f.ran
+	if err := f.journal.Close(); err != nil && !f.readOnly {
+		f.t.Error(err)
 	}
 }
 
 // crash stops the worker without writing the queued changes.
-func (s *fixture) crash() {
-	s.t.Helper()
-	s.Worker.journal.mu.Lock()
-	s.Worker.journal.open = &batch{} // the queue is lost
-	s.Worker.journal.mu.Unlock()
-	s.halt()
+func (f *fixture) crash() {
+	f.t.Helper()
+	f.Worker.journal.mu.Lock()
+	f.Worker.journal.open = &batch{} // the queue is lost
+	f.Worker.journal.mu.Unlock()
+	f.halt()
 }
 
-func (s *fixture) report(task id.ID, status *modelv1.TaskStatus) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.reported[task] = append(s.reported[task], status.GetState())
+func (f *fixture) report(task id.ID, status *modelv1.TaskStatus) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reported[task] = append(f.reported[task], status.GetState())
 }
 
-func (s *fixture) onJournal(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.journalErrors = append(s.journalErrors, err)
+func (f *fixture) onJournal(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.journalErrors = append(f.journalErrors, err)
 }
 
-func (s *fixture) onNetworks(copied bool) func(state *dispatchv1.NetworkState, index uint64) {
+func (f *fixture) onNetworks(copied bool) func(state *dispatchv1.NetworkState, index uint64) {
 	return func(state *dispatchv1.NetworkState, index uint64) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.networks = append(s.networks, receivedNetworks{state, index, copied, len(s.host.Tasks())})
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.networks = append(f.networks, receivedNetworks{state, index, copied, len(f.host.Tasks())})
 	}
 }
 
 // lastNetworks returns the arguments of the last call of OnNetworks or OnNetworksCopy, and the
 // number of calls since the start.
-func (s *fixture) lastNetworks() (last receivedNetworks, calls int) {
+func (f *fixture) lastNetworks() (last receivedNetworks, calls int) {
 	synctest.Wait()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if calls = len(s.networks); calls > 0 {
-		last = s.networks[calls-1]
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if calls = len(f.networks); calls > 0 {
+		last = f.networks[calls-1]
 	}
 	return last, calls
 }
 
 // failures returns the journal errors that the worker reported since its start.
-func (s *fixture) failures() []error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.journalErrors)
+func (f *fixture) failures() []error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.journalErrors)
 }
 
 // last returns the last reported state of a task.
-func (s *fixture) last(task id.ID) modelv1.TaskState {
+func (f *fixture) last(task id.ID) modelv1.TaskState {
 	synctest.Wait()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r := s.reported[task]; len(r) > 0 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r := f.reported[task]; len(r) > 0 {
 		return r[len(r)-1]
 	}
 	return taskstate.New
 }
 
 // put returns the assignment of a task that was created at the given index.
-func (s *fixture) put(task id.ID, created uint64, desired modelv1.TaskState) *dispatchv1.Assignment {
+func (f *fixture) put(task id.ID, created uint64, desired modelv1.TaskState) *dispatchv1.Assignment {
 	return &dispatchv1.Assignment{
-		Task: task.Bytes(), Service: s.service.Bytes(), Revision: 1, Slot: 1, Desired: desired, CreatedIndex: created,
+		Task: task.Bytes(), Service: f.service.Bytes(), Revision: 1, Slot: 1, Desired: desired, CreatedIndex: created,
 	}
 }
 
-func (s *fixture) template(args ...string) *dispatchv1.Template {
+func (f *fixture) template(args ...string) *dispatchv1.Template {
 	return &dispatchv1.Template{
-		Service: s.service.Bytes(), Revision: 1, ServiceName: "web",
+		Service: f.service.Bytes(), Revision: 1, ServiceName: "web",
 		Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "web", Args: args}},
 	}
 }
 
 // complete returns a complete set at an index, with the template it needs.
-func (s *fixture) complete(index uint64, put ...*dispatchv1.Assignment) *dispatchv1.Assignments {
+func (f *fixture) complete(index uint64, put ...*dispatchv1.Assignment) *dispatchv1.Assignments {
 	return &dispatchv1.Assignments{
-		History: s.history.Bytes(), Index: index, Complete: true, Put: put,
-		Templates: []*dispatchv1.Template{s.template()},
+		History: f.history.Bytes(), Index: index, Complete: true, Put: put,
+		Templates: []*dispatchv1.Template{f.template()},
 	}
 }
 
-func (s *fixture) apply(a *dispatchv1.Assignments) {
-	s.t.Helper()
-	if err := s.Apply(context.Background(), a, lease); err != nil {
-		s.t.Fatalf("apply index %d: %v", a.GetIndex(), err)
+func (f *fixture) apply(a *dispatchv1.Assignments) {
+	f.t.Helper()
+	if err := f.Apply(context.Background(), a, lease); err != nil {
+		f.t.Fatalf("apply index %d: %v", a.GetIndex(), err)
 	}
 	synctest.Wait()
 }
@@ -245,35 +245,35 @@ func waitForSweep() {
 	synctest.Wait()
 }
 
-func (s *fixture) wantContainers(what string, want ...id.ID) {
-	s.t.Helper()
+func (f *fixture) wantContainers(what string, want ...id.ID) {
+	f.t.Helper()
 	slices.SortFunc(want, id.Compare)
-	if got := s.host.Tasks(); !slices.Equal(got, want) {
-		s.t.Errorf("%s: containers of tasks %v, want %v", what, got, want)
+	if got := f.host.Tasks(); !slices.Equal(got, want) {
+		f.t.Errorf("%s: containers of tasks %v, want %v", what, got, want)
 	}
 }
 
-func (s *fixture) wantLast(what string, task id.ID, want modelv1.TaskState) {
-	s.t.Helper()
-	if got := s.last(task); got != want {
-		s.t.Errorf("%s: reported %s, want %s", what, taskstate.Name(got), taskstate.Name(want))
+func (f *fixture) wantLast(what string, task id.ID, want modelv1.TaskState) {
+	f.t.Helper()
+	if got := f.last(task); got != want {
+		f.t.Errorf("%s: reported %s, want %s", what, taskstate.Name(got), taskstate.Name(want))
 	}
 }
 
 // startUnassigned starts a container on the host that is not assigned to any worker.
-func (s *fixture) startUnassigned(cluster, node id.ID, created uint64) id.ID {
-	s.t.Helper()
+func (f *fixture) startUnassigned(cluster, node id.ID, created uint64) id.ID {
+	f.t.Helper()
 	spec := exec.Spec{
-		Cluster: cluster, Node: node, Task: id.New(), Service: s.service, CreatedIndex: created,
-		Template: s.template().GetTemplate(),
+		Cluster: cluster, Node: node, Task: id.New(), Service: f.service, CreatedIndex: created,
+		Template: f.template().GetTemplate(),
 	}
-	c := s.host.Runtime(cluster, node).Task(spec)
+	c := f.host.Runtime(cluster, node).Task(spec)
 	ctx := context.Background()
 	if err := c.Prepare(ctx); err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	if err := c.Start(ctx); err != nil {
-		s.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return spec.Task
 }

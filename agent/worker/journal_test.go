@@ -56,21 +56,21 @@ func TestJournalOpensOnlyForItsNodeAndKey(t *testing.T) {
 }
 
 func TestJournalIsEncrypted(t *testing.T) {
-	withFixture(t, func(t *testing.T, s *fixture) {
-		m := s.complete(5, s.put(id.New(), 4, taskstate.Running))
+	withFixture(t, func(t *testing.T, f *fixture) {
+		m := f.complete(5, f.put(id.New(), 4, taskstate.Running))
 		m.Templates[0].Template.Container.Env = []string{"PASSWORD=hunter2"}
 		m.Templates[0].RegistryAuth = &modelv1.RegistryAuth{Registry: "r.test", Username: "bee", Password: []byte("hunter2")}
-		s.apply(m)
-		s.halt()
-		raw, err := s.dir.ReadFile(JournalName)
+		f.apply(m)
+		f.halt()
+		raw, err := f.dir.ReadFile(JournalName)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(raw), "hunter2") || strings.Contains(string(raw), "PASSWORD") {
 			t.Error("the journal contains an unencrypted variable or password")
 		}
-		s.start()
-		for _, a := range s.tasks {
+		f.start()
+		for _, a := range f.tasks {
 			if got := a.template.GetRegistryAuth().GetPassword(); string(got) != "hunter2" {
 				t.Errorf("registry password after a restart: %q, want the original", got)
 			}
@@ -136,15 +136,15 @@ func TestJournalMatchesAppliedAssignments(t *testing.T) {
 			rt.Fatal(err)
 		}
 		defer r.Close()
-		s := &fixture{t: t, dir: r, kek: sealed.NewSecret(make([]byte, 32)), cluster: id.New(), node: id.New(), history: id.New(), service: id.New()}
+		f := &fixture{t: t, dir: r, kek: sealed.NewSecret(make([]byte, 32)), cluster: id.New(), node: id.New(), history: id.New(), service: id.New()}
 		model, index := map[id.ID]modelv1.TaskState{}, uint64(0)
 		tasks := []id.ID{id.New(), id.New(), id.New(), id.New()}
-		w, j := s.open(rt)
+		w, j := f.open(rt)
 		for step := range rapid.IntRange(1, 25).Draw(rt, "steps") {
 			m := &dispatchv1.Assignments{
-				History: s.history.Bytes(), Index: rapid.Uint64Range(1, 20).Draw(rt, fmt.Sprint("index", step)),
+				History: f.history.Bytes(), Index: rapid.Uint64Range(1, 20).Draw(rt, fmt.Sprint("index", step)),
 				Complete:  index == 0 || rapid.Bool().Draw(rt, fmt.Sprint("complete", step)),
-				Templates: []*dispatchv1.Template{s.template()},
+				Templates: []*dispatchv1.Template{f.template()},
 			}
 			next := map[id.ID]modelv1.TaskState{}
 			if !m.Complete {
@@ -155,7 +155,7 @@ func TestJournalMatchesAppliedAssignments(t *testing.T) {
 			for i, task := range tasks {
 				switch rapid.IntRange(0, 2).Draw(rt, fmt.Sprint("task", step, i)) {
 				case 1:
-					m.Put = append(m.Put, s.put(task, 1, taskstate.Running))
+					m.Put = append(m.Put, f.put(task, 1, taskstate.Running))
 					next[task] = taskstate.Running
 				case 2:
 					if !m.Complete {
@@ -175,7 +175,7 @@ func TestJournalMatchesAppliedAssignments(t *testing.T) {
 				if err := j.db.Close(); err != nil {
 					rt.Fatal(err)
 				}
-				w, j = s.open(rt)
+				w, j = f.open(rt)
 			}
 			if _, got := w.Position(); got != index || len(w.tasks) != len(model) {
 				rt.Fatalf("the worker has %d tasks at index %d, want %d at %d", len(w.tasks), got, len(model), index)
@@ -193,13 +193,13 @@ func TestJournalMatchesAppliedAssignments(t *testing.T) {
 }
 
 // open opens the journal and a worker without running it.
-func (s *fixture) open(rt *rapid.T) (*Worker, *Journal) {
-	j, err := OpenJournal(s.dir, s.kek, s.cluster, s.node)
+func (f *fixture) open(rt *rapid.T) (*Worker, *Journal) {
+	j, err := OpenJournal(f.dir, f.kek, f.cluster, f.node)
 	if err != nil {
 		rt.Fatal(err)
 	}
 	w, err := New(Config{
-		Cluster: s.cluster, Node: s.node, Journal: j, Runtime: s.runtime(),
+		Cluster: f.cluster, Node: f.node, Journal: j, Runtime: f.runtime(),
 		Report: func(id.ID, *modelv1.TaskStatus) {}, Log: discard,
 	})
 	if err != nil {

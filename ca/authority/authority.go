@@ -204,12 +204,12 @@ func (s *Server) Enroll(ctx context.Context, req *cav1.EnrollRequest) (*cav1.Enr
 	if err != nil {
 		return nil, err
 	}
-	cluster, is, err := s.clusterAndIssuer(ctx)
+	cluster, i, err := s.clusterAndIssuer(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("enroll: %w", err)
 	}
-	e := EnrollRequest{PresentedToken: matchToken(cluster, is, token), Key: key, Availability: req.GetAvailability(), Hostname: req.GetHostname(), Address: host, FIPS: req.GetFips()}
-	a, err := s.members.Enroll(ctx, e, s.withClockCheck(req.GetClock(), prepare(cluster, is, key)))
+	e := EnrollRequest{PresentedToken: matchToken(cluster, i, token), Key: key, Availability: req.GetAvailability(), Hostname: req.GetHostname(), Address: host, FIPS: req.GetFips()}
+	a, err := s.members.Enroll(ctx, e, s.withClockCheck(req.GetClock(), prepare(cluster, i, key)))
 	if err != nil {
 		return nil, fmt.Errorf("enroll: %w", err)
 	}
@@ -218,7 +218,7 @@ func (s *Server) Enroll(ctx context.Context, req *cav1.EnrollRequest) (*cav1.Enr
 			Cluster: cluster.ID.Bytes(), Node: a.Node.Bytes(), Key: key.SHA256[:], ExpiresAt: a.Expires,
 		}}, nil
 	}
-	issued, err := s.signRecorded(ctx, cluster, is, a.Node, a.Record, req.GetCsr())
+	issued, err := s.signRecorded(ctx, cluster, i, a.Node, a.Record, req.GetCsr())
 	if err != nil {
 		return nil, fmt.Errorf("enroll: %w", err)
 	}
@@ -248,10 +248,10 @@ func (s *Server) checkEnroll(req *cav1.EnrollRequest) (token ca.Token, key ca.Pu
 
 // matchToken matches a token with the default tokens. It compares all of them in constant
 // time, whichever matches.
-func matchToken(cluster Cluster, is *issue.Issuer, token ca.Token) PresentedToken {
+func matchToken(cluster Cluster, i *issue.Issuer, token ca.Token) PresentedToken {
 	hash := sha256.Sum256(token.Secret.Reveal())
 	out := PresentedToken{Hash: hash[:], Pin: token.Digest}
-	_, out.Pinned = is.Roots().Find(token.Digest)
+	_, out.Pinned = i.Roots().Find(token.Digest)
 	out.Pinned = out.Pinned || slices.Contains(cluster.PreviousRoots, token.Digest)
 	if !out.Pinned {
 		return out
@@ -308,7 +308,7 @@ func (s *Server) renewFor(ctx context.Context, caller rpc.Caller, req *cav1.Rene
 	if err != nil {
 		return nil, fmt.Errorf("renew: %w: %w", err, errdefs.ErrInvalidArgument)
 	}
-	cluster, is, err := s.clusterAndIssuer(ctx)
+	cluster, i, err := s.clusterAndIssuer(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("renew: %w", err)
 	}
@@ -318,9 +318,9 @@ func (s *Server) renewFor(ctx context.Context, caller rpc.Caller, req *cav1.Rene
 		if err != nil {
 			return nil, RefuseToken(err)
 		}
-		r.Token = new(matchToken(cluster, is, token))
+		r.Token = new(matchToken(cluster, i, token))
 	}
-	a, err := s.members.Renew(ctx, r, prepare(cluster, is, key))
+	a, err := s.members.Renew(ctx, r, prepare(cluster, i, key))
 	if err != nil {
 		return nil, fmt.Errorf("renew certificate of node %s: %w", who.Node, err)
 	}
@@ -328,7 +328,7 @@ func (s *Server) renewFor(ctx context.Context, caller rpc.Caller, req *cav1.Rene
 	if record == nil {
 		return &cav1.RenewResponse{Pending: &cav1.Pending{Cluster: cluster.ID.Bytes(), Node: who.Node.Bytes(), Key: key.SHA256[:]}}, nil
 	}
-	issued, err := s.signRecorded(ctx, cluster, is, who.Node, record, csr)
+	issued, err := s.signRecorded(ctx, cluster, i, who.Node, record, csr)
 	if err != nil {
 		return nil, fmt.Errorf("renew: %w", err)
 	}
@@ -342,12 +342,12 @@ func (s *Server) clusterAndIssuer(ctx context.Context) (Cluster, *issue.Issuer, 
 	if err != nil {
 		return Cluster{}, nil, err
 	}
-	is, err := issuerOf(cluster)
+	i, err := issuerOf(cluster)
 	if err != nil {
 		return Cluster{}, nil, err
 	}
-	is, err = is.WithCrossChain(cluster.CrossChain)
-	return cluster, is, err
+	i, err = i.WithCrossChain(cluster.CrossChain)
+	return cluster, i, err
 }
 
 // issuerOf returns the issuer for the cluster's root, whether its key is in the cluster or
@@ -359,9 +359,9 @@ func issuerOf(cluster Cluster) (*issue.Issuer, error) {
 	return issue.New(cluster.Roots, cluster.Key)
 }
 
-func prepare(cluster Cluster, is *issue.Issuer, key ca.PublicKey) Prepare {
+func prepare(cluster Cluster, i *issue.Issuer, key ca.PublicKey) Prepare {
 	return func(node id.ID, role modelv1.Role, generation uint64, now time.Time) (*modelv1.Certificate, error) {
-		return is.Prepare(ca.Profile{Cluster: cluster.ID, Node: node, Role: role, Generation: generation,
+		return i.Prepare(ca.Profile{Cluster: cluster.ID, Node: node, Role: role, Generation: generation,
 			Lifetime: ca.Lifetime(role, cluster.Spec)}, key, now)
 	}
 }
@@ -380,14 +380,14 @@ func (s *Server) withClockCheck(clock int64, next Prepare) Prepare {
 }
 
 // signRecorded signs the recorded certificate and returns the response.
-func (s *Server) signRecorded(ctx context.Context, cluster Cluster, is *issue.Issuer, node id.ID, record *modelv1.Certificate, csr []byte) (*cav1.Issued, error) {
-	chain, record, err := s.signNode(ctx, cluster, is, node, record, csr)
+func (s *Server) signRecorded(ctx context.Context, cluster Cluster, i *issue.Issuer, node id.ID, record *modelv1.Certificate, csr []byte) (*cav1.Issued, error) {
+	chain, record, err := s.signNode(ctx, cluster, i, node, record, csr)
 	if err != nil {
 		return nil, err
 	}
 	return &cav1.Issued{
 		Cluster: cluster.ID.Bytes(), Node: node.Bytes(), Role: record.GetRole(),
-		Chain: chain, Roots: is.Roots().DER(), IssuedAt: record.GetIssuedAt(),
+		Chain: chain, Roots: i.Roots().DER(), IssuedAt: record.GetIssuedAt(),
 		Managers: s.members.Managers(), Fips: cluster.FIPS,
 	}, nil
 }

@@ -29,57 +29,57 @@ type fakeMembers struct {
 	updated []*modelv1.Certificate
 }
 
-func (b *fakeMembers) Cluster(context.Context) (Cluster, error) { return b.cluster, nil }
-func (b *fakeMembers) Managers() *cav1.ManagerList              { return &cav1.ManagerList{Index: 3} }
+func (m *fakeMembers) Cluster(context.Context) (Cluster, error) { return m.cluster, nil }
+func (m *fakeMembers) Managers() *cav1.ManagerList              { return &cav1.ManagerList{Index: 3} }
 
-func (b *fakeMembers) Enroll(_ context.Context, e EnrollRequest, prepare Prepare) (EnrollResult, error) {
+func (m *fakeMembers) Enroll(_ context.Context, e EnrollRequest, prepare Prepare) (EnrollResult, error) {
 	if e.Role == 0 {
 		return EnrollResult{}, UnknownToken(e.Pinned)
 	}
-	if b.pending {
+	if m.pending {
 		return EnrollResult{Node: id.New(), Expires: 5}, nil
 	}
-	if b.records[e.Key.SHA256] == nil {
+	if m.records[e.Key.SHA256] == nil {
 		node := id.New()
 		record, err := prepare(node, e.Role, 1, time.Now())
 		if err != nil {
 			return EnrollResult{}, err
 		}
-		b.nodes[e.Key.SHA256], b.records[e.Key.SHA256] = node, record
+		m.nodes[e.Key.SHA256], m.records[e.Key.SHA256] = node, record
 	}
-	return EnrollResult{Node: b.nodes[e.Key.SHA256], Record: b.records[e.Key.SHA256]}, b.err
+	return EnrollResult{Node: m.nodes[e.Key.SHA256], Record: m.records[e.Key.SHA256]}, m.err
 }
 
-func (b *fakeMembers) Renew(_ context.Context, r Renewal, prepare Prepare) (EnrollResult, error) {
+func (m *fakeMembers) Renew(_ context.Context, r Renewal, prepare Prepare) (EnrollResult, error) {
 	record, err := prepare(r.Caller.Node, modelv1.Role_ROLE_MANAGER, r.Caller.Generation+1, time.Now())
 	return EnrollResult{Node: r.Caller.Node, Record: record}, err
 }
 
-func (b *fakeMembers) UpdateNodeCertificate(_ context.Context, _ id.ID, record *modelv1.Certificate) error {
-	b.updated = append(b.updated, record)
-	return b.err
+func (m *fakeMembers) UpdateNodeCertificate(_ context.Context, _ id.ID, record *modelv1.Certificate) error {
+	m.updated = append(m.updated, record)
+	return m.err
 }
 
-func (b *fakeMembers) UpdateUserCertificate(_ context.Context, _ id.ID, record *modelv1.Certificate) error {
-	b.updated = append(b.updated, record)
-	return b.err
+func (m *fakeMembers) UpdateUserCertificate(_ context.Context, _ id.ID, record *modelv1.Certificate) error {
+	m.updated = append(m.updated, record)
+	return m.err
 }
 
 func newTestServer(t *testing.T) (*Server, *fakeMembers) {
 	t.Helper()
-	b := &fakeMembers{nodes: map[ca.Digest]id.ID{}, records: map[ca.Digest]*modelv1.Certificate{}}
-	b.cluster.ID = id.New()
-	root, key, err := issue.NewRoot(b.cluster.ID, time.Now())
+	m := &fakeMembers{nodes: map[ca.Digest]id.ID{}, records: map[ca.Digest]*modelv1.Certificate{}}
+	m.cluster.ID = id.New()
+	root, key, err := issue.NewRoot(m.cluster.ID, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.cluster.Roots, b.cluster.Key = [][]byte{root}, key
-	b.cluster.WorkerToken, b.cluster.ManagerToken = ca.NewTokenSecret(), ca.NewTokenSecret()
-	s, err := New(Config{Members: b, Log: slog.New(slog.DiscardHandler)})
+	m.cluster.Roots, m.cluster.Key = [][]byte{root}, key
+	m.cluster.WorkerToken, m.cluster.ManagerToken = ca.NewTokenSecret(), ca.NewTokenSecret()
+	s, err := New(Config{Members: m, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return s, b
+	return s, m
 }
 
 func newCSR(t *testing.T) []byte {
@@ -95,19 +95,19 @@ func newCSR(t *testing.T) []byte {
 	return csr
 }
 
-func (b *fakeMembers) token(manager bool) string {
-	tok := ca.Token{Digest: ca.RootDigest(b.cluster.Roots[0]), Secret: b.cluster.WorkerToken}
+func (m *fakeMembers) token(manager bool) string {
+	tok := ca.Token{Digest: ca.RootDigest(m.cluster.Roots[0]), Secret: m.cluster.WorkerToken}
 	if manager {
-		tok.Secret = b.cluster.ManagerToken
+		tok.Secret = m.cluster.ManagerToken
 	}
 	return tok.Reveal()
 }
 
 func TestEnrollRoleFromToken(t *testing.T) {
 	t.Parallel()
-	s, b := newTestServer(t)
+	s, m := newTestServer(t)
 	for manager, want := range map[bool]modelv1.Role{false: modelv1.Role_ROLE_WORKER, true: modelv1.Role_ROLE_MANAGER} {
-		resp, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: b.token(manager), Csr: newCSR(t)})
+		resp, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: m.token(manager), Csr: newCSR(t)})
 		if err != nil || resp.GetIssued().GetRole() != want || resp.GetIssued().GetManagers().GetIndex() != 3 {
 			t.Errorf("manager token %v: %v, %v", manager, resp.GetIssued().GetRole(), err)
 		}
@@ -116,9 +116,9 @@ func TestEnrollRoleFromToken(t *testing.T) {
 
 func TestEnrollRefuses(t *testing.T) {
 	t.Parallel()
-	s, b := newTestServer(t)
+	s, m := newTestServer(t)
 	_, other := newTestServer(t)
-	foreign := ca.Token{Digest: ca.RootDigest(other.cluster.Roots[0]), Secret: b.cluster.WorkerToken}.Reveal()
+	foreign := ca.Token{Digest: ca.RootDigest(other.cluster.Roots[0]), Secret: m.cluster.WorkerToken}.Reveal()
 	for name, tt := range map[string]struct {
 		req  *cav1.EnrollRequest
 		kind error
@@ -126,10 +126,10 @@ func TestEnrollRefuses(t *testing.T) {
 		"no token":                   {&cav1.EnrollRequest{Csr: newCSR(t)}, errdefs.ErrPermissionDenied},
 		"digest of another root":     {&cav1.EnrollRequest{Token: foreign, Csr: newCSR(t)}, errdefs.ErrPermissionDenied},
 		"secret of another cluster":  {&cav1.EnrollRequest{Token: other.token(true), Csr: newCSR(t)}, errdefs.ErrPermissionDenied},
-		"no request":                 {&cav1.EnrollRequest{Token: b.token(false)}, errdefs.ErrInvalidArgument},
-		"oversized request":          {&cav1.EnrollRequest{Token: b.token(false), Csr: make([]byte, 1<<20)}, errdefs.ErrInvalidArgument},
-		"hostname with escape codes": {&cav1.EnrollRequest{Token: b.token(false), Csr: newCSR(t), Hostname: "\x1b[2J"}, errdefs.ErrInvalidArgument},
-		"oversized hostname":         {&cav1.EnrollRequest{Token: b.token(false), Csr: newCSR(t), Hostname: strings.Repeat("x", 300)}, errdefs.ErrInvalidArgument},
+		"no request":                 {&cav1.EnrollRequest{Token: m.token(false)}, errdefs.ErrInvalidArgument},
+		"oversized request":          {&cav1.EnrollRequest{Token: m.token(false), Csr: make([]byte, 1<<20)}, errdefs.ErrInvalidArgument},
+		"hostname with escape codes": {&cav1.EnrollRequest{Token: m.token(false), Csr: newCSR(t), Hostname: "\x1b[2J"}, errdefs.ErrInvalidArgument},
+		"oversized hostname":         {&cav1.EnrollRequest{Token: m.token(false), Csr: newCSR(t), Hostname: strings.Repeat("x", 300)}, errdefs.ErrInvalidArgument},
 	} {
 		_, err := s.Enroll(t.Context(), tt.req)
 		if !errors.Is(err, tt.kind) {
@@ -138,26 +138,26 @@ func TestEnrollRefuses(t *testing.T) {
 	}
 	// A cluster without default tokens accepts no token, not even one with an empty
 	// secret.
-	b.cluster.WorkerToken = ca.Token{}.Secret
-	empty := ca.Token{Digest: ca.RootDigest(b.cluster.Roots[0])}
+	m.cluster.WorkerToken = ca.Token{}.Secret
+	empty := ca.Token{Digest: ca.RootDigest(m.cluster.Roots[0])}
 	if _, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: empty.Reveal(), Csr: newCSR(t)}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("without a default token: got %v, want permission denied", err)
 	}
-	if len(b.records) != 0 {
-		t.Errorf("%d nodes were enrolled, want none", len(b.records))
+	if len(m.records) != 0 {
+		t.Errorf("%d nodes were enrolled, want none", len(m.records))
 	}
 }
 
 func TestPendingNodeGetsNoCertificate(t *testing.T) {
 	t.Parallel()
-	s, b := newTestServer(t)
-	b.pending = true
+	s, m := newTestServer(t)
+	m.pending = true
 	csr := newCSR(t)
 	key, err := ca.ParseCSR(csr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: b.token(false), Csr: csr})
+	resp, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: m.token(false), Csr: csr})
 	if p := resp.GetPending(); err != nil || resp.GetIssued() != nil || p.GetExpiresAt() != 5 || ca.Digest(p.GetKey()) != key.SHA256 {
 		t.Errorf("response %v, error %v; want a pending node", resp, err)
 	}
@@ -165,17 +165,17 @@ func TestPendingNodeGetsNoCertificate(t *testing.T) {
 
 func TestPreviousTokenStaysValid(t *testing.T) {
 	t.Parallel()
-	s, b := newTestServer(t)
-	worker, manager := b.token(false), b.token(true)
-	b.cluster.PreviousWorkerToken, b.cluster.WorkerToken = b.cluster.WorkerToken, ca.NewTokenSecret()
-	b.cluster.PreviousManagerToken, b.cluster.ManagerToken = b.cluster.ManagerToken, ca.NewTokenSecret()
+	s, m := newTestServer(t)
+	worker, manager := m.token(false), m.token(true)
+	m.cluster.PreviousWorkerToken, m.cluster.WorkerToken = m.cluster.WorkerToken, ca.NewTokenSecret()
+	m.cluster.PreviousManagerToken, m.cluster.ManagerToken = m.cluster.ManagerToken, ca.NewTokenSecret()
 	for token, want := range map[string]modelv1.Role{worker: modelv1.Role_ROLE_WORKER, manager: modelv1.Role_ROLE_MANAGER} {
 		resp, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: token, Csr: newCSR(t)})
 		if err != nil || resp.GetIssued().GetRole() != want {
 			t.Errorf("previous token: got role %v, error %v; want %v", resp.GetIssued().GetRole(), err, want)
 		}
 	}
-	b.cluster.PreviousWorkerToken = ca.Token{}.Secret
+	m.cluster.PreviousWorkerToken = ca.Token{}.Secret
 	if _, err := s.Enroll(t.Context(), &cav1.EnrollRequest{Token: worker, Csr: newCSR(t)}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("previous token after its removal: got %v, want permission denied", err)
 	}
@@ -183,22 +183,22 @@ func TestPreviousTokenStaysValid(t *testing.T) {
 
 func TestEnrollRetryReturnsSameRecord(t *testing.T) {
 	t.Parallel()
-	s, b := newTestServer(t)
-	req := &cav1.EnrollRequest{Token: b.token(false), Csr: newCSR(t)}
-	b.err = errdefs.ErrUnavailable // the leader dies after the commit
+	s, m := newTestServer(t)
+	req := &cav1.EnrollRequest{Token: m.token(false), Csr: newCSR(t)}
+	m.err = errdefs.ErrUnavailable // the leader dies after the commit
 	if _, err := s.Enroll(t.Context(), req); !errdefs.IsUnavailable(err) {
 		t.Fatalf("first attempt: got %v, want unavailable", err)
 	}
-	b.err = nil
+	m.err = nil
 	resp, err := s.Enroll(t.Context(), req)
-	if err != nil || len(b.records) != 1 {
-		t.Fatalf("second attempt: error %v, %d records; want success with the first record", err, len(b.records))
+	if err != nil || len(m.records) != 1 {
+		t.Fatalf("second attempt: error %v, %d records; want success with the first record", err, len(m.records))
 	}
 	node, err := id.FromBytes(resp.GetIssued().GetNode())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range b.nodes {
+	for _, n := range m.nodes {
 		if n != node {
 			t.Errorf("response for node %s, record for node %s", node, n)
 		}

@@ -17,19 +17,19 @@ import (
 // signNode signs the recorded certificate of a node and returns its chain and the updated
 // record. It checks a certificate from an external CA and records its serial and validity
 // period before it returns it. It holds no lock while it waits for the CA.
-func (s *Server) signNode(ctx context.Context, cluster Cluster, is *issue.Issuer, node id.ID, record *modelv1.Certificate, csr []byte) ([][]byte, *modelv1.Certificate, error) {
-	if !is.IsExternal() {
-		chain, err := is.Sign(cluster.ID, node, record, csr)
+func (s *Server) signNode(ctx context.Context, cluster Cluster, i *issue.Issuer, node id.ID, record *modelv1.Certificate, csr []byte) ([][]byte, *modelv1.Certificate, error) {
+	if !i.IsExternal() {
+		chain, err := i.Sign(cluster.ID, node, record, csr)
 		return chain, record, err
 	}
-	o, err := is.SigningRequest(cluster.ID, node, record, csr)
+	r, err := i.SigningRequest(cluster.ID, node, record, csr)
 	if err != nil {
 		return nil, nil, err
 	}
 	var chain [][]byte
 	var settled *modelv1.Certificate
-	err = s.signExternal(ctx, cluster.External, cluster.Roots[0], o, func(der []byte) (err error) {
-		chain, settled, err = is.Accept(cluster.ID, node, record, der, time.Now())
+	err = s.signExternal(ctx, cluster.External, cluster.Roots[0], r, func(der []byte) (err error) {
+		chain, settled, err = i.Accept(cluster.ID, node, record, der, time.Now())
 		return err
 	})
 	if err == nil {
@@ -42,18 +42,18 @@ func (s *Server) signNode(ctx context.Context, cluster Cluster, is *issue.Issuer
 }
 
 // signUser does what signNode does, for a user.
-func (s *Server) signUser(ctx context.Context, cluster Cluster, is *issue.Issuer, p ca.UserProfile, record *modelv1.Certificate, csr []byte) ([][]byte, error) {
-	if !is.IsExternal() {
-		return is.SignUser(p, record, csr)
+func (s *Server) signUser(ctx context.Context, cluster Cluster, i *issue.Issuer, p ca.UserProfile, record *modelv1.Certificate, csr []byte) ([][]byte, error) {
+	if !i.IsExternal() {
+		return i.SignUser(p, record, csr)
 	}
-	o, err := is.UserSigningRequest(p, record, csr)
+	r, err := i.UserSigningRequest(p, record, csr)
 	if err != nil {
 		return nil, err
 	}
 	var chain [][]byte
 	var settled *modelv1.Certificate
-	err = s.signExternal(ctx, cluster.External, cluster.Roots[0], o, func(der []byte) (err error) {
-		chain, settled, err = is.AcceptUser(p, record, der, time.Now())
+	err = s.signExternal(ctx, cluster.External, cluster.Roots[0], r, func(der []byte) (err error) {
+		chain, settled, err = i.AcceptUser(p, record, der, time.Now())
 		return err
 	})
 	if err == nil {
@@ -65,11 +65,11 @@ func (s *Server) signUser(ctx context.Context, cluster Cluster, is *issue.Issuer
 	return chain, nil
 }
 
-func (s *Server) signExternal(ctx context.Context, cas []*modelv1.ExternalCA, root []byte, o ca.SigningRequest, take func(der []byte) error) error {
+func (s *Server) signExternal(ctx context.Context, cas []*modelv1.ExternalCA, root []byte, r ca.SigningRequest, take func(der []byte) error) error {
 	if s.externalSigner == nil {
 		return errNoExternalSigner()
 	}
-	return s.externalSigner.Sign(ctx, cas, root, o, take)
+	return s.externalSigner.Sign(ctx, cas, root, r, take)
 }
 
 func errNoExternalSigner() error {
@@ -80,11 +80,11 @@ func errNoExternalSigner() error {
 // user that do not exist. It returns an error that names the first CA with a wrong
 // answer. via contains the certificates that lead to the root.
 func (s *Server) TestExternalCAs(ctx context.Context, cluster id.ID, spec *modelv1.ClusterSpec, root *modelv1.RootKey, via [][]byte) (issue.TestCertificate, error) {
-	is, err := issue.NewExternal([][]byte{root.GetCertificate()})
+	i, err := issue.NewExternal([][]byte{root.GetCertificate()})
 	if err != nil {
 		return issue.TestCertificate{}, err
 	}
-	if is, err = is.WithCrossChain(via); err != nil {
+	if i, err = i.WithCrossChain(via); err != nil {
 		return issue.TestCertificate{}, err
 	}
 	if s.externalSigner == nil {
@@ -92,8 +92,8 @@ func (s *Server) TestExternalCAs(ctx context.Context, cluster id.ID, spec *model
 	}
 	var out issue.TestCertificate
 	for _, at := range root.GetExternal() {
-		out, err = is.SignTestCertificates(cluster, func(r modelv1.Role) time.Duration { return ca.Lifetime(r, spec) }, time.Now(), func(o ca.SigningRequest, take func([]byte) error) error {
-			return s.externalSigner.SignTest(ctx, at, root.GetCertificate(), o, take)
+		out, err = i.SignTestCertificates(cluster, func(r modelv1.Role) time.Duration { return ca.Lifetime(r, spec) }, time.Now(), func(r ca.SigningRequest, take func([]byte) error) error {
+			return s.externalSigner.SignTest(ctx, at, root.GetCertificate(), r, take)
 		})
 		if err != nil {
 			return issue.TestCertificate{}, err

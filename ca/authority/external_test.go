@@ -21,20 +21,20 @@ import (
 // newExternalTestServer gives the book a root whose key is at a real cfssl server.
 func newExternalTestServer(t *testing.T) (*Server, *fakeMembers, *cfssltest.Server, cfssltest.Root) {
 	t.Helper()
-	s, b := newTestServer(t)
+	s, m := newTestServer(t)
 	var n cfssltest.Net
 	root := cfssltest.NewRoot(t, "outside")
 	ca := root.Serve(t, n.Listen("one:8888"), root.Handler(t, nil))
-	b.cluster.Roots, b.cluster.Key, b.cluster.External = [][]byte{root.DER}, b.cluster.WorkerToken, []*modelv1.ExternalCA{ca.At}
+	m.cluster.Roots, m.cluster.Key, m.cluster.External = [][]byte{root.DER}, m.cluster.WorkerToken, []*modelv1.ExternalCA{ca.At}
 	s.externalSigner = external.New(external.Config{Dial: n.Dial})
-	return s, b, ca, root
+	return s, m, ca, root
 }
 
 // TestExternalCertificateIsRecordedBeforeReturn checks that the record matches the
 // signed certificate, and that a repeated request gets the same generation.
 func TestExternalCertificateIsRecordedBeforeReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, b, server, _ := newExternalTestServer(t)
+		s, m, server, _ := newExternalTestServer(t)
 		key, err := ca.NewKey()
 		if err != nil {
 			t.Fatal(err)
@@ -43,7 +43,7 @@ func TestExternalCertificateIsRecordedBeforeReturn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req := &cav1.EnrollRequest{Token: b.token(true), Csr: csr}
+		req := &cav1.EnrollRequest{Token: m.token(true), Csr: csr}
 		var serials [][]byte
 		for range 2 {
 			resp, err := s.Enroll(t.Context(), req)
@@ -54,7 +54,7 @@ func TestExternalCertificateIsRecordedBeforeReturn(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := b.updated[len(b.updated)-1]
+			got := m.updated[len(m.updated)-1]
 			if !bytes.Equal(got.GetSerial(), cred.Leaf.SerialNumber.Bytes()) || got.GetNotAfter() != cred.Leaf.NotAfter.UnixNano() || got.GetNotBefore() != cred.Leaf.NotBefore.UnixNano() ||
 				cred.Identity.Generation != 1 || cred.Identity.Role != modelv1.Role_ROLE_MANAGER || resp.GetIssued().GetIssuedAt() != time.Now().UnixNano() {
 				t.Errorf("recorded %v, issued %+v", got, cred.Identity)
@@ -62,14 +62,14 @@ func TestExternalCertificateIsRecordedBeforeReturn(t *testing.T) {
 			serials = append(serials, got.GetSerial())
 			time.Sleep(time.Hour)
 		}
-		if len(b.records) != 1 || bytes.Equal(serials[0], serials[1]) {
-			t.Errorf("%d records, serials %x", len(b.records), serials)
+		if len(m.records) != 1 || bytes.Equal(serials[0], serials[1]) {
+			t.Errorf("%d records, serials %x", len(m.records), serials)
 		}
-		b.err = errdefs.ErrUnavailable // the leader is lost before it records the certificate
+		m.err = errdefs.ErrUnavailable // the leader is lost before it records the certificate
 		if resp, err := s.Enroll(t.Context(), req); err == nil {
 			t.Errorf("got certificate %v without a record, want an error", resp)
 		}
-		b.err = nil
+		m.err = nil
 		server.Stop()
 		if _, err := s.Enroll(t.Context(), req); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "the external CA does not sign: https://one:8888: ") {
 			t.Errorf("with a stopped CA: got %v, want unavailable", err)
@@ -79,7 +79,7 @@ func TestExternalCertificateIsRecordedBeforeReturn(t *testing.T) {
 
 func TestExternalCASignsUserCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, b, _, root := newExternalTestServer(t)
+		s, m, _, root := newExternalTestServer(t)
 		key, err := ca.NewKey()
 		if err != nil {
 			t.Fatal(err)
@@ -93,7 +93,7 @@ func TestExternalCASignsUserCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 		sign := func(life time.Duration) error {
-			p := ca.UserProfile{Cluster: b.cluster.ID, User: id.New(), Name: "alice", Generation: 2, Lifetime: life}
+			p := ca.UserProfile{Cluster: m.cluster.ID, User: id.New(), Name: "alice", Generation: 2, Lifetime: life}
 			record, err := s.PrepareUser(t.Context(), p, public, time.Now())
 			if err != nil {
 				t.Fatal(err)
@@ -107,7 +107,7 @@ func TestExternalCASignsUserCertificate(t *testing.T) {
 				t.Fatal(err)
 			}
 			cred, err := ca.NewUserCredential(chain, key, bundle)
-			if err != nil || cred.Identity.Generation != 2 || !cred.SignedBy(ca.RootDigest(root.DER)) || len(b.updated) != 1 {
+			if err != nil || cred.Identity.Generation != 2 || !cred.SignedBy(ca.RootDigest(root.DER)) || len(m.updated) != 1 {
 				t.Errorf("got credential %+v, error %v", cred, err)
 			}
 			return nil
@@ -123,10 +123,10 @@ func TestExternalCASignsUserCertificate(t *testing.T) {
 
 func TestNextRootWithExternalCA(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, b, server, root := newExternalTestServer(t)
+		s, m, server, root := newExternalTestServer(t)
 		_, home := newTestServer(t)
 		from := &modelv1.RootKey{Certificate: home.cluster.Roots[0], Key: home.cluster.Key.Reveal()}
-		next := NextRootRequest{Cluster: b.cluster.ID, From: from, To: &modelv1.RootKey{Certificate: root.DER, External: []*modelv1.ExternalCA{server.At}}}
+		next := NextRootRequest{Cluster: m.cluster.ID, From: from, To: &modelv1.RootKey{Certificate: root.DER, External: []*modelv1.ExternalCA{server.At}}}
 		to, cross, err := s.NextRoot(t.Context(), next, time.Now())
 		if err != nil || len(to.GetKey()) > 0 || len(cross) == 0 || len(to.GetVia()) != 2 {
 			t.Fatalf("got next root %v, error %v", to, err)
@@ -134,7 +134,7 @@ func TestNextRootWithExternalCA(t *testing.T) {
 		// A rotation from an external to an internal root needs a valid cross
 		// certificate.
 		own := cfssltest.NewRoot(t, "own")
-		away := NextRootRequest{Cluster: b.cluster.ID, From: to, To: &modelv1.RootKey{Certificate: own.DER, Key: own.Secret(t).Reveal()}}
+		away := NextRootRequest{Cluster: m.cluster.ID, From: to, To: &modelv1.RootKey{Certificate: own.DER, Key: own.Secret(t).Reveal()}}
 		if _, _, err := s.NextRoot(t.Context(), away, time.Now()); err == nil || !strings.Contains(err.Error(), "--cross-cert") {
 			t.Errorf("without a cross certificate: %v", err)
 		}
@@ -149,7 +149,7 @@ func TestNextRootWithExternalCA(t *testing.T) {
 		}
 		// The CA backdates its certificates, so the cross certificate has to be older
 		// than they are.
-		young := NextRootRequest{Cluster: b.cluster.ID, From: &modelv1.RootKey{Certificate: own.DER, Key: own.Secret(t).Reveal()}, To: next.To}
+		young := NextRootRequest{Cluster: m.cluster.ID, From: &modelv1.RootKey{Certificate: own.DER, Key: own.Secret(t).Reveal()}, To: next.To}
 		if _, _, err := s.NextRoot(t.Context(), young, time.Now()); err != nil {
 			t.Errorf("from a root created yesterday: %v", err)
 		}
@@ -157,11 +157,11 @@ func TestNextRootWithExternalCA(t *testing.T) {
 		if _, _, err := s.NextRoot(t.Context(), young, time.Now()); err == nil || !strings.Contains(err.Error(), "try again in some minutes") {
 			t.Errorf("with a cross certificate created just now: %v", err)
 		}
-		made := NextRootRequest{Cluster: b.cluster.ID, From: to}
+		made := NextRootRequest{Cluster: m.cluster.ID, From: to}
 		if _, _, err := s.NextRoot(t.Context(), made, time.Now()); err == nil || !strings.Contains(err.Error(), "--cross-cert") {
 			t.Errorf("without a given root: %v", err)
 		}
-		if _, err := s.TestExternalCAs(t.Context(), b.cluster.ID, nil, &modelv1.RootKey{Certificate: own.DER, External: []*modelv1.ExternalCA{server.At}}, nil); err == nil {
+		if _, err := s.TestExternalCAs(t.Context(), m.cluster.ID, nil, &modelv1.RootKey{Certificate: own.DER, External: []*modelv1.ExternalCA{server.At}}, nil); err == nil {
 			t.Error("a CA with another root was accepted")
 		}
 	})

@@ -61,8 +61,8 @@ type PendingError struct {
 }
 
 // Error names the node and the fingerprint of its key.
-func (w *PendingError) Error() string {
-	return fmt.Sprintf("node %s waits for an operator to accept it; its key is %s", w.Node, w.Key.Fingerprint())
+func (e *PendingError) Error() string {
+	return fmt.Sprintf("node %s waits for an operator to accept it; its key is %s", e.Node, e.Key.Fingerprint())
 }
 
 // A Join holds the parameters of a join.

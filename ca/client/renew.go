@@ -228,9 +228,9 @@ func (r *Renewer) reportPending(csr []byte) error {
 	if err != nil {
 		return err
 	}
-	w := &PendingError{Node: r.cfg.Holder.Get().Identity.Node, Key: pub.SHA256}
-	r.cfg.OnPending(w)
-	return w
+	e := &PendingError{Node: r.cfg.Holder.Get().Identity.Node, Key: pub.SHA256}
+	r.cfg.OnPending(e)
+	return e
 }
 
 func (r *Renewer) tryRenew(ctx context.Context) error {

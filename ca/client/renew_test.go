@@ -47,12 +47,12 @@ func newFakeAuthority(t *testing.T) *fakeAuthority { return newFakeAuthorityWith
 
 func newFakeAuthorityWithLifetime(t *testing.T, life time.Duration) *fakeAuthority {
 	t.Helper()
-	o := &fakeAuthority{t: t, life: life, cluster: id.New(), node: id.New(), role: modelv1.Role_ROLE_WORKER, records: map[ca.Digest]*modelv1.Certificate{}}
-	root, key, err := issue.NewRoot(o.cluster, time.Now())
+	a := &fakeAuthority{t: t, life: life, cluster: id.New(), node: id.New(), role: modelv1.Role_ROLE_WORKER, records: map[ca.Digest]*modelv1.Certificate{}}
+	root, key, err := issue.NewRoot(a.cluster, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.issuer, err = issue.New([][]byte{root}, key); err != nil {
+	if a.issuer, err = issue.New([][]byte{root}, key); err != nil {
 		t.Fatal(err)
 	}
 	priv, err := ca.NewKey()
@@ -63,7 +63,7 @@ func newFakeAuthorityWithLifetime(t *testing.T, life time.Duration) *fakeAuthori
 	if err != nil {
 		t.Fatal(err)
 	}
-	issued, err := o.renew(t.Context(), csr)
+	issued, err := a.renew(t.Context(), csr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,24 +71,24 @@ func newFakeAuthorityWithLifetime(t *testing.T, life time.Duration) *fakeAuthori
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.holder.Set(cred)
-	o.requests = nil
-	return o
+	a.holder.Set(cred)
+	a.requests = nil
+	return a
 }
 
 // set changes the office while a renewer runs.
-func (o *fakeAuthority) set(change func()) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (a *fakeAuthority) set(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	change()
 }
 
-func (o *fakeAuthority) renew(_ context.Context, csr []byte) (*cav1.Issued, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.requests = append(o.requests, time.Now())
-	if o.fail != nil {
-		if err := o.fail(false); err != nil {
+func (a *fakeAuthority) renew(_ context.Context, csr []byte) (*cav1.Issued, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.requests = append(a.requests, time.Now())
+	if a.fail != nil {
+		if err := a.fail(false); err != nil {
 			return nil, err
 		}
 	}
@@ -96,70 +96,70 @@ func (o *fakeAuthority) renew(_ context.Context, csr []byte) (*cav1.Issued, erro
 	if err != nil {
 		return nil, err
 	}
-	record := o.records[pub.SHA256]
+	record := a.records[pub.SHA256]
 	if record == nil {
-		o.last++
-		p := ca.Profile{Cluster: o.cluster, Node: o.node, Role: o.role, Generation: o.last, Lifetime: o.life}
-		if record, err = o.issuer.Prepare(p, pub, time.Now()); err != nil {
+		a.last++
+		p := ca.Profile{Cluster: a.cluster, Node: a.node, Role: a.role, Generation: a.last, Lifetime: a.life}
+		if record, err = a.issuer.Prepare(p, pub, time.Now()); err != nil {
 			return nil, err
 		}
-		o.records[pub.SHA256] = record
+		a.records[pub.SHA256] = record
 	}
-	if o.fail != nil {
-		if err := o.fail(true); err != nil {
+	if a.fail != nil {
+		if err := a.fail(true); err != nil {
 			return nil, err
 		}
 	}
-	chain, err := o.issuer.Sign(o.cluster, o.node, record, csr)
+	chain, err := a.issuer.Sign(a.cluster, a.node, record, csr)
 	if err != nil {
 		return nil, err
 	}
-	return &cav1.Issued{Cluster: o.cluster.Bytes(), Node: o.node.Bytes(), Role: record.GetRole(), Chain: chain,
-		Roots: o.issuer.Roots().DER(), IssuedAt: record.GetIssuedAt()}, nil
+	return &cav1.Issued{Cluster: a.cluster.Bytes(), Node: a.node.Bytes(), Role: record.GetRole(), Chain: chain,
+		Roots: a.issuer.Roots().DER(), IssuedAt: record.GetIssuedAt()}, nil
 }
 
 // start runs a renewer until the test ends.
-func (o *fakeAuthority) start(roll func() float64) *client.Renewer {
-	o.t.Helper()
+func (a *fakeAuthority) start(roll func() float64) *client.Renewer {
+	a.t.Helper()
 	r, err := client.NewRenewer(client.RenewerConfig{
-		Holder: &o.holder,
+		Holder: &a.holder,
 		PendingKey: func() (*ecdsa.PrivateKey, error) {
-			if o.pending == nil {
-				o.keys++
+			if a.pending == nil {
+				a.keys++
 				var err error
-				if o.pending, err = ca.NewKey(); err != nil {
+				if a.pending, err = ca.NewKey(); err != nil {
 					return nil, err
 				}
 			}
-			return o.pending, nil
+			return a.pending, nil
 		},
 		Save: func(*ca.Credential, *ecdsa.PrivateKey, *cav1.ManagerList) error {
-			o.saved++
-			o.pending = nil
+			a.saved++
+			a.pending = nil
 			return nil
 		},
-		Renew: o.renew, Random: roll, Log: slog.New(slog.DiscardHandler),
+		Renew: a.renew, Random: roll, Log: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
-		o.t.Fatal(err)
+		a.t.Fatal(err)
 	}
-	go func() { _ = r.Run(o.t.Context()) }()
+	go func() { _ = r.Run(a.t.Context()) }()
 	return r
 }
 
 func TestRenewerRenewsForAYear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newFakeAuthority(t)
+		a := newFakeAuthority(t)
 		begin := time.Now()
-		o.start(nil)
+		a.start(nil)
 		for range 365 {
 			time.Sleep(24 * time.Hour)
 			synctest.Wait()
-			if time.Now().After(o.holder.Get().Identity.NotAfter) {
+			if time.Now().After(a.holder.Get().Identity.NotAfter) {
 				t.Fatalf("after %v the certificate has expired", time.Since(begin))
 			}
 		}
-		if n := len(o.requests); n < 365/8 || n > 365/5 {
+		if n := len(a.requests); n < 365/8 || n > 365/5 {
 			t.Errorf("renewed %d times in a year of 10-day certificates, want %d to %d", n, 365/8, 365/5)
 		}
 	})
@@ -167,25 +167,25 @@ func TestRenewerRenewsForAYear(t *testing.T) {
 
 func TestRenewerBacksOffWithTheSameKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newFakeAuthority(t)
-		o.fail = func(bool) error { return errors.New("no manager available") }
-		o.start(func() float64 { return 0.5 })
+		a := newFakeAuthority(t)
+		a.fail = func(bool) error { return errors.New("no manager available") }
+		a.start(func() float64 { return 0.5 })
 		time.Sleep(life) // past expiry; the renewer still retries
 		synctest.Wait()
-		for i := 2; i < len(o.requests); i++ {
-			gap, before := o.requests[i].Sub(o.requests[i-1]), o.requests[i-1].Sub(o.requests[i-2])
+		for i := 2; i < len(a.requests); i++ {
+			gap, before := a.requests[i].Sub(a.requests[i-1]), a.requests[i-1].Sub(a.requests[i-2])
 			if gap != min(2*before, time.Hour) {
 				t.Fatalf("attempt %d came after %v, want twice %v up to an hour", i, gap, before)
 			}
 		}
-		if o.keys != 1 {
-			t.Errorf("%d keys were created for one renewal, want 1", o.keys)
+		if a.keys != 1 {
+			t.Errorf("%d keys were created for one renewal, want 1", a.keys)
 		}
-		o.set(func() { o.fail = nil })
+		a.set(func() { a.fail = nil })
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if o.saved != 1 || time.Now().After(o.holder.Get().Identity.NotAfter) {
-			t.Errorf("saved %d times after the authority was available again, want 1", o.saved)
+		if a.saved != 1 || time.Now().After(a.holder.Get().Identity.NotAfter) {
+			t.Errorf("saved %d times after the authority was available again, want 1", a.saved)
 		}
 	})
 }
@@ -195,15 +195,15 @@ func TestRenewerBacksOffWithTheSameKey(t *testing.T) {
 func TestRenewerRetriesUntilExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, roll := range []float64{0, 0.5, 0.999} {
-			o := newFakeAuthorityWithLifetime(t, ca.MinExpiry)
-			o.fail = func(bool) error { return errors.New("no manager available") }
-			o.start(func() float64 { return roll })
-			end := o.holder.Get().Identity.NotAfter
+			a := newFakeAuthorityWithLifetime(t, ca.MinExpiry)
+			a.fail = func(bool) error { return errors.New("no manager available") }
+			a.start(func() float64 { return roll })
+			end := a.holder.Get().Identity.NotAfter
 			time.Sleep(time.Until(end) - 45*time.Second)
-			o.set(func() { o.fail = nil })
+			a.set(func() { a.fail = nil })
 			time.Sleep(time.Until(end))
 			synctest.Wait()
-			if who := o.holder.Get().Identity; who.Generation != 2 {
+			if who := a.holder.Get().Identity; who.Generation != 2 {
 				t.Errorf("roll %v: generation %d when the first one ended, want 2", roll, who.Generation)
 			}
 		}
@@ -212,19 +212,19 @@ func TestRenewerRetriesUntilExpiry(t *testing.T) {
 
 func TestRenewRetryKeepsGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newFakeAuthority(t)
+		a := newFakeAuthority(t)
 		lost := 0
-		o.fail = func(recorded bool) error {
+		a.fail = func(recorded bool) error {
 			if recorded && lost < 3 {
 				lost++
 				return errors.New("the response was lost")
 			}
 			return nil
 		}
-		o.start(func() float64 { return 0 })
+		a.start(func() float64 { return 0 })
 		time.Sleep(life/2 + time.Minute)
 		synctest.Wait()
-		if got := o.holder.Get().Identity.Generation; got != 2 || lost != 3 {
+		if got := a.holder.Get().Identity.Generation; got != 2 || lost != 3 {
 			t.Errorf("generation %d after %d lost responses, want 2 after 3", got, lost)
 		}
 	})
@@ -232,24 +232,24 @@ func TestRenewRetryKeepsGeneration(t *testing.T) {
 
 func TestRoleChangeRenewsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newFakeAuthority(t)
-		r := o.start(nil)
+		a := newFakeAuthority(t)
+		r := a.start(nil)
 		synctest.Wait()
 		if at := r.NextAt(); at.Before(time.Now().Add(life / 2)) {
 			t.Errorf("next renewal at %v, want after half the lifetime", at)
 		}
-		o.set(func() { o.role = modelv1.Role_ROLE_MANAGER })
+		a.set(func() { a.role = modelv1.Role_ROLE_MANAGER })
 		r.RenewForRole(modelv1.Role_ROLE_MANAGER)
 		r.RenewForRole(modelv1.Role_ROLE_MANAGER) // one pending signal covers all requests
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if who := o.holder.Get().Identity; who.Role != modelv1.Role_ROLE_MANAGER {
+		if who := a.holder.Get().Identity; who.Role != modelv1.Role_ROLE_MANAGER {
 			t.Errorf("a second after the request, the role is %v, want manager", who.Role)
 		}
 		r.RenewForRole(modelv1.Role_ROLE_MANAGER) // the record was read before the response came
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if n := len(o.requests); n != 1 {
+		if n := len(a.requests); n != 1 {
 			t.Errorf("%d renewals for one role, want 1", n)
 		}
 		for i := range 10 { // a role that changes back and forth
@@ -258,7 +258,7 @@ func TestRoleChangeRenewsAtOnce(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		if n := len(o.requests); n > 5 {
+		if n := len(a.requests); n > 5 {
 			t.Errorf("%d renewals for a burst of requests, want at most 5", n)
 		}
 	})
@@ -266,7 +266,7 @@ func TestRoleChangeRenewsAtOnce(t *testing.T) {
 
 func TestAcceptRefusesMismatches(t *testing.T) {
 	t.Parallel()
-	o := newFakeAuthority(t)
+	a := newFakeAuthority(t)
 	key, err := ca.NewKey()
 	if err != nil {
 		t.Fatal(err)
@@ -275,7 +275,7 @@ func TestAcceptRefusesMismatches(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	good, err := o.renew(t.Context(), csr)
+	good, err := a.renew(t.Context(), csr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -302,10 +302,10 @@ func TestAcceptRefusesMismatches(t *testing.T) {
 
 func TestRootChangeRenewsOnceWithinSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := newFakeAuthority(t)
-		asked := func() (n int) { o.set(func() { n = len(o.requests) }); return n }
-		first := ca.RootDigest(o.holder.Get().Roots.DER()[0])
-		r := o.start(func() float64 { return 0.5 })
+		a := newFakeAuthority(t)
+		asked := func() (n int) { a.set(func() { n = len(a.requests) }); return n }
+		first := ca.RootDigest(a.holder.Get().Roots.DER()[0])
+		r := a.start(func() float64 { return 0.5 })
 		synctest.Wait()
 		r.RenewUnderRoot(first, time.Hour) // that root already signed the certificate
 		time.Sleep(2 * time.Hour)
@@ -313,25 +313,25 @@ func TestRootChangeRenewsOnceWithinSpread(t *testing.T) {
 		if n := asked(); n != 0 {
 			t.Fatalf("%d renewals for the root that already signed, want 0", n)
 		}
-		root, key, err := issue.NextRoot(o.holder.Get().Identity.Cluster, time.Now())
+		root, key, err := issue.NextRoot(a.holder.Get().Identity.Cluster, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
-		roots := append([][]byte{root}, o.holder.Get().Roots.DER()...)
+		roots := append([][]byte{root}, a.holder.Get().Roots.DER()...)
 		bundle, err := ca.ParseBundle(roots)
 		if err != nil {
 			t.Fatal(err)
 		}
-		cred, err := o.holder.Get().WithRoots(bundle)
+		cred, err := a.holder.Get().WithRoots(bundle)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.holder.Set(cred)
+		a.holder.Set(cred)
 		next, err := issue.New(roots, key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		o.set(func() { o.issuer = next })
+		a.set(func() { a.issuer = next })
 		r.RenewUnderRoot(ca.RootDigest(root), time.Hour)
 		time.Sleep(29 * time.Minute)
 		synctest.Wait()
@@ -342,8 +342,8 @@ func TestRootChangeRenewsOnceWithinSpread(t *testing.T) {
 		r.RenewUnderRoot(ca.RootDigest(root), time.Hour)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if n := asked(); n != 1 || !o.holder.Get().SignedBy(ca.RootDigest(root)) {
-			t.Errorf("%d renewals, signed by the next root: %v; want 1, true", n, o.holder.Get().SignedBy(ca.RootDigest(root)))
+		if n := asked(); n != 1 || !a.holder.Get().SignedBy(ca.RootDigest(root)) {
+			t.Errorf("%d renewals, signed by the next root: %v; want 1, true", n, a.holder.Get().SignedBy(ca.RootDigest(root)))
 		}
 	})
 }

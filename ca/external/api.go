@@ -72,11 +72,11 @@ type response struct {
 }
 
 // sign sends an order to one server and returns the signed certificate in DER.
-func (c *Client) sign(ctx context.Context, at *modelv1.ExternalCA, root []byte, o ca.SigningRequest) ([]byte, error) {
+func (c *Client) sign(ctx context.Context, at *modelv1.ExternalCA, root []byte, r ca.SigningRequest) ([]byte, error) {
 	body, err := json.Marshal(request{
-		Request: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: o.Request})),
-		Hosts:   o.Hosts, Subject: subject{CN: o.Name, Names: []name{{O: o.Organization}}},
-		Profile: o.Profile, Label: at.GetLabel(), Serial: o.Serial,
+		Request: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: r.Request})),
+		Hosts:   r.Hosts, Subject: subject{CN: r.Name, Names: []name{{O: r.Organization}}},
+		Profile: r.Profile, Label: at.GetLabel(), Serial: r.Serial,
 	})
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func parseResponse(code int, text []byte) (out response, err error) {
 // connectionError marks the error of a call without a response.
 type connectionError struct{ error }
 
-func (u connectionError) Unwrap() error { return u.error }
+func (e connectionError) Unwrap() error { return e.error }
 
 // reason returns the error of a failed call without the address, which callers print in
 // front of it.

@@ -92,7 +92,7 @@ func New(cfg Config) *Client {
 // signed certificate. An error of take counts as a failure of that CA, except
 // ca.UnsupportedError, which ends the call. root is the cluster's root in DER. The error names each CA and its
 // failure.
-func (c *Client) Sign(ctx context.Context, cas []*modelv1.ExternalCA, root []byte, o ca.SigningRequest, take func(der []byte) error) error {
+func (c *Client) Sign(ctx context.Context, cas []*modelv1.ExternalCA, root []byte, r ca.SigningRequest, take func(der []byte) error) error {
 	within, stop := context.WithTimeout(ctx, signTimeout)
 	defer stop()
 	done, err := c.acquireSlot(within)
@@ -104,7 +104,7 @@ func (c *Client) Sign(ctx context.Context, cas []*modelv1.ExternalCA, root []byt
 	var unfit error
 	for _, at := range c.available(cas) {
 		err := c.try(ctx, within, at, true, func(ctx context.Context) error {
-			der, err := c.sign(ctx, at, root, o)
+			der, err := c.sign(ctx, at, root, r)
 			if err != nil {
 				return err
 			}
@@ -136,7 +136,7 @@ func (c *Client) Sign(ctx context.Context, cas []*modelv1.ExternalCA, root []byt
 
 // SignTest requests a test certificate from one CA. A failure does not change the CA's
 // Health, because the order itself may be wrong. A success does.
-func (c *Client) SignTest(ctx context.Context, at *modelv1.ExternalCA, root []byte, o ca.SigningRequest, take func(der []byte) error) error {
+func (c *Client) SignTest(ctx context.Context, at *modelv1.ExternalCA, root []byte, r ca.SigningRequest, take func(der []byte) error) error {
 	ctx, stop := context.WithTimeout(ctx, callTimeout)
 	defer stop()
 	done, err := c.acquireSlot(ctx)
@@ -144,7 +144,7 @@ func (c *Client) SignTest(ctx context.Context, at *modelv1.ExternalCA, root []by
 		return err
 	}
 	defer done()
-	der, err := c.sign(ctx, at, root, o)
+	der, err := c.sign(ctx, at, root, r)
 	if err == nil {
 		err = take(der)
 	}

@@ -37,23 +37,23 @@ type testCluster struct {
 
 func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
-	d := &testCluster{T: t, root: cfssltest.NewRoot(t, "outside")}
+	c := &testCluster{T: t, root: cfssltest.NewRoot(t, "outside")}
 	var err error
-	if d.is, err = issue.NewExternal([][]byte{d.root.DER}); err != nil {
+	if c.is, err = issue.NewExternal([][]byte{c.root.DER}); err != nil {
 		t.Fatal(err)
 	}
-	d.c = external.New(external.Config{Dial: d.net.Dial})
-	return d
+	c.c = external.New(external.Config{Dial: c.net.Dial})
+	return c
 }
 
 // serve starts a real cfssl server at a host.
-func (d *testCluster) serve(host string) *cfssltest.Server {
-	return d.root.Serve(d.T, d.net.Listen(host+":8888"), d.root.Handler(d.T, nil))
+func (c *testCluster) serve(host string) *cfssltest.Server {
+	return c.root.Serve(c.T, c.net.Listen(host+":8888"), c.root.Handler(c.T, nil))
 }
 
 // serveHandler starts a server with the test's own handler at a host.
-func (d *testCluster) serveHandler(host string, h http.HandlerFunc) *modelv1.ExternalCA {
-	return d.root.Serve(d.T, d.net.Listen(host+":8888"), h).At
+func (c *testCluster) serveHandler(host string, h http.HandlerFunc) *modelv1.ExternalCA {
+	return c.root.Serve(c.T, c.net.Listen(host+":8888"), h).At
 }
 
 // respondWith returns a handler that always responds with the given certificate, in DER.
@@ -65,17 +65,17 @@ func respondWith(der []byte) http.HandlerFunc {
 }
 
 // signAll requests certificates from the CAs for a node and a user that do not exist.
-func (d *testCluster) signAll(cas ...*modelv1.ExternalCA) error {
-	_, err := d.is.SignTestCertificates(id.New(), func(r modelv1.Role) time.Duration { return ca.Lifetime(r, nil) }, time.Now(), func(o ca.SigningRequest, take func([]byte) error) error {
-		return d.c.Sign(d.Context(), cas, d.root.DER, o, take)
+func (c *testCluster) signAll(cas ...*modelv1.ExternalCA) error {
+	_, err := c.is.SignTestCertificates(id.New(), func(r modelv1.Role) time.Duration { return ca.Lifetime(r, nil) }, time.Now(), func(r ca.SigningRequest, take func([]byte) error) error {
+		return c.c.Sign(c.Context(), cas, c.root.DER, r, take)
 	})
 	return err
 }
 
 // signTest makes the requests of try with Client.Trial.
-func (d *testCluster) signTest(at *modelv1.ExternalCA) error {
-	_, err := d.is.SignTestCertificates(id.New(), func(r modelv1.Role) time.Duration { return ca.Lifetime(r, nil) }, time.Now(), func(o ca.SigningRequest, take func([]byte) error) error {
-		return d.c.SignTest(d.Context(), at, d.root.DER, o, take)
+func (c *testCluster) signTest(at *modelv1.ExternalCA) error {
+	_, err := c.is.SignTestCertificates(id.New(), func(r modelv1.Role) time.Duration { return ca.Lifetime(r, nil) }, time.Now(), func(r ca.SigningRequest, take func([]byte) error) error {
+		return c.c.SignTest(c.Context(), at, c.root.DER, r, take)
 	})
 	return err
 }
@@ -84,35 +84,35 @@ func (d *testCluster) signTest(at *modelv1.ExternalCA) error {
 // CA's Health: the order may be wrong.
 func TestFailedSignTestKeepsHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		at := d.root.Serve(t, d.net.Listen("one:8888"), d.root.Handler(t, func(s string) string { return strings.ReplaceAll(s, "168h", "9999h") })).At
+		c := newTestCluster(t)
+		at := c.root.Serve(t, c.net.Listen("one:8888"), c.root.Handler(t, func(s string) string { return strings.ReplaceAll(s, "168h", "9999h") })).At
 		for range 2 {
-			if err := d.signTest(at); err == nil || !strings.Contains(err.Error(), "https://one:8888: ") || !strings.Contains(err.Error(), "168h0m0s was requested") {
+			if err := c.signTest(at); err == nil || !strings.Contains(err.Error(), "https://one:8888: ") || !strings.Contains(err.Error(), "168h0m0s was requested") {
 				t.Errorf("got error %v, want the URL and the requested lifetime", err)
 			}
 		}
-		if d.c.Health(at.GetUrl()).Failing() {
-			t.Errorf("it is %+v", d.c.Health(at.GetUrl()))
+		if c.c.Health(at.GetUrl()).Failing() {
+			t.Errorf("it is %+v", c.c.Health(at.GetUrl()))
 		}
 	})
 }
 
 func TestSignWithCfssl(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		s := d.serve("one")
-		if err := d.signAll(s.At); err != nil {
+		c := newTestCluster(t)
+		s := c.serve("one")
+		if err := c.signAll(s.At); err != nil {
 			t.Fatal(err)
 		}
-		if h := d.c.Health(s.At.GetUrl()); h.Failing() || !h.Answered.Equal(time.Now()) {
+		if h := c.c.Health(s.At.GetUrl()); h.Failing() || !h.Answered.Equal(time.Now()) {
 			t.Errorf("health is %+v, want a success now", h)
 		}
-		if m := d.c.Stats(); m.Signed != 3 || m.Failed != 0 {
+		if m := c.c.Stats(); m.Signed != 3 || m.Failed != 0 {
 			t.Errorf("counters are %+v, want 3 signed and 0 failed", m)
 		}
-		open := d.root.Serve(t, d.net.Listen("open:8888"), d.root.Handler(t, cfssltest.WithoutAuth))
+		open := c.root.Serve(t, c.net.Listen("open:8888"), c.root.Handler(t, cfssltest.WithoutAuth))
 		open.At.AuthKey = nil
-		if err := d.signAll(open.At); err != nil {
+		if err := c.signAll(open.At); err != nil {
 			t.Errorf("without authentication: %v", err)
 		}
 	})
@@ -120,11 +120,11 @@ func TestSignWithCfssl(t *testing.T) {
 
 func TestWrongAuthKeyIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		s := d.serve("one")
+		c := newTestCluster(t)
+		s := c.serve("one")
 		key := []byte("not the key of the server, but a secret")
 		s.At.AuthKey = key
-		err := d.signAll(s.At)
+		err := c.signAll(s.At)
 		if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "https://one:8888: the CA refused the request: ") || !strings.Contains(err.Error(), "invalid token") {
 			t.Errorf("with another key: %v", err)
 		}
@@ -133,7 +133,7 @@ func TestWrongAuthKeyIsRefused(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		s.At.AuthKey = nil
-		if err := d.signAll(s.At); err == nil || !strings.Contains(err.Error(), "https://one:8888: ") {
+		if err := c.signAll(s.At); err == nil || !strings.Contains(err.Error(), "https://one:8888: ") {
 			t.Errorf("without a key: %v", err)
 		}
 	})
@@ -141,37 +141,37 @@ func TestWrongAuthKeyIsRefused(t *testing.T) {
 
 func TestSignFailsOverToNextCA(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		one, two := d.serve("one"), d.serve("two")
+		c := newTestCluster(t)
+		one, two := c.serve("one"), c.serve("two")
 		cas := []*modelv1.ExternalCA{one.At, two.At}
 		one.Stop()
-		if err := d.signAll(cas...); err != nil {
+		if err := c.signAll(cas...); err != nil {
 			t.Fatalf("with one stopped CA: %v", err)
 		}
-		if h := d.c.Health(one.At.GetUrl()); !h.Failing() || !strings.Contains(h.Err, "refused") {
+		if h := c.c.Health(one.At.GetUrl()); !h.Failing() || !strings.Contains(h.Err, "refused") {
 			t.Errorf("health of the stopped CA is %+v, want connection refused", h)
 		}
 		select {
-		case <-d.c.Changed():
+		case <-c.c.Changed():
 		default:
 			t.Error("Changed did not signal the failure")
 		}
 		two.Stop()
 		time.Sleep(time.Minute)
-		err := d.signAll(cas...)
+		err := c.signAll(cas...)
 		if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "https://one:8888: ") || !strings.Contains(err.Error(), "https://two:8888: ") {
 			t.Errorf("with all CAs stopped: got %v, want an error that names both", err)
 		}
 		begin := time.Now()
-		if err := d.signAll(cas...); err == nil || !strings.Contains(err.Error(), "next attempt in ") || time.Since(begin) > 0 {
+		if err := c.signAll(cas...); err == nil || !strings.Contains(err.Error(), "next attempt in ") || time.Since(begin) > 0 {
 			t.Errorf("immediate second call: got %v after %v, want the time of the next attempt", err, time.Since(begin))
 		}
-		d.serve("two")
+		c.serve("two")
 		time.Sleep(15 * time.Second)
-		if err := d.signAll(cas...); err != nil {
+		if err := c.signAll(cas...); err != nil {
 			t.Errorf("after a restart of the CA: %v", err)
 		}
-		if d.c.Health(two.At.GetUrl()).Failing() {
+		if c.c.Health(two.At.GetUrl()).Failing() {
 			t.Error("the CA is still marked as failing")
 		}
 	})
@@ -179,29 +179,29 @@ func TestSignFailsOverToNextCA(t *testing.T) {
 
 func TestSlowCATimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		slow := d.serveHandler("slow", func(_ http.ResponseWriter, r *http.Request) {
+		c := newTestCluster(t)
+		slow := c.serveHandler("slow", func(_ http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			<-r.Context().Done()
 		})
-		good := d.serve("two").At
+		good := c.serve("two").At
 		begin := time.Now()
-		if err := d.signAll(slow, good); err != nil || time.Since(begin) != 4*time.Second {
+		if err := c.signAll(slow, good); err != nil || time.Since(begin) != 4*time.Second {
 			t.Errorf("got %v after %v, want success after 4s", err, time.Since(begin))
 		}
-		if h := d.c.Health(slow.GetUrl()); h.Err != "no answer in time" {
+		if h := c.c.Health(slow.GetUrl()); h.Err != "no answer in time" {
 			t.Errorf("it is %+v", h)
 		}
 		// A caller that gives up does not change the CA's Health.
 		time.Sleep(time.Minute)
-		other := d.serveHandler("other", func(_ http.ResponseWriter, r *http.Request) {
+		other := c.serveHandler("other", func(_ http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			<-r.Context().Done()
 		})
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
-		if err := d.c.Sign(ctx, []*modelv1.ExternalCA{other}, d.root.DER, ca.SigningRequest{}, nil); err == nil || d.c.Health(other.GetUrl()).Failing() {
-			t.Errorf("got error %v, health %+v", err, d.c.Health(other.GetUrl()))
+		if err := c.c.Sign(ctx, []*modelv1.ExternalCA{other}, c.root.DER, ca.SigningRequest{}, nil); err == nil || c.c.Health(other.GetUrl()).Failing() {
+			t.Errorf("got error %v, health %+v", err, c.c.Health(other.GetUrl()))
 		}
 	})
 }
@@ -210,13 +210,13 @@ func TestSlowCATimesOut(t *testing.T) {
 // server, and no certificate.
 func TestWrongResponsesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
+		c := newTestCluster(t)
 		stranger := cfssltest.NewRoot(t, "outside")
 		for name, tt := range map[string]struct {
 			h    http.HandlerFunc
 			says string
 		}{
-			"a root":                   {respondWith(d.root.DER), "CA:TRUE"},
+			"a root":                   {respondWith(c.root.DER), "CA:TRUE"},
 			"another's":                {respondWith(stranger.DER), "not signed by the root"},
 			"no PEM":                   {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"success":true,"result":{}}`) }, "exactly one certificate"},
 			"no JSON":                  {func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>\x1b[2Jhello") }, "is not from cfssl"},
@@ -226,15 +226,15 @@ func TestWrongResponsesAreRejected(t *testing.T) {
 				http.Redirect(w, r, "https://two:8888/", http.StatusTemporaryRedirect)
 			}, "is not from cfssl"},
 		} {
-			at := d.serveHandler(strings.ReplaceAll(name, " ", "-"), func(w http.ResponseWriter, r *http.Request) {
+			at := c.serveHandler(strings.ReplaceAll(name, " ", "-"), func(w http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				tt.h(w, r)
 			})
-			err := d.signAll(at)
+			err := c.signAll(at)
 			if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), tt.says) || !strings.Contains(err.Error(), at.GetUrl()) || strings.Contains(err.Error(), "\x1b") {
 				t.Errorf("%s: %v, want %q", name, err, tt.says)
 			}
-			if !d.c.Health(at.GetUrl()).Failing() {
+			if !c.c.Health(at.GetUrl()).Failing() {
 				t.Errorf("%s: the CA is not marked as failing", name)
 			}
 		}
@@ -245,15 +245,15 @@ func TestWrongResponsesAreRejected(t *testing.T) {
 // or with the cluster's root if there are none.
 func TestServerCertificateIsVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
+		c := newTestCluster(t)
 		web := cfssltest.NewRoot(t, "web")
-		s := web.Serve(t, d.net.Listen("one:8888"), d.root.Handler(t, nil))
-		if err := d.signAll(s.At); err == nil || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
+		s := web.Serve(t, c.net.Listen("one:8888"), c.root.Handler(t, nil))
+		if err := c.signAll(s.At); err == nil || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
 			t.Errorf("verified with the swarm's root: got %v, want an unknown authority", err)
 		}
 		time.Sleep(time.Minute)
 		s.At.Trust = [][]byte{web.DER}
-		if err := d.signAll(s.At); err != nil {
+		if err := c.signAll(s.At); err != nil {
 			t.Errorf("verified with its own root: %v", err)
 		}
 	})
@@ -261,20 +261,20 @@ func TestServerCertificateIsVerified(t *testing.T) {
 
 func TestProbeDetectsOtherRoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		good := d.serve("one").At
-		d.c.Probe(t.Context(), good, d.root.DER)
-		if h := d.c.Health(good.GetUrl()); h.Failing() || h.Answered.IsZero() {
+		c := newTestCluster(t)
+		good := c.serve("one").At
+		c.c.Probe(t.Context(), good, c.root.DER)
+		if h := c.c.Health(good.GetUrl()); h.Failing() || h.Answered.IsZero() {
 			t.Errorf("health of a correct CA is %+v", h)
 		}
 		other := cfssltest.NewRoot(t, "other")
-		bad := d.root.Serve(t, d.net.Listen("two:8888"), other.Handler(t, nil)).At
-		d.c.Probe(t.Context(), bad, d.root.DER)
-		if h := d.c.Health(bad.GetUrl()); !strings.Contains(h.Err, "another root") {
+		bad := c.root.Serve(t, c.net.Listen("two:8888"), other.Handler(t, nil)).At
+		c.c.Probe(t.Context(), bad, c.root.DER)
+		if h := c.c.Health(bad.GetUrl()); !strings.Contains(h.Err, "another root") {
 			t.Errorf("health of a CA with another root is %+v", h)
 		}
-		d.c.Retain([]*modelv1.ExternalCA{good})
-		if d.c.Health(bad.GetUrl()) != (external.Health{}) || d.c.Health(good.GetUrl()) == (external.Health{}) {
+		c.c.Retain([]*modelv1.ExternalCA{good})
+		if c.c.Health(bad.GetUrl()) != (external.Health{}) || c.c.Health(good.GetUrl()) == (external.Health{}) {
 			t.Error("Forget removed the wrong CA")
 		}
 	})
@@ -284,34 +284,34 @@ func TestProbeDetectsOtherRoot(t *testing.T) {
 // clear the error of a CA that signed incorrectly.
 func TestProbeKeepsSigningError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
+		c := newTestCluster(t)
 		long := func(s string) string { return strings.ReplaceAll(s, "2160h", "9999h") }
-		good, bad := d.root.Handler(t, nil), d.root.Handler(t, long)
+		good, bad := c.root.Handler(t, nil), c.root.Handler(t, long)
 		mended := false
-		at := d.root.Serve(t, d.net.Listen("one:8888"), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		at := c.root.Serve(t, c.net.Listen("one:8888"), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if mended {
 				good.ServeHTTP(w, r)
 				return
 			}
 			bad.ServeHTTP(w, r)
 		})).At
-		if d.signAll(at) == nil {
+		if c.signAll(at) == nil {
 			t.Fatal("a wrong certificate was accepted")
 		}
 		time.Sleep(time.Minute)
-		d.c.Probe(t.Context(), at, d.root.DER)
-		if h := d.c.Health(at.GetUrl()); !strings.Contains(h.Err, "2160h0m0s was requested") {
+		c.c.Probe(t.Context(), at, c.root.DER)
+		if h := c.c.Health(at.GetUrl()); !strings.Contains(h.Err, "2160h0m0s was requested") {
 			t.Errorf("after a successful probe, health is %+v; want the signing error", h)
 		}
-		if err := d.signTest(at); err == nil {
+		if err := c.signTest(at); err == nil {
 			t.Error("a test certificate was accepted from a misconfigured CA")
 		}
 		mended = true
-		if err := d.signTest(at); err != nil || d.c.Health(at.GetUrl()).Failing() {
-			t.Errorf("test certificate after the repair: error %v, health %+v", err, d.c.Health(at.GetUrl()))
+		if err := c.signTest(at); err != nil || c.c.Health(at.GetUrl()).Failing() {
+			t.Errorf("test certificate after the repair: error %v, health %+v", err, c.c.Health(at.GetUrl()))
 		}
-		if err := d.signAll(at); err != nil || d.c.Health(at.GetUrl()).Failing() {
-			t.Errorf("after the repair: error %v, health %+v", err, d.c.Health(at.GetUrl()))
+		if err := c.signAll(at); err != nil || c.c.Health(at.GetUrl()).Failing() {
+			t.Errorf("after the repair: error %v, health %+v", err, c.c.Health(at.GetUrl()))
 		}
 	})
 }
@@ -319,15 +319,15 @@ func TestProbeKeepsSigningError(t *testing.T) {
 // TestClientCertificateIsSentOnRequest covers cfssl's option -mutual-tls-ca.
 func TestClientCertificateIsSentOnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		own := d.root.TLS(t, "manager")
+		tc := newTestCluster(t)
+		own := tc.root.TLS(t, "manager")
 		shown := 0
-		d.c = external.New(external.Config{Dial: d.net.Dial, Certificate: func() *tls.Certificate { return &own.Certificates[0] }})
-		at := d.root.ServeTLS(t, d.net.Listen("one:8888"), func(w http.ResponseWriter, r *http.Request) {
+		tc.c = external.New(external.Config{Dial: tc.net.Dial, Certificate: func() *tls.Certificate { return &own.Certificates[0] }})
+		at := tc.root.ServeTLS(t, tc.net.Listen("one:8888"), func(w http.ResponseWriter, r *http.Request) {
 			shown = len(r.TLS.PeerCertificates)
-			d.root.Handler(t, nil).ServeHTTP(w, r)
+			tc.root.Handler(t, nil).ServeHTTP(w, r)
 		}, func(c *tls.Config) { c.ClientAuth = tls.RequestClientCert }).At
-		if err := d.signAll(at); err != nil || shown != 1 {
+		if err := tc.signAll(at); err != nil || shown != 1 {
 			t.Errorf("error %v, the client sent %d certificates; want 1", err, shown)
 		}
 	})
@@ -335,13 +335,13 @@ func TestClientCertificateIsSentOnRequest(t *testing.T) {
 
 func TestUnsupportedRequestKeepsHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestCluster(t)
-		at := d.serveHandler("one", respondWith(d.root.DER))
-		err := d.c.Sign(t.Context(), []*modelv1.ExternalCA{at}, d.root.DER, ca.SigningRequest{}, func([]byte) error {
+		c := newTestCluster(t)
+		at := c.serveHandler("one", respondWith(c.root.DER))
+		err := c.c.Sign(t.Context(), []*modelv1.ExternalCA{at}, c.root.DER, ca.SigningRequest{}, func([]byte) error {
 			return fmt.Errorf("check: %w", ca.UnsupportedError("too short"))
 		})
-		if !errdefs.IsFailedPrecondition(err) || errors.Is(err, errdefs.ErrUnavailable) || d.c.Health(at.GetUrl()).Failing() {
-			t.Errorf("got error %v, health %+v", err, d.c.Health(at.GetUrl()))
+		if !errdefs.IsFailedPrecondition(err) || errors.Is(err, errdefs.ErrUnavailable) || c.c.Health(at.GetUrl()).Failing() {
+			t.Errorf("got error %v, health %+v", err, c.c.Health(at.GetUrl()))
 		}
 	})
 }

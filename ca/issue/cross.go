@@ -23,16 +23,16 @@ const minRootLifetime = 30 * 24 * time.Hour
 // it is not self-signed, its key is no ECDSA key or does not match, it may not sign other
 // roots, or it expires soon.
 func CheckRoot(der []byte, key sealed.Secret, now time.Time) error {
-	is, err := New([][]byte{der}, key)
+	i, err := New([][]byte{der}, key)
 	if err != nil {
 		return err
 	}
-	return is.checkRoot(now)
+	return i.checkRoot(now)
 }
 
 // checkRoot makes the checks of CheckRoot that do not need the key.
-func (is *Issuer) checkRoot(now time.Time) error {
-	root := is.root
+func (i *Issuer) checkRoot(now time.Time) error {
+	root := i.root
 	switch {
 	case root.KeyUsage != 0 && root.KeyUsage&x509.KeyUsageCertSign == 0:
 		return fmt.Errorf("%s may not sign certificates", root.Subject)
@@ -52,7 +52,7 @@ func (is *Issuer) checkRoot(now time.Time) error {
 // trust only from can verify certificates of next. The cross certificate has the subject
 // and key of next and expires with the first of the two roots.
 func Cross(from []byte, key sealed.Secret, next []byte) ([]byte, error) {
-	is, err := New([][]byte{from}, key)
+	i, err := New([][]byte{from}, key)
 	if err != nil {
 		return nil, err
 	}
@@ -74,15 +74,15 @@ func Cross(from []byte, key sealed.Secret, next []byte) ([]byte, error) {
 		// The roots themselves limit the path length.
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: -1,
 	}
-	if is.root.NotBefore.After(template.NotBefore) {
-		template.NotBefore = is.root.NotBefore
+	if i.root.NotBefore.After(template.NotBefore) {
+		template.NotBefore = i.root.NotBefore
 	}
-	if is.root.NotAfter.Before(template.NotAfter) {
-		template.NotAfter = is.root.NotAfter
+	if i.root.NotAfter.Before(template.NotAfter) {
+		template.NotAfter = i.root.NotAfter
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, is.root, public, priv)
+	der, err := x509.CreateCertificate(rand.Reader, template, i.root, public, priv)
 	if err != nil {
-		return nil, fmt.Errorf("certify %s by %s: %w", to.Subject, is.root.Subject, err)
+		return nil, fmt.Errorf("certify %s by %s: %w", to.Subject, i.root.Subject, err)
 	}
 	return der, nil
 }
@@ -90,11 +90,11 @@ func Cross(from []byte, key sealed.Secret, next []byte) ([]byte, error) {
 // CheckTrustPath returns an error unless a peer that trusts only the root from can verify
 // certificates of root with via. It signs and verifies a test certificate.
 func CheckTrustPath(from []byte, via [][]byte, root []byte, key sealed.Secret, now time.Time) error {
-	is, err := New([][]byte{root}, key)
+	i, err := New([][]byte{root}, key)
 	if err != nil {
 		return err
 	}
-	if is, err = is.WithCrossChain(via); err != nil {
+	if i, err = i.WithCrossChain(via); err != nil {
 		return err
 	}
 	trust, err := ca.ParseBundle([][]byte{from})
@@ -114,11 +114,11 @@ func CheckTrustPath(from []byte, via [][]byte, root []byte, key sealed.Secret, n
 		return err
 	}
 	p := ca.Profile{Cluster: id.New(), Node: id.New(), Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: ca.ManagerLifetime}
-	record, err := is.Prepare(p, public, now)
+	record, err := i.Prepare(p, public, now)
 	if err != nil {
 		return err
 	}
-	chain, err := is.Sign(p.Cluster, p.Node, record, csr)
+	chain, err := i.Sign(p.Cluster, p.Node, record, csr)
 	if err != nil {
 		return err
 	}

@@ -55,23 +55,23 @@ func NewExternal(certificates [][]byte) (*Issuer, error) {
 }
 
 // IsExternal reports whether an external CA has the key.
-func (is *Issuer) IsExternal() bool { return is.signer == nil }
+func (i *Issuer) IsExternal() bool { return i.signer == nil }
 
 // SigningRequest returns the order for the recorded certificate of a node. Each call chooses
 // another serial, because some CAs refuse to sign a serial twice.
-func (is *Issuer) SigningRequest(cluster, node id.ID, record *modelv1.Certificate, request []byte) (ca.SigningRequest, error) {
+func (i *Issuer) SigningRequest(cluster, node id.ID, record *modelv1.Certificate, request []byte) (ca.SigningRequest, error) {
 	own := ca.NodeName(cluster, node)
-	o := ca.SigningRequest{Name: node.String(), Organization: cluster.String(), Hosts: nodeHosts(cluster, node, record), Profile: WorkerProfile}
+	r := ca.SigningRequest{Name: node.String(), Organization: cluster.String(), Hosts: nodeHosts(cluster, node, record), Profile: WorkerProfile}
 	if record.GetRole() == modelv1.Role_ROLE_MANAGER {
-		o.Profile = ManagerProfile
+		r.Profile = ManagerProfile
 	}
-	return is.signingRequest(o, record, request, own)
+	return i.signingRequest(r, record, request, own)
 }
 
 // UserSigningRequest returns the order for the recorded certificate of a user.
-func (is *Issuer) UserSigningRequest(p ca.UserProfile, record *modelv1.Certificate, request []byte) (ca.SigningRequest, error) {
+func (i *Issuer) UserSigningRequest(p ca.UserProfile, record *modelv1.Certificate, request []byte) (ca.SigningRequest, error) {
 	own := ca.UserName(p.Cluster, p.User)
-	return is.signingRequest(ca.SigningRequest{Name: p.Name, Organization: p.Cluster.String(), Hosts: []string{own, ca.GenerationName(record.GetGeneration(), own)}, Profile: UserProfile},
+	return i.signingRequest(ca.SigningRequest{Name: p.Name, Organization: p.Cluster.String(), Hosts: []string{own, ca.GenerationName(record.GetGeneration(), own)}, Profile: UserProfile},
 		record, request, own)
 }
 
@@ -82,19 +82,19 @@ func nodeHosts(cluster, node id.ID, record *modelv1.Certificate) []string {
 	return append(p.Names(), ca.GenerationName(record.GetGeneration(), ca.NodeName(cluster, node)))
 }
 
-func (is *Issuer) signingRequest(o ca.SigningRequest, record *modelv1.Certificate, request []byte, own string) (ca.SigningRequest, error) {
+func (i *Issuer) signingRequest(r ca.SigningRequest, record *modelv1.Certificate, request []byte, own string) (ca.SigningRequest, error) {
 	csr, key, err := ca.ReadCSR(request) // its signature was verified before the key was recorded
 	if err != nil {
 		return ca.SigningRequest{}, err
 	}
-	if err := is.checkRecord(record, key); err != nil {
+	if err := i.checkRecord(record, key); err != nil {
 		return ca.SigningRequest{}, fmt.Errorf("certificate of %s: %w", own, err)
 	}
 	if err := checkKeyOnly(csr); err != nil {
 		return ca.SigningRequest{}, fmt.Errorf("certificate of %s: %w", own, err)
 	}
-	o.Request, o.Serial = request, new(big.Int).SetBytes(newSerial())
-	return o, nil
+	r.Request, r.Serial = request, new(big.Int).SetBytes(newSerial())
+	return r, nil
 }
 
 // checkKeyOnly returns an error if csr contains more than its key. An external CA
@@ -108,8 +108,8 @@ func checkKeyOnly(csr *x509.CertificateRequest) error {
 }
 
 // checkRecord returns an error unless record was prepared for this root and the key.
-func (is *Issuer) checkRecord(record *modelv1.Certificate, key ca.PublicKey) error {
-	issuer := ca.RootDigest(is.root.Raw)
+func (i *Issuer) checkRecord(record *modelv1.Certificate, key ca.PublicKey) error {
+	issuer := ca.RootDigest(i.root.Raw)
 	switch {
 	case !bytes.Equal(key.DER, record.GetPublicKey()):
 		return errors.New("the key of the certificate request is not the recorded one")
@@ -131,44 +131,44 @@ func newSerial() []byte {
 // certificate. It returns the chain, as Sign does, and an updated record with the leaf's
 // serial and times. now is the leader's clock. An error names the difference from the
 // order.
-func (is *Issuer) Accept(cluster, node id.ID, record *modelv1.Certificate, der []byte, now time.Time) (chain [][]byte, settled *modelv1.Certificate, err error) {
-	w := expectedLeaf{
+func (i *Issuer) Accept(cluster, node id.ID, record *modelv1.Certificate, der []byte, now time.Time) (chain [][]byte, settled *modelv1.Certificate, err error) {
+	l := expectedLeaf{
 		organization: cluster.String(), name: node.String(), hosts: nodeHosts(cluster, node, record), minLifetime: ca.MinExpiry,
 		usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
-	leaf, err := is.checkLeaf(w, record, der, now)
+	leaf, err := i.checkLeaf(l, record, der, now)
 	if err != nil {
 		return nil, nil, err
 	}
-	who, err := is.bundle.Verify([]*x509.Certificate{leaf}, now)
+	who, err := i.bundle.Verify([]*x509.Certificate{leaf}, now)
 	if err != nil {
 		return nil, nil, err
 	}
 	if who.Cluster != cluster || who.Node != node || who.Role != record.GetRole() || who.Generation != record.GetGeneration() {
 		return nil, nil, fmt.Errorf("it certifies %s of cluster %s, generation %d, as %v", who.Node, who.Cluster, who.Generation, who.Role)
 	}
-	return is.chain(der), updateRecord(record, leaf, now), nil
+	return i.chain(der), updateRecord(record, leaf, now), nil
 }
 
 // AcceptUser does what Accept does, for the leaf of a user.
-func (is *Issuer) AcceptUser(p ca.UserProfile, record *modelv1.Certificate, der []byte, now time.Time) (chain [][]byte, settled *modelv1.Certificate, err error) {
+func (i *Issuer) AcceptUser(p ca.UserProfile, record *modelv1.Certificate, der []byte, now time.Time) (chain [][]byte, settled *modelv1.Certificate, err error) {
 	own := ca.UserName(p.Cluster, p.User)
-	w := expectedLeaf{
+	l := expectedLeaf{
 		organization: p.Cluster.String(), name: p.Name, hosts: []string{own, ca.GenerationName(record.GetGeneration(), own)}, minLifetime: ca.MinLifetime, userLifetime: true,
 		usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
-	leaf, err := is.checkLeaf(w, record, der, now)
+	leaf, err := i.checkLeaf(l, record, der, now)
 	if err != nil {
 		return nil, nil, err
 	}
-	who, err := is.bundle.VerifyUser([]*x509.Certificate{leaf}, now)
+	who, err := i.bundle.VerifyUser([]*x509.Certificate{leaf}, now)
 	if err != nil {
 		return nil, nil, err
 	}
 	if who.Cluster != p.Cluster || who.User != p.User || who.Name != p.Name || who.Generation != record.GetGeneration() {
 		return nil, nil, fmt.Errorf("it certifies user %s (%s) of cluster %s, generation %d", who.Name, who.User, who.Cluster, who.Generation)
 	}
-	return is.chain(der), updateRecord(record, leaf, now), nil
+	return i.chain(der), updateRecord(record, leaf, now), nil
 }
 
 // updateRecord returns the record with the serial and times of the signed leaf.
@@ -192,7 +192,7 @@ type expectedLeaf struct {
 }
 
 // checkLeaf parses a leaf and returns an error if any field differs from the order.
-func (is *Issuer) checkLeaf(w expectedLeaf, record *modelv1.Certificate, der []byte, now time.Time) (*x509.Certificate, error) {
+func (i *Issuer) checkLeaf(l expectedLeaf, record *modelv1.Certificate, der []byte, now time.Time) (*x509.Certificate, error) {
 	if len(der) > maxLeaf {
 		return nil, fmt.Errorf("its certificate has %d bytes, at most %d", len(der), maxLeaf)
 	}
@@ -200,27 +200,27 @@ func (is *Issuer) checkLeaf(w expectedLeaf, record *modelv1.Certificate, der []b
 	if err != nil {
 		return nil, fmt.Errorf("its certificate cannot be read: %w", err)
 	}
-	switch subject := (pkix.Name{CommonName: w.name, Organization: []string{w.organization}}); {
-	case leaf.CheckSignatureFrom(is.root) != nil:
-		return nil, fmt.Errorf("its certificate is not signed by the root %s (SHA-256 %x) but issued by %q", is.root.Subject, ca.RootDigest(is.root.Raw), leaf.Issuer)
+	switch subject := (pkix.Name{CommonName: l.name, Organization: []string{l.organization}}); {
+	case leaf.CheckSignatureFrom(i.root) != nil:
+		return nil, fmt.Errorf("its certificate is not signed by the root %s (SHA-256 %x) but issued by %q", i.root.Subject, ca.RootDigest(i.root.Raw), leaf.Issuer)
 	case leaf.IsCA:
 		return nil, errors.New("its certificate is a CA certificate (CA:TRUE): remove ca_constraint from its profile")
 	case !bytes.Equal(leaf.RawSubjectPublicKeyInfo, record.GetPublicKey()):
 		return nil, errors.New("its certificate is for another key than the request's")
 	case leaf.Subject.String() != subject.String():
 		return nil, fmt.Errorf("its certificate has the subject %q, want %q", leaf.Subject, subject)
-	case len(leaf.IPAddresses)+len(leaf.EmailAddresses)+len(leaf.URIs) != 0 || !sameNames(leaf.DNSNames, w.hosts):
+	case len(leaf.IPAddresses)+len(leaf.EmailAddresses)+len(leaf.URIs) != 0 || !sameNames(leaf.DNSNames, l.hosts):
 		return nil, fmt.Errorf("its certificate has the names %q and %d of other kinds, want %q", leaf.DNSNames,
-			len(leaf.IPAddresses)+len(leaf.EmailAddresses)+len(leaf.URIs), w.hosts)
+			len(leaf.IPAddresses)+len(leaf.EmailAddresses)+len(leaf.URIs), l.hosts)
 	case len(leaf.UnhandledCriticalExtensions) != 0:
 		return nil, fmt.Errorf("its certificate has the unknown critical extension %v", leaf.UnhandledCriticalExtensions[0])
 	case leaf.SerialNumber.Sign() <= 0:
 		return nil, errors.New("its certificate has no serial number")
 	}
-	if err := w.checkUsages(leaf); err != nil {
+	if err := l.checkUsages(leaf); err != nil {
 		return nil, err
 	}
-	return leaf, is.checkValidity(leaf, w, lifetimeOf(record), now)
+	return leaf, i.checkValidity(leaf, l, lifetimeOf(record), now)
 }
 
 func sameNames(a, b []string) bool {
@@ -228,11 +228,11 @@ func sameNames(a, b []string) bool {
 }
 
 // checkUsages returns an error unless the leaf has exactly the expected key usages.
-func (w expectedLeaf) checkUsages(leaf *x509.Certificate) error {
+func (l expectedLeaf) checkUsages(leaf *x509.Certificate) error {
 	have := slices.Sorted(slices.Values(leaf.ExtKeyUsage))
-	if len(leaf.UnknownExtKeyUsage) > 0 || !slices.Equal(have, slices.Sorted(slices.Values(w.usages))) {
+	if len(leaf.UnknownExtKeyUsage) > 0 || !slices.Equal(have, slices.Sorted(slices.Values(l.usages))) {
 		want := `"server auth" and "client auth"`
-		if len(w.usages) == 1 {
+		if len(l.usages) == 1 {
 			want = `only "client auth"`
 		}
 		return fmt.Errorf("its certificate has other extended key usages than requested: set %s in its profile", want)
@@ -245,40 +245,40 @@ func (w expectedLeaf) checkUsages(leaf *x509.Certificate) error {
 }
 
 // checkValidity returns an error unless the leaf is valid now and its lifetime is between
-// w.least and life.
-func (is *Issuer) checkValidity(leaf *x509.Certificate, w expectedLeaf, life time.Duration, now time.Time) error {
+// l.least and life.
+func (i *Issuer) checkValidity(leaf *x509.Certificate, l expectedLeaf, life time.Duration, now time.Time) error {
 	text := func(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 	switch left := leaf.NotAfter.Sub(now); {
-	case leaf.NotBefore.Before(is.minNotBefore):
+	case leaf.NotBefore.Before(i.minNotBefore):
 		return fmt.Errorf("its certificate is valid from %s, but the root or a cross certificate only from %s: the root is too new for this CA, try again in some minutes",
-			text(leaf.NotBefore), text(is.minNotBefore))
+			text(leaf.NotBefore), text(i.minNotBefore))
 	case leaf.NotBefore.After(now):
 		return fmt.Errorf("its certificate is valid from %s, but the local clock shows %s: set the clock, or set backdate in its profile", text(leaf.NotBefore), text(now))
 	case now.Sub(leaf.NotBefore) > maxExternalBackdate:
 		return fmt.Errorf("its certificate is valid from %s, more than %v ago: reduce backdate in its profile", text(leaf.NotBefore), maxExternalBackdate)
-	case leaf.NotAfter.After(is.root.NotAfter):
-		return fmt.Errorf("its certificate is valid until %s, but its root until %s", text(leaf.NotAfter), text(is.root.NotAfter))
-	case left > life+externalRounding && w.userLifetime:
+	case leaf.NotAfter.After(i.root.NotAfter):
+		return fmt.Errorf("its certificate is valid until %s, but its root until %s", text(leaf.NotAfter), text(i.root.NotAfter))
+	case left > life+externalRounding && l.userLifetime:
 		return ca.UnsupportedError(fmt.Sprintf("it issues certificates for %v, but %v was requested: request that lifetime, or reduce the expiry of its profile %s",
 			left.Round(time.Minute), life.Round(time.Minute), UserProfile))
 	case left > life+externalRounding:
 		return fmt.Errorf("its certificate lasts %v, but %v was requested: reduce the expiry of its profile", left.Round(time.Minute), life.Round(time.Minute))
-	case left < w.minLifetime && left < life-2*externalRounding:
-		return fmt.Errorf("its certificate lasts only %v, at least %v is required", left.Round(time.Second), w.minLifetime)
+	case left < l.minLifetime && left < life-2*externalRounding:
+		return fmt.Errorf("its certificate lasts only %v, at least %v is required", left.Round(time.Second), l.minLifetime)
 	}
 	return nil
 }
 
 // CheckExternalRoot makes the checks of CheckRoot for a root whose key an external CA has.
 func CheckExternalRoot(der []byte, now time.Time) error {
-	is, err := NewExternal([][]byte{der})
+	i, err := NewExternal([][]byte{der})
 	if err != nil {
 		return err
 	}
-	if _, ok := is.root.PublicKey.(*ecdsa.PublicKey); !ok {
-		return fmt.Errorf("the key of %s is a %T, want ECDSA", is.root.Subject, is.root.PublicKey)
+	if _, ok := i.root.PublicKey.(*ecdsa.PublicKey); !ok {
+		return fmt.Errorf("the key of %s is a %T, want ECDSA", i.root.Subject, i.root.PublicKey)
 	}
-	return is.checkRoot(now)
+	return i.checkRoot(now)
 }
 
 // CheckCross returns an error unless cross, in DER, is the root next as certified by the
@@ -325,7 +325,7 @@ func (t TestCertificate) CheckTrustPath(from []byte, via [][]byte, now time.Time
 // SignTestCertificates requests a test certificate of each kind, for a node and a user that do not exist,
 // and checks the results. sign sends the order to the external CA. life returns the
 // lifetime of certificates for a role.
-func (is *Issuer) SignTestCertificates(cluster id.ID, life func(modelv1.Role) time.Duration, now time.Time, sign func(o ca.SigningRequest, take func(der []byte) error) error) (TestCertificate, error) {
+func (i *Issuer) SignTestCertificates(cluster id.ID, life func(modelv1.Role) time.Duration, now time.Time, sign func(r ca.SigningRequest, take func(der []byte) error) error) (TestCertificate, error) {
 	key, err := ca.NewKey()
 	if err != nil {
 		return TestCertificate{}, err
@@ -341,33 +341,33 @@ func (is *Issuer) SignTestCertificates(cluster id.ID, life func(modelv1.Role) ti
 	out := TestCertificate{key: key}
 	for _, role := range []modelv1.Role{modelv1.Role_ROLE_WORKER, modelv1.Role_ROLE_MANAGER} {
 		p := ca.Profile{Cluster: cluster, Node: id.New(), Role: role, Generation: 1, Lifetime: life(role)}
-		record, err := is.Prepare(p, public, now)
+		record, err := i.Prepare(p, public, now)
 		if err != nil {
 			return TestCertificate{}, err
 		}
-		o, err := is.SigningRequest(p.Cluster, p.Node, record, csr)
+		r, err := i.SigningRequest(p.Cluster, p.Node, record, csr)
 		if err != nil {
 			return TestCertificate{}, err
 		}
-		if err := sign(o, func(der []byte) error {
+		if err := sign(r, func(der []byte) error {
 			out.leaf = der
-			_, _, err := is.Accept(p.Cluster, p.Node, record, der, time.Now())
+			_, _, err := i.Accept(p.Cluster, p.Node, record, der, time.Now())
 			return err
 		}); err != nil {
 			return TestCertificate{}, err
 		}
 	}
 	u := ca.UserProfile{Cluster: cluster, User: id.New(), Name: "trial", Generation: 1, Lifetime: ca.MaxUserLifetime}
-	record, err := is.PrepareUser(u, public, now)
+	record, err := i.PrepareUser(u, public, now)
 	if err != nil {
 		return TestCertificate{}, err
 	}
-	o, err := is.UserSigningRequest(u, record, csr)
+	req, err := i.UserSigningRequest(u, record, csr)
 	if err != nil {
 		return TestCertificate{}, err
 	}
-	return out, sign(o, func(der []byte) error {
-		_, _, err := is.AcceptUser(u, record, der, time.Now())
+	return out, sign(req, func(der []byte) error {
+		_, _, err := i.AcceptUser(u, record, der, time.Now())
 		return err
 	})
 }

@@ -37,7 +37,7 @@ type externalFixture struct {
 
 func newExternalFixture(t *testing.T, role modelv1.Role) *externalFixture {
 	t.Helper()
-	a := &externalFixture{root: cfssltest.NewRoot(t, "outside"), now: time.Now()}
+	f := &externalFixture{root: cfssltest.NewRoot(t, "outside"), now: time.Now()}
 	var err error
 	must := func(e error) {
 		t.Helper()
@@ -45,33 +45,33 @@ func newExternalFixture(t *testing.T, role modelv1.Role) *externalFixture {
 			t.Fatal(e)
 		}
 	}
-	a.is, err = issue.NewExternal([][]byte{a.root.DER})
+	f.is, err = issue.NewExternal([][]byte{f.root.DER})
 	must(err)
-	a.key, err = ca.NewKey()
+	f.key, err = ca.NewKey()
 	must(err)
-	a.csr, err = ca.NewCSR(a.key)
+	f.csr, err = ca.NewCSR(f.key)
 	must(err)
-	public, err := ca.ParseCSR(a.csr)
+	public, err := ca.ParseCSR(f.csr)
 	must(err)
-	a.profile = ca.Profile{Cluster: id.New(), Node: id.New(), Role: role, Generation: 7, Lifetime: 24 * time.Hour}
-	a.user = ca.UserProfile{Cluster: a.profile.Cluster, User: id.New(), Name: "alice", Generation: 3, Lifetime: 8 * time.Hour}
-	a.record, err = a.is.Prepare(a.profile, public, a.now)
+	f.profile = ca.Profile{Cluster: id.New(), Node: id.New(), Role: role, Generation: 7, Lifetime: 24 * time.Hour}
+	f.user = ca.UserProfile{Cluster: f.profile.Cluster, User: id.New(), Name: "alice", Generation: 3, Lifetime: 8 * time.Hour}
+	f.record, err = f.is.Prepare(f.profile, public, f.now)
 	must(err)
-	a.userRecord, err = a.is.PrepareUser(a.user, public, a.now)
+	f.userRecord, err = f.is.PrepareUser(f.user, public, f.now)
 	must(err)
-	return a
+	return f
 }
 
 // template returns the certificate that a correct CA signs for an order.
-func (a *externalFixture) template(o ca.SigningRequest, usages ...x509.ExtKeyUsage) *x509.Certificate {
+func (f *externalFixture) template(r ca.SigningRequest, usages ...x509.ExtKeyUsage) *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: o.Serial, Subject: pkix.Name{CommonName: o.Name, Organization: []string{o.Organization}}, DNSNames: o.Hosts,
-		NotBefore: a.now.Add(-5 * time.Minute), NotAfter: a.now.Add(23 * time.Hour),
+		SerialNumber: r.Serial, Subject: pkix.Name{CommonName: r.Name, Organization: []string{r.Organization}}, DNSNames: r.Hosts,
+		NotBefore: f.now.Add(-5 * time.Minute), NotAfter: f.now.Add(23 * time.Hour),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: usages, BasicConstraintsValid: true,
 	}
 }
 
-func (a *externalFixture) sign(t *testing.T, c *x509.Certificate, by cfssltest.Root, key *ecdsa.PrivateKey) []byte {
+func (f *externalFixture) sign(t *testing.T, c *x509.Certificate, by cfssltest.Root, key *ecdsa.PrivateKey) []byte {
 	t.Helper()
 	root, err := x509.ParseCertificate(by.DER)
 	if err != nil {
@@ -88,26 +88,26 @@ func (a *externalFixture) sign(t *testing.T, c *x509.Certificate, by cfssltest.R
 // refused, and that the error names the difference.
 func TestAcceptRefusesOtherLeaf(t *testing.T) {
 	t.Parallel()
-	a := newExternalFixture(t, modelv1.Role_ROLE_WORKER)
+	f := newExternalFixture(t, modelv1.Role_ROLE_WORKER)
 	other, err := ca.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, err := a.is.SigningRequest(a.profile.Cluster, a.profile.Node, a.record, a.csr)
-	if err != nil || o.Profile != issue.WorkerProfile {
-		t.Fatalf("profile %s, %v", o.Profile, err)
+	r, err := f.is.SigningRequest(f.profile.Cluster, f.profile.Node, f.record, f.csr)
+	if err != nil || r.Profile != issue.WorkerProfile {
+		t.Fatalf("profile %s, %v", r.Profile, err)
 	}
 	both := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	accept := func(der []byte) (*modelv1.Certificate, error) {
-		_, settled, err := a.is.Accept(a.profile.Cluster, a.profile.Node, a.record, der, a.now)
+		_, settled, err := f.is.Accept(f.profile.Cluster, f.profile.Node, f.record, der, f.now)
 		return settled, err
 	}
-	settled, err := accept(a.sign(t, a.template(o, both...), a.root, a.key))
+	settled, err := accept(f.sign(t, f.template(r, both...), f.root, f.key))
 	if err != nil {
 		t.Fatalf("correct certificate: %v", err)
 	}
-	if got := time.Unix(0, settled.GetNotAfter()); got.Unix() != a.now.Add(23*time.Hour).Unix() || new(big.Int).SetBytes(settled.GetSerial()).Cmp(o.Serial) != 0 ||
-		settled.GetGeneration() != 7 || time.Unix(0, settled.GetIssuedAt()).Unix() != a.now.Unix() {
+	if got := time.Unix(0, settled.GetNotAfter()); got.Unix() != f.now.Add(23*time.Hour).Unix() || new(big.Int).SetBytes(settled.GetSerial()).Cmp(r.Serial) != 0 ||
+		settled.GetGeneration() != 7 || time.Unix(0, settled.GetIssuedAt()).Unix() != f.now.Unix() {
 		t.Errorf("recorded as %v", settled)
 	}
 	constraint, err := asn1.Marshal("surprise")
@@ -128,7 +128,7 @@ func TestAcceptRefusesOtherLeaf(t *testing.T) {
 		"an organizational unit":    {lie: func(c *x509.Certificate) { c.Subject.OrganizationalUnit = []string{"ops"} }, says: "has the subject"},
 		"a CA certificate":          {lie: func(c *x509.Certificate) { c.IsCA = true }, says: "CA:TRUE"},
 		"a manager's name": {lie: func(c *x509.Certificate) {
-			c.DNSNames = append([]string{ca.ManagerName(a.profile.Cluster)}, c.DNSNames...)
+			c.DNSNames = append([]string{ca.ManagerName(f.profile.Cluster)}, c.DNSNames...)
 		}, says: "has the names"},
 		"no generation":              {lie: func(c *x509.Certificate) { c.DNSNames = c.DNSNames[:1] }, says: "has the names"},
 		"an address":                 {lie: func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.IPv4(10, 0, 0, 1)} }, says: "1 of other kinds"},
@@ -137,13 +137,13 @@ func TestAcceptRefusesOtherLeaf(t *testing.T) {
 		"an unknown usage":           {lie: func(c *x509.Certificate) { c.UnknownExtKeyUsage = []asn1.ObjectIdentifier{{1, 2, 3}} }, says: "has other extended key usages"},
 		"for any use":                {lie: func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} }, says: "has other extended key usages"},
 		"key may sign certificates":  {lie: func(c *x509.Certificate) { c.KeyUsage |= x509.KeyUsageCertSign }, says: "has other key usages than requested"},
-		"too long":                   {lie: func(c *x509.Certificate) { c.NotAfter = a.now.Add(25 * time.Hour) }, says: "but 24h0m0s was requested"},
-		"longer than the root":       {lie: func(c *x509.Certificate) { c.NotAfter = a.now.Add(11 * 365 * 24 * time.Hour) }, says: "its root until"},
-		"too short":                  {lie: func(c *x509.Certificate) { c.NotAfter = a.now.Add(9 * time.Minute) }, says: "at least 10m0s is required"},
-		"expired":                    {lie: func(c *x509.Certificate) { c.NotAfter = a.now.Add(-time.Minute) }, says: "at least 10m0s is required"},
-		"not yet valid":              {lie: func(c *x509.Certificate) { c.NotBefore = a.now.Add(time.Minute) }, says: "the local clock shows"},
-		"backdated too far":          {lie: func(c *x509.Certificate) { c.NotBefore = a.now.Add(-2 * time.Hour) }, says: "reduce backdate"},
-		"starts before its root":     {lie: func(c *x509.Certificate) { c.NotBefore = a.now.Add(-25 * time.Hour) }, says: "the root or a cross certificate"},
+		"too long":                   {lie: func(c *x509.Certificate) { c.NotAfter = f.now.Add(25 * time.Hour) }, says: "but 24h0m0s was requested"},
+		"longer than the root":       {lie: func(c *x509.Certificate) { c.NotAfter = f.now.Add(11 * 365 * 24 * time.Hour) }, says: "its root until"},
+		"too short":                  {lie: func(c *x509.Certificate) { c.NotAfter = f.now.Add(9 * time.Minute) }, says: "at least 10m0s is required"},
+		"expired":                    {lie: func(c *x509.Certificate) { c.NotAfter = f.now.Add(-time.Minute) }, says: "at least 10m0s is required"},
+		"not yet valid":              {lie: func(c *x509.Certificate) { c.NotBefore = f.now.Add(time.Minute) }, says: "the local clock shows"},
+		"backdated too far":          {lie: func(c *x509.Certificate) { c.NotBefore = f.now.Add(-2 * time.Hour) }, says: "reduce backdate"},
+		"starts before its root":     {lie: func(c *x509.Certificate) { c.NotBefore = f.now.Add(-25 * time.Hour) }, says: "the root or a cross certificate"},
 		"unknown critical extension": {lie: func(c *x509.Certificate) {
 			c.ExtraExtensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 2, 3, 4}, Critical: true, Value: constraint}}
 		}, says: "unknown critical extension"},
@@ -151,7 +151,7 @@ func TestAcceptRefusesOtherLeaf(t *testing.T) {
 			c.ExtraExtensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 2, 3, 4}, Value: make([]byte, 9<<10)}}
 		}, says: "at most 8192"},
 	} {
-		c, by, key := a.template(o, both...), a.root, a.key
+		c, by, key := f.template(r, both...), f.root, f.key
 		if tt.lie != nil {
 			tt.lie(c)
 		}
@@ -161,7 +161,7 @@ func TestAcceptRefusesOtherLeaf(t *testing.T) {
 		if tt.key != nil {
 			key = tt.key
 		}
-		if _, err := accept(a.sign(t, c, by, key)); err == nil || !strings.Contains(err.Error(), tt.says) {
+		if _, err := accept(f.sign(t, c, by, key)); err == nil || !strings.Contains(err.Error(), tt.says) {
 			t.Errorf("%s: %v, want %q", name, err, tt.says)
 		}
 	}
@@ -172,23 +172,23 @@ func TestAcceptRefusesOtherLeaf(t *testing.T) {
 
 func TestAcceptUserRefusesServerUsage(t *testing.T) {
 	t.Parallel()
-	a := newExternalFixture(t, modelv1.Role_ROLE_MANAGER)
-	o, err := a.is.UserSigningRequest(a.user, a.userRecord, a.csr)
-	if err != nil || o.Profile != issue.UserProfile {
-		t.Fatalf("profile %s, %v", o.Profile, err)
+	f := newExternalFixture(t, modelv1.Role_ROLE_MANAGER)
+	r, err := f.is.UserSigningRequest(f.user, f.userRecord, f.csr)
+	if err != nil || r.Profile != issue.UserProfile {
+		t.Fatalf("profile %s, %v", r.Profile, err)
 	}
 	accept := func(c *x509.Certificate) ([][]byte, error) {
-		chain, _, err := a.is.AcceptUser(a.user, a.userRecord, a.sign(t, c, a.root, a.key), a.now)
+		chain, _, err := f.is.AcceptUser(f.user, f.userRecord, f.sign(t, c, f.root, f.key), f.now)
 		return chain, err
 	}
-	good := a.template(o, x509.ExtKeyUsageClientAuth)
-	good.NotAfter = a.now.Add(7 * time.Hour)
+	good := f.template(r, x509.ExtKeyUsageClientAuth)
+	good.NotAfter = f.now.Add(7 * time.Hour)
 	chain, err := accept(good)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cred, err := ca.NewUserCredential(chain, a.key, a.is.Roots())
-	if err != nil || cred.Identity.Generation != 3 || cred.Identity.User != a.user.User {
+	cred, err := ca.NewUserCredential(chain, f.key, f.is.Roots())
+	if err != nil || cred.Identity.Generation != 3 || cred.Identity.User != f.user.User {
 		t.Errorf("credential is for %+v, error %v", cred, err)
 	}
 	server := *good
@@ -197,7 +197,7 @@ func TestAcceptUserRefusesServerUsage(t *testing.T) {
 		t.Errorf("with server authentication: %v", err)
 	}
 	long := *good
-	long.NotAfter = a.now.Add(9 * time.Hour)
+	long.NotAfter = f.now.Add(9 * time.Hour)
 	var unfit ca.UnsupportedError
 	if _, err := accept(&long); !errors.As(err, &unfit) {
 		t.Errorf("longer than requested: got %v, want an UnsupportedError", err)
@@ -208,20 +208,20 @@ func TestAcceptUserRefusesServerUsage(t *testing.T) {
 // reach an external CA. The CA might copy them and would appear to be at fault.
 func TestExternalRequestContainsOnlyKey(t *testing.T) {
 	t.Parallel()
-	a := newExternalFixture(t, modelv1.Role_ROLE_WORKER)
+	f := newExternalFixture(t, modelv1.Role_ROLE_WORKER)
 	for name, c := range map[string]*x509.CertificateRequest{
 		"a subject": {Subject: pkix.Name{OrganizationalUnit: []string{"ops"}}},
 		"a name":    {DNSNames: []string{"manager"}},
 	} {
-		csr, err := x509.CreateCertificateRequest(rand.Reader, c, a.key)
+		csr, err := x509.CreateCertificateRequest(rand.Reader, c, f.key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.is.SigningRequest(a.profile.Cluster, a.profile.Node, a.record, csr); !errdefs.IsInvalidArgument(err) {
+		if _, err := f.is.SigningRequest(f.profile.Cluster, f.profile.Node, f.record, csr); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, err := a.is.Sign(a.profile.Cluster, a.profile.Node, a.record, a.csr); err == nil || !strings.Contains(err.Error(), "this manager cannot sign") {
+	if _, err := f.is.Sign(f.profile.Cluster, f.profile.Node, f.record, f.csr); err == nil || !strings.Contains(err.Error(), "this manager cannot sign") {
 		t.Errorf("signed without a key: %v", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // FuzzAccept checks that no certificate is accepted that the root did not sign.
 func FuzzAccept(f *testing.F) {
 	root := cfssltest.NewRoot(f, "outside")
-	is, err := issue.NewExternal([][]byte{root.DER})
+	i, err := issue.NewExternal([][]byte{root.DER})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func FuzzAccept(f *testing.F) {
 		f.Fatal(err)
 	}
 	p := ca.Profile{Cluster: id.New(), Node: id.New(), Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}
-	record, err := is.Prepare(p, public, time.Now())
+	record, err := i.Prepare(p, public, time.Now())
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func FuzzAccept(f *testing.F) {
 	f.Add(csr)
 	f.Add([]byte{0x30, 0x84, 0xff, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, der []byte) {
-		if _, _, err := is.Accept(p.Cluster, p.Node, record, der, time.Now()); err == nil {
+		if _, _, err := i.Accept(p.Cluster, p.Node, record, der, time.Now()); err == nil {
 			t.Errorf("certificate %x was accepted", der)
 		}
 	})

@@ -147,11 +147,11 @@ type Issuer struct {
 // New returns the issuer for a cluster's root. certificates is as in modelv1.RootCA, the
 // signing root first; key is its private key in PKCS#8.
 func New(certificates [][]byte, key sealed.Secret) (*Issuer, error) {
-	is, err := NewExternal(certificates)
+	i, err := NewExternal(certificates)
 	if err != nil {
 		return nil, err
 	}
-	root := is.root
+	root := i.root
 	parsed, err := x509.ParsePKCS8PrivateKey(key.Reveal())
 	if err != nil {
 		// Omit the cause: it may quote bytes of the key.
@@ -161,7 +161,7 @@ func New(certificates [][]byte, key sealed.Secret) (*Issuer, error) {
 	if !ok || !priv.PublicKey.Equal(root.PublicKey) {
 		return nil, fmt.Errorf("issuer: the key is not that of %s", root.Subject.CommonName)
 	}
-	is.signer, err = local.NewSigner(priv, root, x509.ECDSAWithSHA256, &config.Signing{
+	i.signer, err = local.NewSigner(priv, root, x509.ECDSAWithSHA256, &config.Signing{
 		Default: leafProfile("server auth", "client auth"),
 		// Users' certificates do not allow server authentication.
 		Profiles: map[string]*config.SigningProfile{userProfile: leafProfile("client auth")},
@@ -169,13 +169,13 @@ func New(certificates [][]byte, key sealed.Secret) (*Issuer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("issuer: %w", err)
 	}
-	return is, nil
+	return i, nil
 }
 
 // WithCrossChain returns a copy of the issuer that sends the given DER certificates with every leaf,
 // as in modelv1.RootCA.
-func (is *Issuer) WithCrossChain(certificates [][]byte) (*Issuer, error) {
-	out := *is
+func (i *Issuer) WithCrossChain(certificates [][]byte) (*Issuer, error) {
+	out := *i
 	out.crossChain = certificates
 	for _, der := range certificates {
 		c, err := x509.ParseCertificate(der)
@@ -190,21 +190,21 @@ func (is *Issuer) WithCrossChain(certificates [][]byte) (*Issuer, error) {
 }
 
 // chain returns the leaf and the certificates that are sent with it.
-func (is *Issuer) chain(leaf []byte) [][]byte { return append([][]byte{leaf}, is.crossChain...) }
+func (i *Issuer) chain(leaf []byte) [][]byte { return append([][]byte{leaf}, i.crossChain...) }
 
 // Root returns the digest of the signing root.
-func (is *Issuer) Root() ca.Digest { return ca.RootDigest(is.root.Raw) }
+func (i *Issuer) Root() ca.Digest { return ca.RootDigest(i.root.Raw) }
 
 // Roots returns the roots that nodes should trust.
-func (is *Issuer) Roots() *ca.Bundle { return is.bundle }
+func (i *Issuer) Roots() *ca.Bundle { return i.bundle }
 
 // Prepare returns the record of a new leaf. The leaf may be signed after the record is
 // committed. now is the leader's clock.
-func (is *Issuer) Prepare(p ca.Profile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
+func (i *Issuer) Prepare(p ca.Profile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
 	if err := p.Check(); err != nil {
 		return nil, fmt.Errorf("prepare certificate: %w", err)
 	}
-	record, err := is.record(p.Generation, p.Lifetime, key, now)
+	record, err := i.record(p.Generation, p.Lifetime, key, now)
 	if err != nil {
 		return nil, err
 	}
@@ -213,20 +213,20 @@ func (is *Issuer) Prepare(p ca.Profile, key ca.PublicKey, now time.Time) (*model
 }
 
 // record chooses the serial and the times of a leaf.
-func (is *Issuer) record(generation uint64, life time.Duration, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
+func (i *Issuer) record(generation uint64, life time.Duration, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
 	notAfter := now.Add(life).Truncate(time.Second)
-	if notAfter.After(is.root.NotAfter) {
-		notAfter = is.root.NotAfter
+	if notAfter.After(i.root.NotAfter) {
+		notAfter = i.root.NotAfter
 	}
 	notBefore := now.Add(-ca.Backdate(life)).Truncate(time.Second)
-	if notBefore.Before(is.minNotBefore) {
-		notBefore = is.minNotBefore // a root that an operator gave may be minutes old
+	if notBefore.Before(i.minNotBefore) {
+		notBefore = i.minNotBefore // a root that an operator gave may be minutes old
 	}
 	if notBefore.After(now) || !notAfter.After(now) {
 		return nil, fmt.Errorf("prepare certificate: %s is valid from %s to %s, it cannot sign at %s",
-			is.root.Subject.CommonName, is.root.NotBefore, is.root.NotAfter, now.UTC())
+			i.root.Subject.CommonName, i.root.NotBefore, i.root.NotAfter, now.UTC())
 	}
-	issuer := ca.RootDigest(is.root.Raw)
+	issuer := ca.RootDigest(i.root.Raw)
 	return &modelv1.Certificate{
 		Generation: generation,
 		KeySha256:  key.SHA256[:],
@@ -242,16 +242,16 @@ func (is *Issuer) record(generation uint64, life time.Duration, key ca.PublicKey
 // Sign signs the recorded certificate of a node. It returns the chain in DER: the leaf,
 // then the certificates that lead to previous roots. request is any certificate request,
 // in DER, for the recorded key.
-func (is *Issuer) Sign(cluster, node id.ID, record *modelv1.Certificate, request []byte) ([][]byte, error) {
+func (i *Issuer) Sign(cluster, node id.ID, record *modelv1.Certificate, request []byte) ([][]byte, error) {
 	p := ca.Profile{Cluster: cluster, Node: node, Role: record.GetRole(), Generation: record.GetGeneration(), Lifetime: lifetimeOf(record)}
-	der, err := is.leaf(record, request, leaf{cluster: cluster, name: node.String(), hosts: p.Names()})
+	der, err := i.leaf(record, request, leaf{cluster: cluster, name: node.String(), hosts: p.Names()})
 	if err == nil {
-		err = is.checkSigned(der, p, record)
+		err = i.checkSigned(der, p, record)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sign certificate of node %s: %w", node, err)
 	}
-	return is.chain(der), nil
+	return i.chain(der), nil
 }
 
 func lifetimeOf(record *modelv1.Certificate) time.Duration {
@@ -267,24 +267,24 @@ type leaf struct {
 }
 
 // leaf signs the certificate described by record and l, for the key in request.
-func (is *Issuer) leaf(record *modelv1.Certificate, request []byte, l leaf) ([]byte, error) {
+func (i *Issuer) leaf(record *modelv1.Certificate, request []byte, l leaf) ([]byte, error) {
 	// The caller has parsed the request too. It is read again here so that no caller can
 	// get a key signed that is not in the record. The signer verifies the request's signature.
 	_, key, err := ca.ReadCSR(request)
 	if err != nil {
 		return nil, err
 	}
-	if err := is.checkRecord(record, key); err != nil {
+	if err := i.checkRecord(record, key); err != nil {
 		return nil, err
 	}
-	if is.IsExternal() {
-		return nil, fmt.Errorf("an external CA has the key of %s: this manager cannot sign", is.root.Subject)
+	if i.IsExternal() {
+		return nil, fmt.Errorf("an external CA has the key of %s: this manager cannot sign", i.root.Subject)
 	}
 	value, err := ca.GenerationValue(record.GetGeneration())
 	if err != nil {
 		return nil, fmt.Errorf("generation: %w", err)
 	}
-	signed, err := is.signer.Sign(signer.SignRequest{
+	signed, err := i.signer.Sign(signer.SignRequest{
 		Request:    toPEM(request),
 		Subject:    &signer.Subject{CN: l.name, Names: []csr.Name{{O: l.cluster.String()}}},
 		Hosts:      l.hosts,
@@ -301,12 +301,12 @@ func (is *Issuer) leaf(record *modelv1.Certificate, request []byte, l leaf) ([]b
 }
 
 // checkSigned parses a signed leaf and compares it with its profile and record.
-func (is *Issuer) checkSigned(der []byte, p ca.Profile, record *modelv1.Certificate) error {
+func (i *Issuer) checkSigned(der []byte, p ca.Profile, record *modelv1.Certificate) error {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
 		return fmt.Errorf("check signed certificate: %w", err)
 	}
-	who, err := is.bundle.Verify([]*x509.Certificate{leaf}, time.Unix(0, record.GetIssuedAt()))
+	who, err := i.bundle.Verify([]*x509.Certificate{leaf}, time.Unix(0, record.GetIssuedAt()))
 	if err != nil {
 		return fmt.Errorf("check signed certificate: %w", err)
 	}

@@ -47,11 +47,11 @@ func newIssuer(t testing.TB, cluster id.ID, now time.Time) *Issuer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	is, err := New([][]byte{root}, key)
+	i, err := New([][]byte{root}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return is
+	return i
 }
 
 func profile(cluster id.ID, role modelv1.Role) ca.Profile {
@@ -62,7 +62,7 @@ func TestSignIsRepeatable(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	cluster := id.New()
-	is := newIssuer(t, cluster, now)
+	i := newIssuer(t, cluster, now)
 	key := newKey(t)
 	csr := newCSR(t, key, &x509.CertificateRequest{})
 	pub, err := ca.ParseCSR(csr)
@@ -70,14 +70,14 @@ func TestSignIsRepeatable(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := profile(cluster, modelv1.Role_ROLE_MANAGER)
-	record, err := is.Prepare(p, pub, now)
+	record, err := i.Prepare(p, pub, now)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var tbs [][]byte
 	for range 2 {
 		// Sign again for the same key, with another leader's issuer.
-		chain, err := is.Sign(cluster, p.Node, record, newCSR(t, key, &x509.CertificateRequest{}))
+		chain, err := i.Sign(cluster, p.Node, record, newCSR(t, key, &x509.CertificateRequest{}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -96,7 +96,7 @@ func TestSignTakesOnlyKeyFromRequest(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	cluster := id.New()
-	is := newIssuer(t, cluster, now)
+	i := newIssuer(t, cluster, now)
 	isCA, err := asn1.Marshal(struct{ IsCA bool }{true})
 	if err != nil {
 		t.Fatal(err)
@@ -119,11 +119,11 @@ func TestSignTakesOnlyKeyFromRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := profile(cluster, modelv1.Role_ROLE_WORKER)
-	record, err := is.Prepare(p, pub, now)
+	record, err := i.Prepare(p, pub, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := is.Sign(cluster, p.Node, record, hostile)
+	chain, err := i.Sign(cluster, p.Node, record, hostile)
 	if err != nil {
 		// cfssl refuses requests for a CA certificate.
 		if strings.Contains(err.Error(), "Policy") || strings.Contains(err.Error(), "policy") {
@@ -168,7 +168,7 @@ func TestCertificateFields(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	cluster := id.New()
-	is := newIssuer(t, cluster, now)
+	i := newIssuer(t, cluster, now)
 	for _, tt := range []struct {
 		role   modelv1.Role
 		life   time.Duration
@@ -181,11 +181,11 @@ func TestCertificateFields(t *testing.T) {
 		csr := newCSR(t, newKey(t), &x509.CertificateRequest{})
 		pub, _ := ca.ParseCSR(csr)
 		p := profile(cluster, tt.role)
-		record, err := is.Prepare(p, pub, now)
+		record, err := i.Prepare(p, pub, now)
 		if err != nil {
 			t.Fatal(err)
 		}
-		chain, err := is.Sign(cluster, p.Node, record, csr)
+		chain, err := i.Sign(cluster, p.Node, record, csr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,15 +209,15 @@ func TestSignRefusesOtherRecord(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	cluster := id.New()
-	is, other := newIssuer(t, cluster, now), newIssuer(t, cluster, now)
+	i, other := newIssuer(t, cluster, now), newIssuer(t, cluster, now)
 	csr := newCSR(t, newKey(t), &x509.CertificateRequest{})
 	pub, _ := ca.ParseCSR(csr)
 	p := profile(cluster, modelv1.Role_ROLE_WORKER)
-	record, err := is.Prepare(p, pub, now)
+	record, err := i.Prepare(p, pub, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := is.Sign(cluster, p.Node, record, newCSR(t, newKey(t), &x509.CertificateRequest{})); err == nil {
+	if _, err := i.Sign(cluster, p.Node, record, newCSR(t, newKey(t), &x509.CertificateRequest{})); err == nil {
 		t.Error("a request with another key was signed for the record")
 	}
 	if _, err := other.Sign(cluster, p.Node, record, csr); err == nil {
@@ -225,7 +225,7 @@ func TestSignRefusesOtherRecord(t *testing.T) {
 	}
 	forged := bytes.Clone(csr)
 	forged[len(forged)-1] ^= 1
-	if _, err := is.Sign(cluster, p.Node, record, forged); err == nil {
+	if _, err := i.Sign(cluster, p.Node, record, forged); err == nil {
 		t.Error("a request with an invalid signature was signed")
 	}
 }
@@ -283,7 +283,7 @@ func TestNewIssuerErrorsHideKey(t *testing.T) {
 func BenchmarkSign(b *testing.B) {
 	now := time.Now()
 	cluster := id.New()
-	is := newIssuer(b, cluster, now)
+	i := newIssuer(b, cluster, now)
 	csr := newCSR(b, newKey(b), &x509.CertificateRequest{})
 	p := profile(cluster, modelv1.Role_ROLE_WORKER)
 	b.ReportAllocs()
@@ -292,11 +292,11 @@ func BenchmarkSign(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		record, err := is.Prepare(p, pub, now)
+		record, err := i.Prepare(p, pub, now)
 		if err != nil {
 			b.Fatal(err)
 		}
-		if _, err := is.Sign(cluster, p.Node, record, csr); err != nil {
+		if _, err := i.Sign(cluster, p.Node, record, csr); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -10,35 +10,35 @@ import (
 )
 
 // PrepareUser does what Prepare does, for the leaf of a user.
-func (is *Issuer) PrepareUser(p ca.UserProfile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
+func (i *Issuer) PrepareUser(p ca.UserProfile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
 	if err := p.Check(); err != nil {
 		return nil, fmt.Errorf("prepare certificate: %w", err)
 	}
-	return is.record(p.Generation, p.Lifetime, key, now)
+	return i.record(p.Generation, p.Lifetime, key, now)
 }
 
 // SignUser does what Sign does, for the leaf of a user. The generation and the lifetime
 // come from record, not from p.
-func (is *Issuer) SignUser(p ca.UserProfile, record *modelv1.Certificate, request []byte) ([][]byte, error) {
+func (i *Issuer) SignUser(p ca.UserProfile, record *modelv1.Certificate, request []byte) ([][]byte, error) {
 	p.Generation, p.Lifetime = record.GetGeneration(), lifetimeOf(record)
 	hosts := []string{ca.UserName(p.Cluster, p.User)}
-	der, err := is.leaf(record, request, leaf{cluster: p.Cluster, name: p.Name, hosts: hosts, profile: userProfile})
+	der, err := i.leaf(record, request, leaf{cluster: p.Cluster, name: p.Name, hosts: hosts, profile: userProfile})
 	if err == nil {
-		err = is.checkSignedUser(der, p, record, hosts)
+		err = i.checkSignedUser(der, p, record, hosts)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sign certificate of user %s: %w", p.Name, err)
 	}
-	return is.chain(der), nil
+	return i.chain(der), nil
 }
 
 // checkSignedUser parses a signed leaf and compares it with its profile and record.
-func (is *Issuer) checkSignedUser(der []byte, p ca.UserProfile, record *modelv1.Certificate, hosts []string) error {
+func (i *Issuer) checkSignedUser(der []byte, p ca.UserProfile, record *modelv1.Certificate, hosts []string) error {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
 		return fmt.Errorf("check signed certificate: %w", err)
 	}
-	who, err := is.bundle.VerifyUser([]*x509.Certificate{leaf}, time.Unix(0, record.GetIssuedAt()))
+	who, err := i.bundle.VerifyUser([]*x509.Certificate{leaf}, time.Unix(0, record.GetIssuedAt()))
 	if err != nil {
 		return fmt.Errorf("check signed certificate: %w", err)
 	}

@@ -51,7 +51,7 @@ func newNodeOf(t *testing.T, priv *ecdsa.PrivateKey) *keystore.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	is, err := issue.New([][]byte{root}, key)
+	i, err := issue.New([][]byte{root}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,11 +63,11 @@ func newNodeOf(t *testing.T, priv *ecdsa.PrivateKey) *keystore.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record, err := is.Prepare(ca.Profile{Cluster: cluster, Node: node, Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}, pub, now)
+	record, err := i.Prepare(ca.Profile{Cluster: cluster, Node: node, Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}, pub, now)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := is.Sign(cluster, node, record, csr)
+	chain, err := i.Sign(cluster, node, record, csr)
 	if err != nil {
 		t.Fatal(err)
 	}

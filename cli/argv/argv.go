@@ -34,14 +34,14 @@ func newParser(app *cli.App, closed EndsFlags, args []string) *parser {
 // program's name. closed may be nil. If args ask for
 // help, the result ends in --help and has no other flag of the command.
 func Order(app *cli.App, closed EndsFlags, args []string) ([]string, error) {
-	l := newParser(app, closed, args)
-	if err := l.parse(); err != nil {
+	p := newParser(app, closed, args)
+	if err := p.parse(); err != nil {
 		return nil, err
 	}
-	if !l.help && l.leaf != nil && l.leaf.ArgsUsage == "" && len(l.args) > 0 && l.leaf.Name != secretCommand {
-		return nil, iostreams.WithHint(l.usageError("takes no argument, got %q", l.args[0]), l.helpHint())
+	if !p.help && p.leaf != nil && p.leaf.ArgsUsage == "" && len(p.args) > 0 && p.leaf.Name != secretCommand {
+		return nil, iostreams.WithHint(p.usageError("takes no argument, got %q", p.args[0]), p.helpHint())
 	}
-	return l.result(), nil
+	return p.result(), nil
 }
 
 // secretCommand is the command that rejects arguments itself. Its argument may be a secret,
@@ -66,32 +66,32 @@ type parser struct {
 	missingValue cli.Flag // last flag, if its value is missing
 }
 
-func (l *parser) result() []string {
-	if l.help {
-		return append(slices.Concat(l.rootFlags, l.path), "--help")
+func (p *parser) result() []string {
+	if p.help {
+		return append(slices.Concat(p.rootFlags, p.path), "--help")
 	}
-	out := slices.Concat(l.rootFlags, l.path, l.flags)
-	if len(l.args) > 0 {
-		out = append(append(out, "--"), l.args...)
+	out := slices.Concat(p.rootFlags, p.path, p.flags)
+	if len(p.args) > 0 {
+		out = append(append(out, "--"), p.args...)
 	}
 	return out
 }
 
-func (l *parser) parse() error {
-	for len(l.rest) > 0 {
-		token := l.rest[0]
-		l.rest = l.rest[1:]
+func (p *parser) parse() error {
+	for len(p.rest) > 0 {
+		token := p.rest[0]
+		p.rest = p.rest[1:]
 		switch {
-		case l.flagsEnded || token == "-" || !strings.HasPrefix(token, "-"):
-			if err := l.parseWord(token); err != nil {
+		case p.flagsEnded || token == "-" || !strings.HasPrefix(token, "-"):
+			if err := p.parseWord(token); err != nil {
 				return err
 			}
 		case token == "--":
-			l.flagsEnded = true
+			p.flagsEnded = true
 		case token == "--help" || token == "-h":
-			l.flags, l.args, l.rest = []string{"--help"}, nil, nil
+			p.flags, p.args, p.rest = []string{"--help"}, nil, nil
 		default:
-			if err := l.parseFlag(token); err != nil {
+			if err := p.parseFlag(token); err != nil {
 				return err
 			}
 		}
@@ -101,57 +101,57 @@ func (l *parser) parse() error {
 
 // parseWord handles the next word: a command's name while subcommands are possible, otherwise
 // an argument.
-func (l *parser) parseWord(token string) error {
-	if len(l.subcommands) == 0 {
-		l.args = append(l.args, token)
-		l.flagsEnded = l.flagsEnded || l.endsFlags != nil && l.endsFlags(strings.Join(l.path, " "))
+func (p *parser) parseWord(token string) error {
+	if len(p.subcommands) == 0 {
+		p.args = append(p.args, token)
+		p.flagsEnded = p.flagsEnded || p.endsFlags != nil && p.endsFlags(strings.Join(p.path, " "))
 		return nil
 	}
 	if token == "help" { // of the command that follows, as in "ctl help service"
-		l.help = true
+		p.help = true
 		return nil
 	}
-	for _, c := range l.subcommands {
+	for _, c := range p.subcommands {
 		if c.HasName(token) {
-			if len(l.flags) > 0 {
-				return iostreams.UsageError("%s: flags of this command must follow its name, but %q precedes it", strings.Join(append(slices.Clone(l.path), token), " "), l.flags[0])
+			if len(p.flags) > 0 {
+				return iostreams.UsageError("%s: flags of this command must follow its name, but %q precedes it", strings.Join(append(slices.Clone(p.path), token), " "), p.flags[0])
 			}
-			l.path = append(l.path, c.Name)
-			l.subcommands = c.Subcommands
-			l.level = newFlags(c.Flags)
-			l.level.addFormer(strings.Join(l.path, " "))
-			l.current = c
+			p.path = append(p.path, c.Name)
+			p.subcommands = c.Subcommands
+			p.level = newFlags(c.Flags)
+			p.level.addFormer(strings.Join(p.path, " "))
+			p.current = c
 			if len(c.Subcommands) == 0 {
-				l.leaf, l.flagsEnded = c, c.SkipFlagParsing // without flag parsing all further words are arguments
+				p.leaf, p.flagsEnded = c, c.SkipFlagParsing // without flag parsing all further words are arguments
 			}
 			return nil
 		}
 	}
-	if l.current != nil && l.current.ArgsUsage != "" { // the command accepts an argument instead of a subcommand
-		l.leaf, l.subcommands = l.current, nil
-		return l.parseWord(token)
+	if p.current != nil && p.current.ArgsUsage != "" { // the command accepts an argument instead of a subcommand
+		p.leaf, p.subcommands = p.current, nil
+		return p.parseWord(token)
 	}
-	return l.unknownCommand(token)
+	return p.unknownCommand(token)
 }
 
-func (l *parser) unknownCommand(token string) error {
+func (p *parser) unknownCommand(token string) error {
 	var names []string
-	for _, c := range l.subcommands {
+	for _, c := range p.subcommands {
 		if !c.Hidden {
 			names = append(names, c.Names()...)
 		}
 	}
-	err := iostreams.UsageError("there is no command %q", strings.Join(append(slices.Clone(l.path), token), " "))
+	err := iostreams.UsageError("there is no command %q", strings.Join(append(slices.Clone(p.path), token), " "))
 	if near, ok := nearest(token, names); ok {
-		return iostreams.WithHint(err, "did you mean \""+strings.Join(append(slices.Clone(l.path), near), " ")+"\"?")
+		return iostreams.WithHint(err, "did you mean \""+strings.Join(append(slices.Clone(p.path), near), " ")+"\"?")
 	}
-	return iostreams.WithHint(err, "\"ctl "+strings.Join(append(slices.Clone(l.path), "--help"), " ")+"\" lists the commands")
+	return iostreams.WithHint(err, "\"ctl "+strings.Join(append(slices.Clone(p.path), "--help"), " ")+"\" lists the commands")
 }
 
 // usageError returns a usage error that begins with the command's path.
-func (l *parser) usageError(format string, args ...any) error {
-	if len(l.path) > 0 {
-		format = strings.Join(l.path, " ") + ": " + format
+func (p *parser) usageError(format string, args ...any) error {
+	if len(p.path) > 0 {
+		format = strings.Join(p.path, " ") + ": " + format
 	}
 	return iostreams.UsageError(format, args...)
 }

@@ -47,73 +47,73 @@ func (f flags) add(flag cli.Flag) {
 }
 
 // parseFlag parses one token with flags: "--name", "--name=value", "-n", "-nvalue" or "-abn".
-func (l *parser) parseFlag(token string) error {
+func (p *parser) parseFlag(token string) error {
 	name, value, given := strings.Cut(strings.TrimLeft(token, "-"), "=")
 	switch {
 	case strings.HasPrefix(token, "---") || name == "":
-		return l.usageError("%q is not a flag", token)
+		return p.usageError("%q is not a flag", token)
 	case strings.HasPrefix(token, "--"):
-		return l.addFlag(token, name, value, given)
+		return p.addFlag(token, name, value, given)
 	case len([]rune(name)) == 1:
-		return l.addFlag("-"+name, name, value, given)
+		return p.addFlag("-"+name, name, value, given)
 	default:
-		return l.parseGroup(token)
+		return p.parseGroup(token)
 	}
 }
 
 // parseGroup parses several one-letter flags after one dash. The first flag that needs a value
 // takes the rest of the token.
-func (l *parser) parseGroup(token string) error {
+func (p *parser) parseGroup(token string) error {
 	letters := []rune(strings.TrimPrefix(token, "-"))
 	for i, r := range letters {
 		name, tail := string(r), string(letters[i+1:])
-		f, _, ok := l.find(name)
+		f, _, ok := p.find(name)
 		switch {
 		case !ok:
-			return l.unknownGroup(token, name)
+			return p.unknownGroup(token, name)
 		case f.takesValue:
-			return l.addFlag("-"+name, name, strings.TrimPrefix(tail, "="), tail != "")
+			return p.addFlag("-"+name, name, strings.TrimPrefix(tail, "="), tail != "")
 		case strings.HasPrefix(tail, "="):
-			return l.addFlag("-"+name, name, tail[1:], true)
+			return p.addFlag("-"+name, name, tail[1:], true)
 		}
-		if err := l.addFlag("-"+name, name, "", false); err != nil {
+		if err := p.addFlag("-"+name, name, "", false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (l *parser) unknownGroup(token, name string) error {
+func (p *parser) unknownGroup(token, name string) error {
 	long, _, _ := strings.Cut(strings.TrimPrefix(token, "-"), "=")
-	err := l.usageError("there is no flag -%s in %q", name, token)
-	if _, _, ok := l.find(long); ok {
+	err := p.usageError("there is no flag -%s in %q", name, token)
+	if _, _, ok := p.find(long); ok {
 		return iostreams.WithHint(err, "long flags have two dashes: --"+long)
 	}
-	return iostreams.WithHint(err, l.helpHint())
+	return iostreams.WithHint(err, p.helpHint())
 }
 
 // find returns a flag of the command or, if the command has none of that name, a global
 // flag. Global flags without a value, such as -v, do not apply to commands.
-func (l *parser) find(name string) (f flagInfo, root, ok bool) {
-	if f, ok := l.level[name]; ok {
-		return f, len(l.path) == 0, true
+func (p *parser) find(name string) (f flagInfo, root, ok bool) {
+	if f, ok := p.level[name]; ok {
+		return f, len(p.path) == 0, true
 	}
-	f, ok = l.root[name]
+	f, ok = p.root[name]
 	return f, true, ok && f.takesValue
 }
 
 // addFlag adds one flag to the result. Its value comes after the "=" or from the next token.
-func (l *parser) addFlag(token, name, value string, given bool) error {
-	f, root, ok := l.find(name)
+func (p *parser) addFlag(token, name, value string, given bool) error {
+	f, root, ok := p.find(name)
 	if !ok {
-		return l.unknownFlag(token, name)
+		return p.unknownFlag(token, name)
 	}
 	if f.takesValue && !given {
-		if len(l.rest) == 0 {
-			l.missingValue = f.flag
-			return iostreams.WithHint(l.usageError("flag %s needs a value", token), l.helpHint())
+		if len(p.rest) == 0 {
+			p.missingValue = f.flag
+			return iostreams.WithHint(p.usageError("flag %s needs a value", token), p.helpHint())
 		}
-		value, l.rest = l.rest[0], l.rest[1:]
+		value, p.rest = p.rest[0], p.rest[1:]
 	}
 	out := "--" + f.name
 	if f.takesValue {
@@ -121,7 +121,7 @@ func (l *parser) addFlag(token, name, value string, given bool) error {
 	} else if given {
 		on, err := strconv.ParseBool(value)
 		if err != nil {
-			return l.usageError("flag %s: %q is neither true nor false", token, value)
+			return p.usageError("flag %s: %q is neither true nor false", token, value)
 		}
 		if f.value != "" && !on {
 			return nil
@@ -132,23 +132,23 @@ func (l *parser) addFlag(token, name, value string, given bool) error {
 		out = "--" + f.name + "=" + f.value
 	}
 	if root {
-		l.rootFlags = append(l.rootFlags, out)
+		p.rootFlags = append(p.rootFlags, out)
 	} else {
-		l.flags = append(l.flags, out)
+		p.flags = append(p.flags, out)
 	}
 	return nil
 }
 
-func (l *parser) unknownFlag(token, name string) error {
+func (p *parser) unknownFlag(token, name string) error {
 	var names []string
-	for n, f := range l.level {
+	for n, f := range p.level {
 		if !f.hidden && len(n) > 1 {
 			names = append(names, n)
 		}
 	}
 	slices.Sort(names)
 	token, _, _ = strings.Cut(token, "=")
-	err := l.usageError("there is no flag %s", token)
+	err := p.usageError("there is no flag %s", token)
 	near, ok := nearest(name, names)
 	if add := name + "-add"; slices.Contains(names, add) { // an update has --publish-add in place of --publish
 		near, ok = add, true
@@ -156,11 +156,11 @@ func (l *parser) unknownFlag(token, name string) error {
 	if ok {
 		return iostreams.WithHint(err, "did you mean --"+near+"?")
 	}
-	return iostreams.WithHint(err, l.helpHint())
+	return iostreams.WithHint(err, p.helpHint())
 }
 
-func (l *parser) helpHint() string {
-	return strconv.Quote(strings.Join(append(append([]string{"ctl"}, l.path...), "--help"), " ")) + " lists the flags"
+func (p *parser) helpHint() string {
+	return strconv.Quote(strings.Join(append(append([]string{"ctl"}, p.path...), "--help"), " ")) + " lists the flags"
 }
 
 // nearest returns the name most similar to s, with a distance of at most 2, or 1 for very

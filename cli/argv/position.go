@@ -32,23 +32,23 @@ type Position struct {
 // At returns the position after words, which do not contain the program's name. ok is
 // false if words are invalid.
 func At(app *cli.App, closed EndsFlags, words []string) (p Position, ok bool) {
-	l := newParser(app, closed, words)
-	if err := l.parse(); err != nil && l.missingValue == nil {
+	par := newParser(app, closed, words)
+	if err := par.parse(); err != nil && par.missingValue == nil {
 		return Position{}, false
 	}
-	p = Position{Commands: l.subcommands, Path: l.path, Leaf: l.leaf, Value: l.missingValue, Args: l.args, Root: l.rootFlags}
-	if !l.flagsEnded {
-		global := slices.DeleteFunc(l.availableFlags(l.root, l.rootFlags), func(f cli.Flag) bool { return !l.root[f.Names()[0]].takesValue })
-		p.Flags = slices.Concat(l.availableFlags(l.level, l.flags), global)
-		if len(l.path) == 0 { // no command yet: the level is ctl itself
-			p.Flags = l.availableFlags(l.root, l.rootFlags)
+	p = Position{Commands: par.subcommands, Path: par.path, Leaf: par.leaf, Value: par.missingValue, Args: par.args, Root: par.rootFlags}
+	if !par.flagsEnded {
+		global := slices.DeleteFunc(par.availableFlags(par.root, par.rootFlags), func(f cli.Flag) bool { return !par.root[f.Names()[0]].takesValue })
+		p.Flags = slices.Concat(par.availableFlags(par.level, par.flags), global)
+		if len(par.path) == 0 { // no command yet: the level is ctl itself
+			p.Flags = par.availableFlags(par.root, par.rootFlags)
 		}
 	}
 	return p, true
 }
 
 // availableFlags returns the flags of a level that may still be given, sorted by name.
-func (l *parser) availableFlags(level flags, given []string) []cli.Flag {
+func (p *parser) availableFlags(level flags, given []string) []cli.Flag {
 	var out []cli.Flag
 	for name, f := range level {
 		if name != f.name || f.hidden {

@@ -86,11 +86,11 @@ func (t *Trail) answer(q *controlv1.ReadAuditRequest) (out []*controlv1.ReadAudi
 	if err != nil {
 		return nil, err
 	}
-	v := &audit.Seal{Cluster: cluster.String(), History: cluster.String(), Seq: t.Last(), Hash: t.Head(), At: Epoch}
-	if err := v.Sign(audit.ForExport, [][]byte{t.Root}, t.key); err != nil {
+	s := &audit.Seal{Cluster: cluster.String(), History: cluster.String(), Seq: t.Last(), Hash: t.Head(), At: Epoch}
+	if err := s.Sign(audit.ForExport, [][]byte{t.Root}, t.key); err != nil {
 		return nil, err
 	}
 	return append(out, &controlv1.ReadAuditResponse{Seal: &controlv1.AuditSeal{
-		Seq: v.Seq, Hash: v.Hash[:], At: v.At.UnixNano(), Root: v.Root[:], Signature: v.Signature,
+		Seq: s.Seq, Hash: s.Hash[:], At: s.At.UnixNano(), Root: s.Root[:], Signature: s.Signature,
 	}}), nil
 }

@@ -39,7 +39,7 @@ type RemoteClient struct {
 // test ends.
 func (s *Swarm) RemoteClient(t testing.TB, role modelv1.UserRole) *RemoteClient {
 	t.Helper()
-	d := &RemoteClient{t: t, home: t.TempDir()}
+	c := &RemoteClient{t: t, home: t.TempDir()}
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -50,17 +50,17 @@ func (s *Swarm) RemoteClient(t testing.TB, role modelv1.UserRole) *RemoteClient 
 	must(err)
 	next, nextKey, err := issue.NewRoot(idOf("cluster"), time.Now())
 	must(err)
-	is, err := issue.New([][]byte{root, next}, key)
+	i, err := issue.New([][]byte{root, next}, key)
 	must(err)
 	nextIssuer, err := issue.New([][]byte{next, root}, nextKey)
 	must(err)
-	s.renewal = newUserRenewal(nextIssuer, role, d.Address)
-	d.NextRoot = next
-	own, err := credential(is, time.Now().Add(-s.ClockAhead))
+	s.renewal = newUserRenewal(nextIssuer, role, c.Address)
+	c.NextRoot = next
+	own, err := credential(i, time.Now().Add(-s.ClockAhead))
 	must(err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(err)
-	d.Address = l.Addr().String()
+	c.Address = l.Addr().String()
 	holder := &ca.Holder{}
 	holder.Set(own)
 	srv, err := rpc.NewServer(rpc.Config{Leader: leader{s}, Authorizer: userAuthorizer{role: role}, Credential: holder, Log: slog.New(slog.DiscardHandler)})
@@ -74,26 +74,26 @@ func (s *Swarm) RemoteClient(t testing.TB, role modelv1.UserRole) *RemoteClient 
 		srv.Stop(ctx)
 		wg.Wait()
 	})
-	who, err := newUserContext(is, role, d.Address)
+	who, err := newUserContext(i, role, c.Address)
 	must(err)
-	must(contextstore.Open(d.getenv).Add("far", who))
-	return d
+	must(contextstore.Open(c.getenv).Add("far", who))
+	return c
 }
 
-func (d *RemoteClient) lookup(name string) (string, bool) {
-	return d.getenv(name), name == "XDG_CONFIG_HOME"
+func (c *RemoteClient) lookup(name string) (string, bool) {
+	return c.getenv(name), name == "XDG_CONFIG_HOME"
 }
 
-func (d *RemoteClient) getenv(name string) string {
-	return map[string]string{"XDG_CONFIG_HOME": d.home}[name]
+func (c *RemoteClient) getenv(name string) string {
+	return map[string]string{"XDG_CONFIG_HOME": c.home}[name]
 }
 
 // Run runs ctl on the machine.
-func (d *RemoteClient) Run(args ...string) Result {
-	d.t.Helper()
+func (c *RemoteClient) Run(args ...string) Result {
+	c.t.Helper()
 	var out, errs bytes.Buffer
-	code := cli.Main(d.t.Context(), append([]string{"ctl"}, args...), iostreams.Streams{
-		Out: &out, Err: &errs, In: &bytes.Buffer{}, LookupEnv: d.lookup, Poll: time.Millisecond, Now: func() time.Time { return Epoch },
+	code := cli.Main(c.t.Context(), append([]string{"ctl"}, args...), iostreams.Streams{
+		Out: &out, Err: &errs, In: &bytes.Buffer{}, LookupEnv: c.lookup, Poll: time.Millisecond, Now: func() time.Time { return Epoch },
 	})
 	return Result{Out: out.String(), Err: errs.String(), Code: code}
 }
@@ -104,29 +104,29 @@ func idOf(name string) (x id.ID) {
 }
 
 // credential returns a credential for dev01, issued at the given time.
-func credential(is *issue.Issuer, at time.Time) (*ca.Credential, error) {
+func credential(i *issue.Issuer, at time.Time) (*ca.Credential, error) {
 	key, csr, pub, err := newKey()
 	if err != nil {
 		return nil, err
 	}
-	record, err := is.Prepare(ca.Profile{Cluster: idOf("cluster"), Node: idOf("dev01"), Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}, pub, at)
+	record, err := i.Prepare(ca.Profile{Cluster: idOf("cluster"), Node: idOf("dev01"), Role: modelv1.Role_ROLE_MANAGER, Generation: 1, Lifetime: time.Hour}, pub, at)
 	if err != nil {
 		return nil, err
 	}
-	chain, err := is.Sign(idOf("cluster"), idOf("dev01"), record, csr)
+	chain, err := i.Sign(idOf("cluster"), idOf("dev01"), record, csr)
 	if err != nil {
 		return nil, err
 	}
-	return ca.NewCredential(chain, key, is.Roots(), time.Now())
+	return ca.NewCredential(chain, key, i.Roots(), time.Now())
 }
 
 // newUserContext returns the context of the user alice.
-func newUserContext(is *issue.Issuer, role modelv1.UserRole, address string) (*contextstore.Context, error) {
+func newUserContext(i *issue.Issuer, role modelv1.UserRole, address string) (*contextstore.Context, error) {
 	key, csr, _, err := newKey()
 	if err != nil {
 		return nil, err
 	}
-	issued, err := issueUser(is, role, address, 1, csr)
+	issued, err := issueUser(i, role, address, 1, csr)
 	if err != nil {
 		return nil, err
 	}
@@ -134,22 +134,22 @@ func newUserContext(is *issue.Issuer, role modelv1.UserRole, address string) (*c
 }
 
 // issueUser issues a certificate for the user alice.
-func issueUser(is *issue.Issuer, role modelv1.UserRole, address string, generation uint64, csr []byte) (*controlv1.IssuedUser, error) {
+func issueUser(i *issue.Issuer, role modelv1.UserRole, address string, generation uint64, csr []byte) (*controlv1.IssuedUser, error) {
 	pub, err := ca.ParseCSR(csr)
 	if err != nil {
 		return nil, err
 	}
 	p := ca.UserProfile{Cluster: idOf("cluster"), User: idOf("alice"), Name: "alice", Generation: generation, Lifetime: time.Hour}
-	record, err := is.PrepareUser(p, pub, time.Now())
+	record, err := i.PrepareUser(p, pub, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	chain, err := is.SignUser(p, record, csr)
+	chain, err := i.SignUser(p, record, csr)
 	if err != nil {
 		return nil, err
 	}
 	return &controlv1.IssuedUser{
-		Cluster: ID("cluster"), Chain: chain, Roots: is.Roots().DER(), User: &modelv1.User{Name: "alice", Role: role},
+		Cluster: ID("cluster"), Chain: chain, Roots: i.Roots().DER(), User: &modelv1.User{Name: "alice", Role: role},
 		Managers: &cav1.ManagerList{Index: 1, Managers: []*cav1.Manager{{Node: ID("dev01"), Address: address}}},
 	}, nil
 }
@@ -176,8 +176,8 @@ func (userAuthorizer) Member(context.Context, rpc.Proof) error {
 	return rpc.Errorf(errdefs.ErrPermissionDenied, "no member is known here")
 }
 
-func (p userAuthorizer) User(context.Context, rpc.UserProof) (modelv1.UserRole, error) {
-	return p.role, nil
+func (a userAuthorizer) User(context.Context, rpc.UserProof) (modelv1.UserRole, error) {
+	return a.role, nil
 }
 
 // ListManagers implements the Control service. It returns an empty list, so that the

@@ -22,8 +22,8 @@ type userRenewal struct {
 	streamEnded <-chan struct{}
 }
 
-func newUserRenewal(is *issue.Issuer, role modelv1.UserRole, address string) *userRenewal {
-	return &userRenewal{issuer: is, role: role, address: address, renewed: make(chan struct{})}
+func newUserRenewal(i *issue.Issuer, role modelv1.UserRole, address string) *userRenewal {
+	return &userRenewal{issuer: i, role: role, address: address, renewed: make(chan struct{})}
 }
 
 // waitsForCaller reports whether the rotation in v ends only after the caller has renewed its certificate.

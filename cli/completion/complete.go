@@ -47,10 +47,10 @@ type Result struct {
 
 // String formats the offer for the shell scripts: the kind, then one line for each word,
 // with a tab before its description.
-func (o Result) String() string {
+func (r Result) String() string {
 	var b strings.Builder
-	b.WriteString(string(o.Kind) + "\n")
-	for _, w := range o.Words {
+	b.WriteString(string(r.Kind) + "\n")
+	for _, w := range r.Words {
 		b.WriteString(line(w.Text))
 		if w.Description != "" {
 			b.WriteString("\t" + line(w.Description))
@@ -65,7 +65,7 @@ func line(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // Complete returns the possible completions of the last of words, which exclude the
 // program's name. ok is false if there are none.
-func (c Completer) Complete(ctx context.Context, words []string) (o Result, ok bool) {
+func (c Completer) Complete(ctx context.Context, words []string) (r Result, ok bool) {
 	if len(words) == 0 {
 		words = []string{""}
 	}
@@ -74,10 +74,10 @@ func (c Completer) Complete(ctx context.Context, words []string) (o Result, ok b
 	if !ok {
 		return Result{}, false
 	}
-	q := cursor{Completer: c, ctx: ctx, place: place, typed: typed}
-	o = q.completions()
-	o.Words = slices.DeleteFunc(o.Words, func(w Word) bool { return !strings.HasPrefix(w.Text, typed) || w.Text == "" })
-	return o, o.Kind != Words || len(o.Words) > 0
+	cur := cursor{Completer: c, ctx: ctx, place: place, typed: typed}
+	r = cur.completions()
+	r.Words = slices.DeleteFunc(r.Words, func(w Word) bool { return !strings.HasPrefix(w.Text, typed) || w.Text == "" })
+	return r, r.Kind != Words || len(r.Words) > 0
 }
 
 // A cursor is a cursor position on a command line.
@@ -88,24 +88,24 @@ type cursor struct {
 	typed string
 }
 
-func (q cursor) completions() Result {
-	name, value, given := strings.Cut(q.typed, "=")
+func (cur cursor) completions() Result {
+	name, value, given := strings.Cut(cur.typed, "=")
 	switch {
-	case q.place.Value != nil:
-		return q.value(q.place.Value, "", q.typed)
-	case strings.HasPrefix(q.typed, "--") && given && len(q.place.Flags) > 0:
-		for _, f := range q.place.Flags {
+	case cur.place.Value != nil:
+		return cur.value(cur.place.Value, "", cur.typed)
+	case strings.HasPrefix(cur.typed, "--") && given && len(cur.place.Flags) > 0:
+		for _, f := range cur.place.Flags {
 			if slices.Contains(f.Names(), name[2:]) {
-				return q.value(f, name+"=", value)
+				return cur.value(f, name+"=", value)
 			}
 		}
 		return Result{Kind: Words}
-	case strings.HasPrefix(q.typed, "-"):
-		return Result{Kind: Words, Words: flagWords(q.place.Flags)}
-	case q.place.Leaf == nil:
-		return Result{Kind: Words, Words: commandWords(q.place.Commands)}
+	case strings.HasPrefix(cur.typed, "-"):
+		return Result{Kind: Words, Words: flagWords(cur.place.Flags)}
+	case cur.place.Leaf == nil:
+		return Result{Kind: Words, Words: commandWords(cur.place.Commands)}
 	}
-	return q.argument()
+	return cur.argument()
 }
 
 // flagWords returns the long names of flags.

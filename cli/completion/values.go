@@ -12,7 +12,7 @@ import (
 
 // value returns the possible values of a flag. before is the part of the same word that
 // precedes the value.
-func (q cursor) value(f cli.Flag, before, typed string) Result {
+func (cur cursor) value(f cli.Flag, before, typed string) Result {
 	d, ok := f.(cli.DocGenerationFlag)
 	if !ok || !d.TakesValue() {
 		return Result{Kind: Words, Words: withPrefix(before, words("true", "false"))}
@@ -23,10 +23,10 @@ func (q cursor) value(f cli.Flag, before, typed string) Result {
 	case strings.Contains(usage, "`DIR`") && before == "":
 		return Result{Kind: Dirs}
 	case strings.Contains(usage, "`NETWORK`"):
-		q.typed = typed // names compares it with ids
-		return Result{Kind: Words, Words: withPrefix(before, q.names("NETWORK", false))}
+		cur.typed = typed // names compares it with ids
+		return Result{Kind: Words, Words: withPrefix(before, cur.names("NETWORK", false))}
 	case f.Names()[0] == "filter":
-		return Result{Kind: Words, Words: withPrefix(before, q.filter(usage, typed))}
+		return Result{Kind: Words, Words: withPrefix(before, cur.filter(usage, typed))}
 	case f.Names()[0] == "format":
 		return Result{Kind: Words, Words: withPrefix(before, words("json"))}
 	default:
@@ -54,7 +54,7 @@ func choices(usage string) []string {
 var filterKeys = regexp.MustCompile(`KEY is ((?:[a-z.!-]+, )*[a-z.!-]+(?: or [a-z.!-]+)?)`)
 
 // filter returns the keys of a filter, or the values of a key that has few of them.
-func (q cursor) filter(usage, typed string) []Word {
+func (cur cursor) filter(usage, typed string) []Word {
 	key, value, given := strings.Cut(typed, "=")
 	m := filterKeys.FindStringSubmatch(usage)
 	if m == nil {
@@ -71,14 +71,14 @@ func (q cursor) filter(usage, typed string) []Word {
 	if !slices.Contains(keys, key) {
 		return nil
 	}
-	q.typed = value // names compares it with ids
+	cur.typed = value // names compares it with ids
 	switch key {
 	case "node":
-		return withPrefix("node=", q.names("NODE", false))
+		return withPrefix("node=", cur.names("NODE", false))
 	case "service":
-		return withPrefix("service=", q.names("SERVICE", false))
+		return withPrefix("service=", cur.names("SERVICE", false))
 	case "type":
-		if q.place.Leaf.Name == "ls" {
+		if cur.place.Leaf.Name == "ls" {
 			return withPrefix("type=", words("custom", "builtin"))
 		}
 		return withPrefix("type=", words("swarm", "node", "service", "task", "user", "network", "secret", "config", "volume"))
@@ -88,12 +88,12 @@ func (q cursor) filter(usage, typed string) []Word {
 
 // argument returns the possible next arguments. The command's ArgsUsage lists the
 // alternatives; one in capitals is a kind of object.
-func (q cursor) argument() Result {
-	if q.place.Leaf.ArgsUsage == "" {
+func (cur cursor) argument() Result {
+	if cur.place.Leaf.ArgsUsage == "" {
 		return Result{Kind: Words}
 	}
-	kinds := strings.Fields(q.place.Leaf.ArgsUsage)
-	at := len(q.place.Args)
+	kinds := strings.Fields(cur.place.Leaf.ArgsUsage)
+	at := len(cur.place.Args)
 	last := strings.Trim(kinds[len(kinds)-1], "[]")
 	switch {
 	case at < len(kinds):
@@ -102,33 +102,33 @@ func (q cursor) argument() Result {
 	default:
 		return Result{Kind: Words}
 	}
-	o := Result{Kind: Words}
+	r := Result{Kind: Words}
 	for kind := range strings.SplitSeq(strings.TrimSuffix(strings.Trim(kinds[at], "[]"), "..."), "|") {
 		name, _, assigned := strings.Cut(kind, "=")
 		switch {
 		case name == "FILE":
-			o.Kind = Files
+			r.Kind = Files
 		case name == "DIR":
-			o.Kind = Dirs
+			r.Kind = Dirs
 		case name == "TASK":
-			if len(kinds[at]) == len("TASK") || strings.Contains(q.typed, ".") { // otherwise the services are enough
-				o.Words = append(o.Words, q.tasks()...)
+			if len(kinds[at]) == len("TASK") || strings.Contains(cur.typed, ".") { // otherwise the services are enough
+				r.Words = append(r.Words, cur.tasks()...)
 			}
-		case name == "HOST" && q.place.Path[0] == "lab":
-			o.Words = append(o.Words, q.names("LAB", false)...)
+		case name == "HOST" && cur.place.Path[0] == "lab":
+			r.Words = append(r.Words, cur.names("LAB", false)...)
 		case name == strings.ToLower(name):
-			o.Words = append(o.Words, Word{Text: kind})
+			r.Words = append(r.Words, Word{Text: kind})
 		default:
-			o.Words = append(o.Words, q.names(name, assigned)...)
+			r.Words = append(r.Words, cur.names(name, assigned)...)
 		}
 	}
-	o.Words = slices.DeleteFunc(o.Words, func(w Word) bool { return slices.Contains(q.place.Args, w.Text) })
-	return o
+	r.Words = slices.DeleteFunc(r.Words, func(w Word) bool { return slices.Contains(cur.place.Args, w.Text) })
+	return r
 }
 
 // tasks returns the names of the running tasks of all nodes, with their nodes.
-func (q cursor) tasks() []Word {
-	run := func(args ...string) string { return q.Run(q.ctx, slices.Concat(q.place.Root, args)...) }
+func (cur cursor) tasks() []Word {
+	run := func(args ...string) string { return cur.Run(cur.ctx, slices.Concat(cur.place.Root, args)...) }
 	nodes := strings.Fields(run("node", "ls", "--quiet"))
 	if len(nodes) == 0 {
 		return nil
@@ -144,12 +144,12 @@ func (q cursor) tasks() []Word {
 // names returns the names of the objects of a kind: for NODE, those that "ctl node ls"
 // lists. If assigned is set, a value follows each name after "=". Ids are included if the
 // typed text begins one.
-func (q cursor) names(kind string, assigned bool) []Word {
+func (cur cursor) names(kind string, assigned bool) []Word {
 	noun, field := strings.ToLower(kind), "Name"
 	if kind == "NODE" {
 		field = "Hostname"
 	}
-	lists := slices.ContainsFunc(q.App().Commands, func(c *cli.Command) bool {
+	lists := slices.ContainsFunc(cur.App().Commands, func(c *cli.Command) bool {
 		return c.Name == noun && slices.ContainsFunc(c.Subcommands, func(c *cli.Command) bool { return c.Name == "ls" })
 	})
 	if !lists {
@@ -164,10 +164,10 @@ func (q cursor) names(kind string, assigned bool) []Word {
 		after = "="
 	}
 	var out []Word
-	for text := range strings.Lines(q.Run(q.ctx, slices.Concat(q.place.Root, []string{noun, "ls", "--format", format})...)) {
+	for text := range strings.Lines(cur.Run(cur.ctx, slices.Concat(cur.place.Root, []string{noun, "ls", "--format", format})...)) {
 		name, id, _ := strings.Cut(strings.TrimRight(text, "\n"), "\t")
 		out = append(out, Word{Text: name + after, Description: id})
-		if q.typed != "" && id != "" && !strings.HasPrefix(name, q.typed) {
+		if cur.typed != "" && id != "" && !strings.HasPrefix(name, cur.typed) {
 			out = append(out, Word{Text: id + after, Description: name})
 		}
 	}

@@ -48,8 +48,8 @@ func NewClient(c *cli.Context, s *iostreams.Streams) *Client {
 
 // Role returns the role of the user in whose name the client calls. It is zero on a unix socket, where
 // the user has all permissions.
-func (k *Client) Role() (modelv1.UserRole, error) {
-	c, err := k.connect()
+func (cl *Client) Role() (modelv1.UserRole, error) {
+	c, err := cl.connect()
 	if err != nil {
 		return 0, withRPCHint(err)
 	}
@@ -61,21 +61,21 @@ func (k *Client) Role() (modelv1.UserRole, error) {
 }
 
 // Close closes the connections that no call uses.
-func (k *Client) Close() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, c := range k.idle {
+func (cl *Client) Close() {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	for _, c := range cl.idle {
 		c.Close()
 	}
-	k.idle = nil
-	for _, one := range k.pinned {
+	cl.idle = nil
+	for _, one := range cl.pinned {
 		one.Close()
 	}
 }
 
 // Invoke makes a unary call. A call without a deadline gets AnswerTimeout.
-func (k *Client) Invoke(ctx context.Context, method string, q, a any, opts ...grpc.CallOption) error {
-	c, err := k.take()
+func (cl *Client) Invoke(ctx context.Context, method string, q, a any, opts ...grpc.CallOption) error {
+	c, err := cl.take()
 	if err != nil {
 		return withRPCHint(err)
 	}
@@ -85,14 +85,14 @@ func (k *Client) Invoke(ctx context.Context, method string, q, a any, opts ...gr
 		defer stop()
 	}
 	err = c.retry(ctx, kindOf(q), func(controlv1.ControlClient) error { return c.cc.Invoke(ctx, method, q, a, opts...) })
-	k.put(c, err)
+	cl.put(c, err)
 	return withRPCHint(err)
 }
 
 // NewStream opens a stream at a manager that answers. Its connection closes when ctx ends, so ctx
 // must end.
-func (k *Client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	c, err := k.connect()
+func (cl *Client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	c, err := cl.connect()
 	if err != nil {
 		return nil, withRPCHint(err)
 	}
@@ -105,13 +105,13 @@ func (k *Client) NewStream(ctx context.Context, desc *grpc.StreamDesc, method st
 }
 
 // Local returns a connection for calls to the daemon of this host, such as joining a swarm. It does not repeat them.
-func (k *Client) Local() grpc.ClientConnInterface { return localClient{k} }
+func (cl *Client) Local() grpc.ClientConnInterface { return localClient{cl} }
 
 type localClient struct{ *Client }
 
 // Invoke makes a unary call. A call without a deadline gets MembershipTimeout.
-func (k localClient) Invoke(ctx context.Context, method string, q, a any, opts ...grpc.CallOption) error {
-	c, err := k.connect()
+func (l localClient) Invoke(ctx context.Context, method string, q, a any, opts ...grpc.CallOption) error {
+	c, err := l.connect()
 	if err != nil {
 		return withRPCHint(err)
 	}
@@ -151,32 +151,32 @@ func changeOf(q any) callKind {
 }
 
 // take returns a connection that no other call uses.
-func (k *Client) take() (idleConn, error) {
-	k.mu.Lock()
-	for len(k.idle) > 0 {
-		c := k.idle[len(k.idle)-1]
-		k.idle = k.idle[:len(k.idle)-1]
+func (cl *Client) take() (idleConn, error) {
+	cl.mu.Lock()
+	for len(cl.idle) > 0 {
+		c := cl.idle[len(cl.idle)-1]
+		cl.idle = cl.idle[:len(cl.idle)-1]
 		if time.Since(c.since) < maxAge {
-			k.mu.Unlock()
+			cl.mu.Unlock()
 			return c, nil
 		}
 		c.Close()
 	}
-	k.mu.Unlock()
-	c, err := k.connect()
+	cl.mu.Unlock()
+	c, err := cl.connect()
 	return idleConn{c, time.Now()}, err
 }
 
 // put keeps a connection for later calls. After an error the next call connects again, which also
 // reads the user's context again.
-func (k *Client) put(c idleConn, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if err != nil || len(k.idle) >= maxIdle {
+func (cl *Client) put(c idleConn, err error) {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	if err != nil || len(cl.idle) >= maxIdle {
 		c.Close()
 		return
 	}
-	k.idle = append(k.idle, c)
+	cl.idle = append(cl.idle, c)
 }
 
 // withRPCHint returns err with the hint of this command, if any, where rpc.HintOf finds it.

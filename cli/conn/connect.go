@@ -121,20 +121,20 @@ func (c *Conn) next(ctx context.Context) error {
 		if c.unsure && !c.sameCaller(at) {
 			continue
 		}
-		r, err := c.reach(ctx, at)
+		h, err := c.reach(ctx, at)
 		switch {
 		case err != nil && callerRejected(err):
 			spare.close()
 			return err
 		case err != nil:
 			errs = append(errs, err)
-		case r.contact:
+		case h.contact:
 			spare.close()
-			return c.setCurrent(r)
+			return c.setCurrent(h)
 		case spare == nil:
-			spare = r
+			spare = h
 		default:
-			r.close()
+			h.close()
 		}
 	}
 	if spare != nil {
@@ -143,16 +143,16 @@ func (c *Conn) next(ctx context.Context) error {
 	return c.allFailedError(errs)
 }
 
-func (r *hostConn) close() {
-	if r != nil {
-		_ = r.cc.Close() // no call is pending on it
+func (c *hostConn) close() {
+	if c != nil {
+		_ = c.cc.Close() // no call is pending on it
 	}
 }
 
-// setCurrent makes r the current host.
-func (c *Conn) setCurrent(r *hostConn) error {
+// setCurrent makes h the current host.
+func (c *Conn) setCurrent(h *hostConn) error {
 	c.Close()
-	c.cc, c.attempt, c.current, c.contact = r.cc, r.attempt, r.at, r.contact
+	c.cc, c.attempt, c.current, c.contact = h.cc, h.attempt, h.at, h.contact
 	return nil
 }
 
@@ -376,8 +376,8 @@ func (c *Conn) allFailedError(errs []error) error {
 	}
 	var why []string
 	for _, err := range errs {
-		if d, ok := errors.AsType[*unreachableError](err); ok {
-			why = append(why, d.path+": "+d.why)
+		if e, ok := errors.AsType[*unreachableError](err); ok {
+			why = append(why, e.path+": "+e.why)
 			continue
 		}
 		why = append(why, err.Error())

@@ -201,11 +201,11 @@ func (c *Conn) checkConnection(ctx context.Context, err error) error {
 	if err == nil || !errdefs.IsUnavailable(err) || rpc.RefusalOf(err) != nil || c.cc == nil {
 		return err
 	}
-	r, kerr := c.reach(context.WithoutCancel(ctx), c.current)
+	h, kerr := c.reach(context.WithoutCancel(ctx), c.current)
 	if kerr != nil {
 		return c.allFailedError([]error{kerr})
 	}
-	r.close()
+	h.close()
 	return err
 }
 
@@ -227,8 +227,8 @@ type unreachableError struct {
 	err       error
 }
 
-func (d *unreachableError) Error() string { return "no daemon answers at " + d.path + ": " + d.why }
-func (d *unreachableError) Unwrap() error { return d.err }
+func (e *unreachableError) Error() string { return "no daemon answers at " + e.path + ": " + e.why }
+func (e *unreachableError) Unwrap() error { return e.err }
 
 // hintFor returns the hint for an error of connecting.
 func hintFor(errs []error) string {

@@ -16,31 +16,31 @@ type Manager struct {
 }
 
 // Managers returns each host that the flags, the environment and the context select now. It is for callers that ask
-// several managers at the same time: the calls of k try them in turn, and wait for each one without power.
-func (k *Client) Managers() ([]Manager, error) {
-	c, err := k.connect()
+// several managers at the same time: the calls of cl try them in turn, and wait for each one without power.
+func (cl *Client) Managers() ([]Manager, error) {
+	c, err := cl.connect()
 	if err != nil {
 		return nil, withRPCHint(err)
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.pinned == nil {
-		k.pinned = map[string]*Client{}
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	if cl.pinned == nil {
+		cl.pinned = map[string]*Client{}
 	}
 	var all []Manager
 	for _, h := range c.hosts {
 		host := h.String()
-		if k.pinned[host] == nil {
-			k.pinned[host] = &Client{connect: func() (*Conn, error) { return k.connectTo(host) }}
+		if cl.pinned[host] == nil {
+			cl.pinned[host] = &Client{connect: func() (*Conn, error) { return cl.connectTo(host) }}
 		}
-		all = append(all, Manager{Host: host, API: controlv1.NewControlClient(k.pinned[host])})
+		all = append(all, Manager{Host: host, API: controlv1.NewControlClient(cl.pinned[host])})
 	}
 	return all, nil
 }
 
 // connectTo returns a connection that uses only the given host.
-func (k *Client) connectTo(host string) (*Conn, error) {
-	c, err := k.connect()
+func (cl *Client) connectTo(host string) (*Conn, error) {
+	c, err := cl.connect()
 	if err != nil {
 		return nil, err
 	}

@@ -36,15 +36,15 @@ func Command(s *iostreams.Streams) *cli.Command {
 			return err
 		},
 		Action: conn.Streaming(s, func(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Duration) error {
-			x, err := parse(c)
+			t, err := parse(c)
 			if err != nil {
 				return err
 			}
-			x.s, x.api, x.limit = s, api, limit
+			t.s, t.api, t.limit = s, api, limit
 			api.Waiting("the node of the task")
-			run := x.upload
-			if x.from.task != "" {
-				run = x.download
+			run := t.upload
+			if t.from.task != "" {
+				run = t.download
 			}
 			size, err := run(ctx)
 			if _, terminal := s.Terminal(); err == nil && terminal && !c.Bool("quiet") {

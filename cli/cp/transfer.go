@@ -32,15 +32,15 @@ type transfer struct {
 }
 
 // download copies from a task and returns the size of the archive.
-func (x *transfer) download(ctx context.Context) (size int64, err error) {
-	if err := checkDestination(x.to.path); err != nil {
+func (t *transfer) download(ctx context.Context) (size int64, err error) {
+	if err := checkDestination(t.to.path); err != nil {
 		return 0, err
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	r := &received{}
-	first, err := conn.Open(ctx, x.api, x.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyFromResponse, error) {
-		if r.stream, err = api.CopyFrom(ctx, &controlv1.CopyFromRequest{Ref: x.from.task, Path: x.from.path, Follow: x.follow}); err != nil {
+	first, err := conn.Open(ctx, t.api, t.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyFromResponse, error) {
+		if r.stream, err = api.CopyFrom(ctx, &controlv1.CopyFromRequest{Ref: t.from.task, Path: t.from.path, Follow: t.follow}); err != nil {
 			return nil, err
 		}
 		return r.stream.Recv()
@@ -48,7 +48,7 @@ func (x *transfer) download(ctx context.Context) (size int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	err = x.store(r, first.GetSource().GetDirectory())
+	err = t.store(r, first.GetSource().GetDirectory())
 	if r.err != nil {
 		return r.size, r.err // the cause of err
 	}
@@ -56,12 +56,12 @@ func (x *transfer) download(ctx context.Context) (size int64, err error) {
 }
 
 // store writes the archive of a task to this host. directory is true if the source is a directory.
-func (x *transfer) store(r *received, directory bool) error {
-	if x.to.path == standard {
-		_, err := io.Copy(iostreams.Raw(x.s.Out), r)
+func (t *transfer) store(r *received, directory bool) error {
+	if t.to.path == standard {
+		_, err := io.Copy(iostreams.Raw(t.s.Out), r)
 		return err
 	}
-	to, err := absolute(x.to.path)
+	to, err := absolute(t.to.path)
 	if err != nil {
 		return err
 	}
@@ -72,8 +72,8 @@ func (x *transfer) store(r *received, directory bool) error {
 	defer root.Close() //nolint:errcheck // it is only a directory
 	// A compromised node must not choose the name of the copy, for example that of a file which a shell
 	// reads at its start.
-	source := tarcopy.SourceOf(x.from.path, directory)
-	if err := root.Extract(r, to, &source, x.owner); err != nil {
+	source := tarcopy.SourceOf(t.from.path, directory)
+	if err := root.Extract(r, to, &source, t.owner); err != nil {
 		return err
 	}
 	_, err = io.Copy(io.Discard, r) // an archive ends with zeros; an error of the node comes after them
@@ -119,12 +119,12 @@ func (r *received) Read(p []byte) (int, error) {
 }
 
 // upload copies to a task and returns the size of the archive.
-func (x *transfer) upload(ctx context.Context) (size int64, err error) {
-	start := &controlv1.CopyToStart{Ref: x.to.task, Path: x.to.path, KeepOwner: x.owner}
-	if x.from.path == standard {
-		return x.send(ctx, start, x.s.In)
+func (t *transfer) upload(ctx context.Context) (size int64, err error) {
+	start := &controlv1.CopyToStart{Ref: t.to.task, Path: t.to.path, KeepOwner: t.owner}
+	if t.from.path == standard {
+		return t.send(ctx, start, t.s.In)
 	}
-	from, err := absolute(x.from.path)
+	from, err := absolute(t.from.path)
 	if err != nil {
 		return 0, tarcopy.At(tarcopy.OnThisHost, err)
 	}
@@ -139,7 +139,7 @@ func (x *transfer) upload(ctx context.Context) (size int64, err error) {
 	source := make(chan tarcopy.Source, 1)
 	written := make(chan error, 1)
 	go func() {
-		err := root.Archive(described, from, x.follow, func(s tarcopy.Source) error { source <- s; return nil })
+		err := root.Archive(described, from, t.follow, func(s tarcopy.Source) error { source <- s; return nil })
 		written <- err
 		_ = described.CloseWithError(err) // never fails
 	}()
@@ -150,36 +150,36 @@ func (x *transfer) upload(ctx context.Context) (size int64, err error) {
 	case s := <-source:
 		start.Source = &controlv1.CopySource{Name: s.Name, Directory: s.Directory, Contents: s.Contents}
 	}
-	return x.send(ctx, start, archive)
+	return t.send(ctx, start, archive)
 }
 
 // send opens a stream to the task and sends an archive of this host.
-func (x *transfer) send(ctx context.Context, start *controlv1.CopyToStart, archive io.Reader) (size int64, err error) {
+func (t *transfer) send(ctx context.Context, start *controlv1.CopyToStart, archive io.Reader) (size int64, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	w := &sent{}
-	if _, err := conn.Open(ctx, x.api, x.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyToResponse, error) {
-		if w.stream, err = api.CopyTo(ctx); err != nil {
+	s := &sent{}
+	if _, err := conn.Open(ctx, t.api, t.limit, func(ctx context.Context, api controlv1.ControlClient) (*controlv1.CopyToResponse, error) {
+		if s.stream, err = api.CopyTo(ctx); err != nil {
 			return nil, err
 		}
-		if err := w.stream.Send(&controlv1.CopyToRequest{Start: start}); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
+		if err := s.stream.Send(&controlv1.CopyToRequest{Start: start}); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
 			return nil, err
 		}
-		return w.stream.Recv()
+		return s.stream.Recv()
 	}); err != nil {
 		return 0, err
 	}
-	buffered := bufio.NewWriterSize(w, maxPart)
+	buffered := bufio.NewWriterSize(s, maxPart)
 	_, err = io.Copy(buffered, hostReader{archive})
 	if err := errors.Join(err, buffered.Flush()); err != nil && !errors.Is(err, io.EOF) {
-		return w.size, err
+		return s.size, err
 	}
-	_ = w.stream.Send(&controlv1.CopyToRequest{End: true}) // Recv returns the reason of an error
-	m, err := w.stream.Recv()
+	_ = s.stream.Send(&controlv1.CopyToRequest{End: true}) // Recv returns the reason of an error
+	m, err := s.stream.Recv()
 	if err == nil && !m.GetDone() || errors.Is(err, io.EOF) {
 		err = errors.New("cp: the node did not confirm the copy")
 	}
-	return w.size, err
+	return s.size, err
 }
 
 // A hostReader reads from this host, and its errors say so.
@@ -199,13 +199,13 @@ type sent struct {
 	size   int64
 }
 
-func (w *sent) Write(p []byte) (int, error) {
+func (s *sent) Write(p []byte) (int, error) {
 	for at := 0; at < len(p); at += maxPart {
 		part := p[at:min(len(p), at+maxPart)]
-		if err := w.stream.Send(&controlv1.CopyToRequest{Data: part}); err != nil {
+		if err := s.stream.Send(&controlv1.CopyToRequest{Data: part}); err != nil {
 			return at, err
 		}
-		w.size += int64(len(part))
+		s.size += int64(len(part))
 	}
 	return len(p), nil
 }

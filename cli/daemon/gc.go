@@ -66,57 +66,57 @@ func tuneGC(getenv func(string) string) {
 }
 
 func newGCHeadroom(set func(percent int), free func()) *gcHeadroom {
-	r := &gcHeadroom{set: set, free: free, percent: defaultPercent}
-	r.resetTimer = time.AfterFunc(idleTime, r.resetPercent)
-	return r
+	h := &gcHeadroom{set: set, free: free, percent: defaultPercent}
+	h.resetTimer = time.AfterFunc(idleTime, h.resetPercent)
+	return h
 }
 
 // watchNext calls ran after the next collection. It uses the finalizer of an unreachable
 // value.
-func (r *gcHeadroom) watchNext() {
+func (h *gcHeadroom) watchNext() {
 	garbage := new([16]byte) // large enough that the allocator does not combine it with others
 	runtime.SetFinalizer(garbage, func(*[16]byte) {
-		r.collected(live())
-		r.watchNext()
+		h.collected(live())
+		h.watchNext()
 	})
 }
 
 // collected records a collection that left live bytes.
-func (r *gcHeadroom) collected(live uint64) {
-	r.mu.Lock()
+func (h *gcHeadroom) collected(live uint64) {
+	h.mu.Lock()
 	now := time.Now()
-	if r.shortIntervals++; now.Sub(r.last) > busyInterval {
-		r.shortIntervals = 0
+	if h.shortIntervals++; now.Sub(h.last) > busyInterval {
+		h.shortIntervals = 0
 	}
-	r.last, r.live = now, live
-	busy := r.shortIntervals >= busyCollections
-	r.mu.Unlock()
+	h.last, h.live = now, live
+	busy := h.shortIntervals >= busyCollections
+	h.mu.Unlock()
 	if !busy {
 		return
 	}
-	r.setPercent(percentOf(live))
-	r.resetTimer.Reset(idleTime)
+	h.setPercent(percentOf(live))
+	h.resetTimer.Reset(idleTime)
 }
 
 // setPercent sets the GC percentage and reports whether it changed.
-func (r *gcHeadroom) setPercent(percent int) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	turn := percent - r.percent
+func (h *gcHeadroom) setPercent(percent int) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	turn := percent - h.percent
 	if turn == 0 || percent != defaultPercent && turn > -minChange && turn < minChange {
 		return false
 	}
-	r.percent = percent
-	r.set(percent)
+	h.percent = percent
+	h.set(percent)
 	return true
 }
 
-func (r *gcHeadroom) resetPercent() {
-	r.mu.Lock()
-	percent := min(percentOf(r.live), defaultPercent)
-	r.mu.Unlock()
-	if r.setPercent(percent) {
-		r.free()
+func (h *gcHeadroom) resetPercent() {
+	h.mu.Lock()
+	percent := min(percentOf(h.live), defaultPercent)
+	h.mu.Unlock()
+	if h.setPercent(percent) {
+		h.free()
 	}
 }
 

@@ -29,18 +29,18 @@ func TestGCPercentFollowsCollectionRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var set []int
 		freed := -1
-		r := newGCHeadroom(func(percent int) { set = append(set, percent) }, func() { set = append(set, freed) })
+		h := newGCHeadroom(func(percent int) { set = append(set, percent) }, func() { set = append(set, freed) })
 		runs := func(rest time.Duration, live ...uint64) {
 			for _, mibs := range live {
 				time.Sleep(rest)
-				r.collected(mibs * mib)
+				h.collected(mibs * mib)
 			}
 			synctest.Wait()
 		}
 		want := func(what string, percents ...int) {
 			t.Helper()
-			r.mu.Lock()
-			defer r.mu.Unlock()
+			h.mu.Lock()
+			defer h.mu.Unlock()
 			if !slices.Equal(set, percents) {
 				t.Errorf("%s: set to %v, want %v", what, set, percents)
 			}
@@ -72,13 +72,13 @@ func TestGCPercentFollowsCollectionRate(t *testing.T) {
 
 func TestEachCollectionIsRecorded(t *testing.T) {
 	set := make(chan int, 1)
-	r := newGCHeadroom(func(percent int) {
+	h := newGCHeadroom(func(percent int) {
 		select {
 		case set <- percent:
 		default: // the test is over; finalizers must not block
 		}
 	}, func() {})
-	r.watchNext()
+	h.watchNext()
 	lives := make([]byte, 64*mib)
 	for percent := 0; percent == 0; { // at least two collections; the second may end before the first is noticed
 		runtime.GC()

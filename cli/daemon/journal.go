@@ -90,10 +90,10 @@ type prefixWriter struct {
 }
 
 // Write writes the prefix and p.
-func (x *prefixWriter) Write(p []byte) (int, error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if _, err := x.w.Write(append([]byte(x.prefix), p...)); err != nil {
+func (w *prefixWriter) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if _, err := w.w.Write(append([]byte(w.prefix), p...)); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -40,11 +40,11 @@ type messageCount struct {
 }
 
 // Handle writes r unless the limit of its message is reached.
-func (b logLimiter) Handle(ctx context.Context, r slog.Record) error {
-	if r.Level < slog.LevelWarn || b.Enabled(ctx, slog.LevelDebug) {
-		return b.Handler.Handle(ctx, r)
+func (l logLimiter) Handle(ctx context.Context, r slog.Record) error {
+	if r.Level < slog.LevelWarn || l.Enabled(ctx, slog.LevelDebug) {
+		return l.Handler.Handle(ctx, r)
 	}
-	say, before, last := b.counts.allow(r.Message, r.Time)
+	say, before, last := l.counts.allow(r.Message, r.Time)
 	if !say {
 		return nil
 	}
@@ -57,21 +57,21 @@ func (b logLimiter) Handle(ctx context.Context, r slog.Record) error {
 	if last {
 		r.AddAttrs(slog.Duration("more_left_out_for", window))
 	}
-	return b.Handler.Handle(ctx, r)
+	return l.Handler.Handle(ctx, r)
 }
 
 // allow reports whether to write a message at now, how many were suppressed in the previous
 // window, and whether this is the last one in this window.
-func (s *messageCounts) allow(text string, now time.Time) (say bool, before int, last bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	x := s.messages[text]
+func (c *messageCounts) allow(text string, now time.Time) (say bool, before int, last bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.messages[text]
 	switch {
-	case x == nil && len(s.messages) >= maxMessages:
+	case x == nil && len(c.messages) >= maxMessages:
 		return true, 0, false
 	case x == nil:
 		x = &messageCount{begin: now}
-		s.messages[text] = x
+		c.messages[text] = x
 	case now.Sub(x.begin) >= window:
 		before = x.suppressed
 		*x = messageCount{begin: now}
@@ -85,11 +85,11 @@ func (s *messageCounts) allow(text string, now time.Time) (say bool, before int,
 }
 
 // WithAttrs returns a handler whose records have attrs.
-func (b logLimiter) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return logLimiter{b.Handler.WithAttrs(attrs), b.counts}
+func (l logLimiter) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return logLimiter{l.Handler.WithAttrs(attrs), l.counts}
 }
 
 // WithGroup returns a handler whose records' attributes are in a group.
-func (b logLimiter) WithGroup(name string) slog.Handler {
-	return logLimiter{b.Handler.WithGroup(name), b.counts}
+func (l logLimiter) WithGroup(name string) slog.Handler {
+	return logLimiter{l.Handler.WithGroup(name), l.counts}
 }

@@ -147,7 +147,7 @@ func TestJournalLinesHavePriorityAndNoTime(t *testing.T) {
 // lineWriter is a log that sends each line to a channel.
 type lineWriter chan string
 
-func (s lineWriter) Write(p []byte) (int, error) { s <- string(p); return len(p), nil }
+func (w lineWriter) Write(p []byte) (int, error) { w <- string(p); return len(p), nil }
 
 func TestSignalTogglesDebugLevel(t *testing.T) { // not parallel, because it uses the process's signals
 	lines := make(lineWriter, 1)

@@ -163,16 +163,16 @@ type archiveStream struct {
 	data   []byte
 }
 
-func (r *archiveStream) Read(p []byte) (int, error) {
-	for len(r.data) == 0 {
-		m, err := r.stream.Recv()
+func (s *archiveStream) Read(p []byte) (int, error) {
+	for len(s.data) == 0 {
+		m, err := s.stream.Recv()
 		if err != nil {
 			return 0, err
 		}
-		r.data = m.GetData()
+		s.data = m.GetData()
 	}
-	n := copy(p, r.data)
-	r.data = r.data[n:]
+	n := copy(p, s.data)
+	s.data = s.data[n:]
 	return n, nil
 }
 

@@ -63,24 +63,24 @@ type executions struct {
 }
 
 // add adds a program. It forgets the oldest one that does not run if there are too many.
-func (e *executions) add(x *execution) error {
+func (e *executions) add(exe *execution) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if len(e.all) >= maxExecs {
-		i := slices.IndexFunc(e.all, func(x *execution) bool { return !x.isRunning() })
+		i := slices.IndexFunc(e.all, func(e *execution) bool { return !e.isRunning() })
 		if i < 0 {
 			return rpc.Errorf(errdefs.ErrUnavailable, "exec: %d programs are running, which is the limit", maxExecs)
 		}
 		e.all = slices.Delete(e.all, i, i+1)
 	}
-	e.all = append(e.all, x)
+	e.all = append(e.all, exe)
 	return nil
 }
 
 func (e *executions) find(id string) (*execution, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	i := slices.IndexFunc(e.all, func(x *execution) bool { return x.id == id })
+	i := slices.IndexFunc(e.all, func(e *execution) bool { return e.id == id })
 	if i < 0 {
 		return nil, rpc.Errorf(errdefs.ErrNotFound, "No such exec instance: %s", rpc.OneLine(id, 100))
 	}
@@ -96,40 +96,40 @@ func (s *Server) createExec(r *http.Request) (response, error) {
 	if taskstate.Terminal(v.GetTask().GetStatus().GetState()) {
 		return response{}, rpc.Errorf(errdefs.ErrConflict, "container %s is not running", containerName(v))
 	}
-	x := &execution{id: hex.EncodeToString(slices.Concat(requestID(), requestID())), container: idText(v.GetTask().GetId()),
+	e := &execution{id: hex.EncodeToString(slices.Concat(requestID(), requestID())), container: idText(v.GetTask().GetId()),
 		input: wait.Window{Size: inputWindow}, resized: make(chan struct{}, 1)}
-	if _, err := readSmallBody(r, &x.request); err != nil {
+	if _, err := readSmallBody(r, &e.request); err != nil {
 		return response{}, err
 	}
-	served := x.request
+	served := e.request
 	served.Privileged = false
-	if err := checkServed("exec", x.request, served); err != nil {
+	if err := checkServed("exec", e.request, served); err != nil {
 		return response{}, err
 	}
-	if len(x.request.Cmd) == 0 {
+	if len(e.request.Cmd) == 0 {
 		return response{}, rpc.Errorf(errdefs.ErrInvalidArgument, "exec: the command is missing")
 	}
-	return response{status: http.StatusCreated, body: container.ExecCreateResponse{ID: x.id}}, s.execs.add(x)
+	return response{status: http.StatusCreated, body: container.ExecCreateResponse{ID: e.id}}, s.execs.add(e)
 }
 
 // getExec returns the state of a program. The docker command ends with its exit code.
 func (s *Server) getExec(r *http.Request) (response, error) {
-	x, err := s.execs.find(r.PathValue("id"))
+	e, err := s.execs.find(r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	return response{body: container.ExecInspectResponse{
-		ID: x.id, ContainerID: x.container, Running: x.started && x.exit == nil, ExitCode: x.exit,
-		OpenStdin: x.request.AttachStdin, OpenStdout: x.request.AttachStdout, OpenStderr: x.request.AttachStderr,
-		ProcessConfig: &container.ExecProcessConfig{Tty: x.request.Tty, Entrypoint: x.request.Cmd[0], Arguments: x.request.Cmd[1:], User: x.request.User},
+		ID: e.id, ContainerID: e.container, Running: e.started && e.exit == nil, ExitCode: e.exit,
+		OpenStdin: e.request.AttachStdin, OpenStdout: e.request.AttachStdout, OpenStderr: e.request.AttachStderr,
+		ProcessConfig: &container.ExecProcessConfig{Tty: e.request.Tty, Entrypoint: e.request.Cmd[0], Arguments: e.request.Cmd[1:], User: e.request.User},
 	}}, nil
 }
 
 // resizeExec changes the size of a terminal.
 func (s *Server) resizeExec(r *http.Request) (response, error) {
-	x, err := s.execs.find(r.PathValue("id"))
+	e, err := s.execs.find(r.PathValue("id"))
 	if err != nil {
 		return response{}, err
 	}
@@ -138,75 +138,75 @@ func (s *Server) resizeExec(r *http.Request) (response, error) {
 	if err := errors.Join(heightErr, widthErr); err != nil {
 		return response{}, rpc.Errorf(errdefs.ErrInvalidArgument, "exec: size of the terminal: %v", err)
 	}
-	return response{}, x.resize(&controlv1.TerminalSize{Width: uint32(width), Height: uint32(height)})
+	return response{}, e.resize(&controlv1.TerminalSize{Width: uint32(width), Height: uint32(height)})
 }
 
 // resize changes the size of the terminal, or records it until the program has started.
-func (x *execution) resize(size *controlv1.TerminalSize) error {
-	x.mu.Lock()
-	early := x.request.Tty && x.stream == nil && x.exit == nil
+func (e *execution) resize(size *controlv1.TerminalSize) error {
+	e.mu.Lock()
+	early := e.request.Tty && e.stream == nil && e.exit == nil
 	if early {
-		x.size = size
+		e.size = size
 	}
-	x.mu.Unlock()
+	e.mu.Unlock()
 	if early {
-		wait.Notify(x.resized)
+		wait.Notify(e.resized)
 		return nil
 	}
-	return x.send(&controlv1.ExecRequest{Resize: size})
+	return e.send(&controlv1.ExecRequest{Resize: size})
 }
 
 // firstSize returns the size of the terminal for the start of the program, nil if the client sends none in time.
-func (x *execution) firstSize(ctx context.Context, given *[2]uint) *controlv1.TerminalSize {
+func (e *execution) firstSize(ctx context.Context, given *[2]uint) *controlv1.TerminalSize {
 	if given != nil {
 		return &controlv1.TerminalSize{Height: uint32(min(given[0], 1<<16)), Width: uint32(min(given[1], 1<<16))} //nolint:gosec // limited
 	}
 	t := time.NewTimer(sizeWait)
 	defer t.Stop()
 	select {
-	case <-x.resized:
+	case <-e.resized:
 	case <-t.C:
 	case <-ctx.Done():
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.size
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.size
 }
 
 // startExec starts a program. Its input and output use the connection of the request, unless it runs in the
 // background.
 func (s *Server) startExec(w http.ResponseWriter, r *http.Request) {
-	x, err := s.execs.find(r.PathValue("id"))
+	e, err := s.execs.find(r.PathValue("id"))
 	var in container.ExecStartRequest
 	if err == nil {
 		_, err = readSmallBody(r, &in)
 	}
-	if err == nil && !x.begin() {
-		err = rpc.Errorf(errdefs.ErrConflict, "exec instance %s has already run", x.id)
+	if err == nil && !e.begin() {
+		err = rpc.Errorf(errdefs.ErrConflict, "exec instance %s has already run", e.id)
 	}
 	if err != nil {
 		writeError(w, err)
 		return
 	}
 	if in.ConsoleSize == nil {
-		in.ConsoleSize = x.request.ConsoleSize
+		in.ConsoleSize = e.request.ConsoleSize
 	}
 	if in.Detach {
-		if _, err := x.open(r.Context(), s.api, in); err != nil {
-			x.end(exitNotStarted)
+		if _, err := e.open(r.Context(), s.api, in); err != nil {
+			e.end(exitNotStarted)
 			writeError(w, err)
 			return
 		}
-		x.end(0) // nobody learns the exit code of a program in the background
+		e.end(0) // nobody learns the exit code of a program in the background
 		return
 	}
-	conn, input, err := hijack(w, r, x.request.Tty)
+	conn, input, err := hijack(w, r, e.request.Tty)
 	if err != nil {
-		x.end(exitNotStarted)
+		e.end(exitNotStarted)
 		s.log.LogAttrs(r.Context(), slog.LevelWarn, "running a program for a client failed", slog.Any("err", err))
 		return
 	}
-	x.attach(r.Context(), s.api, in, conn, input)
+	e.attach(r.Context(), s.api, in, conn, input)
 }
 
 // hijack takes over the connection of a request. The client reads from it after the end of the answer's header.
@@ -234,35 +234,35 @@ func hijack(w http.ResponseWriter, r *http.Request, terminal bool) (net.Conn, io
 }
 
 // begin returns false if the program was started before.
-func (x *execution) begin() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	first := !x.started
-	x.started = true
+func (e *execution) begin() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	first := !e.started
+	e.started = true
 	return first
 }
 
 // end records the exit code, and forgets the environment, which can contain secrets.
-func (x *execution) end(code int) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.exit, x.stream, x.request.Env = &code, nil, nil
+func (e *execution) end(code int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.exit, e.stream, e.request.Env = &code, nil, nil
 }
 
-func (x *execution) isRunning() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.started && x.exit == nil
+func (e *execution) isRunning() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.started && e.exit == nil
 }
 
 // open starts the program and returns the first answer. A program that cannot be executed is an error.
-func (x *execution) open(ctx context.Context, api controlv1.ControlClient, in container.ExecStartRequest) (*controlv1.ExecResponse, error) {
+func (e *execution) open(ctx context.Context, api controlv1.ControlClient, in container.ExecStartRequest) (*controlv1.ExecResponse, error) {
 	start := &controlv1.ExecStart{
-		Ref: x.container, Command: x.request.Cmd, User: x.request.User, Dir: x.request.WorkingDir, Env: x.request.Env,
-		Stdin: x.request.AttachStdin && !in.Detach, Terminal: x.request.Tty, Detach: in.Detach,
+		Ref: e.container, Command: e.request.Cmd, User: e.request.User, Dir: e.request.WorkingDir, Env: e.request.Env,
+		Stdin: e.request.AttachStdin && !in.Detach, Terminal: e.request.Tty, Detach: in.Detach,
 	}
 	if start.GetTerminal() && !in.Detach {
-		start.Size = x.firstSize(ctx, in.ConsoleSize)
+		start.Size = e.firstSize(ctx, in.ConsoleSize)
 	}
 	stream, err := api.Exec(ctx)
 	if err != nil {
@@ -278,18 +278,18 @@ func (x *execution) open(ctx context.Context, api controlv1.ControlClient, in co
 	if text := first.GetExit().GetError(); text != "" && in.Detach {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "exec: %s", text)
 	}
-	x.mu.Lock()
-	x.stream = stream
-	late := x.size
-	x.mu.Unlock()
+	e.mu.Lock()
+	e.stream = stream
+	late := e.size
+	e.mu.Unlock()
 	if late != nil && late != start.GetSize() {
-		_ = x.resize(late) // fails if the program has ended
+		_ = e.resize(late) // fails if the program has ended
 	}
 	return first, nil
 }
 
 // attach runs the program and connects it with a client until one of them ends. It closes the connection.
-func (x *execution) attach(ctx context.Context, api controlv1.ControlClient, in container.ExecStartRequest, conn net.Conn, input io.Reader) {
+func (e *execution) attach(ctx context.Context, api controlv1.ControlClient, in container.ExecStartRequest, conn net.Conn, input io.Reader) {
 	ctx, stop := context.WithCancel(ctx)
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -298,31 +298,31 @@ func (x *execution) attach(ctx context.Context, api controlv1.ControlClient, in 
 	defer onHangUp(conn, stop)()
 	// A client that does not read delays neither the end of the program nor that of the server.
 	defer context.AfterFunc(ctx, func() { _ = conn.SetWriteDeadline(time.Now().Add(stopGrace)) })()
-	m, err := x.open(ctx, api, in)
-	if err == nil && x.request.AttachStdin {
-		sending.Go(func() { x.sendInput(ctx, input) })
+	m, err := e.open(ctx, api, in)
+	if err == nil && e.request.AttachStdin {
+		sending.Go(func() { e.sendInput(ctx, input) })
 	}
 	for err == nil {
-		if err = x.write(conn, m); err != nil {
+		if err = e.write(conn, m); err != nil {
 			break // the client has disconnected, which ends the program
 		}
 		if end := m.GetExit(); end != nil {
-			x.end(int(end.GetCode()))
+			e.end(int(end.GetCode()))
 			return
 		}
-		m, err = x.receive()
+		m, err = e.receive()
 	}
-	x.end(exitNotStarted)
+	e.end(exitNotStarted)
 	// The status of the answer has been sent, so the client gets the error as output.
 	text := strings.ReplaceAll(errorMessage(err), "\n", "\r\n") + "\r\n"
-	_ = x.write(conn, &controlv1.ExecResponse{Stderr: []byte(text)}) // fails if the client has disconnected
+	_ = e.write(conn, &controlv1.ExecResponse{Stderr: []byte(text)}) // fails if the client has disconnected
 }
 
 // receive returns the next message of the program.
-func (x *execution) receive() (*controlv1.ExecResponse, error) {
-	x.mu.Lock()
-	stream := x.stream
-	x.mu.Unlock()
+func (e *execution) receive() (*controlv1.ExecResponse, error) {
+	e.mu.Lock()
+	stream := e.stream
+	e.mu.Unlock()
 	m, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
 		return nil, errors.New("exec: the node sent no exit status")
@@ -331,8 +331,8 @@ func (x *execution) receive() (*controlv1.ExecResponse, error) {
 }
 
 // write sends the output in a message to the client.
-func (x *execution) write(conn io.Writer, m *controlv1.ExecResponse) error {
-	x.input.Confirm(m.GetStdinWritten())
+func (e *execution) write(conn io.Writer, m *controlv1.ExecResponse) error {
+	e.input.Confirm(m.GetStdinWritten())
 	errorText := m.GetStderr()
 	if text := m.GetExit().GetError(); text != "" {
 		errorText = append(errorText, "exec: "+text+"\r\n"...)
@@ -341,12 +341,12 @@ func (x *execution) write(conn io.Writer, m *controlv1.ExecResponse) error {
 		data   []byte
 		stderr bool
 		wanted bool
-	}{{m.GetStdout(), false, x.request.AttachStdout}, {errorText, true, x.request.AttachStderr}} {
+	}{{m.GetStdout(), false, e.request.AttachStdout}, {errorText, true, e.request.AttachStderr}} {
 		if len(o.data) == 0 || !o.wanted {
 			continue
 		}
 		data := o.data
-		if !x.request.Tty {
+		if !e.request.Tty {
 			data = frame(o.stderr, data)
 		}
 		if _, err := conn.Write(data); err != nil {
@@ -356,31 +356,31 @@ func (x *execution) write(conn io.Writer, m *controlv1.ExecResponse) error {
 	return nil
 }
 
-func (x *execution) send(m *controlv1.ExecRequest) error {
-	x.mu.Lock()
-	stream := x.stream
-	x.mu.Unlock()
+func (e *execution) send(m *controlv1.ExecRequest) error {
+	e.mu.Lock()
+	stream := e.stream
+	e.mu.Unlock()
 	if stream == nil {
-		return rpc.Errorf(errdefs.ErrConflict, "exec instance %s is not running", x.id)
+		return rpc.Errorf(errdefs.ErrConflict, "exec instance %s is not running", e.id)
 	}
-	x.sending.Lock()
-	defer x.sending.Unlock()
+	e.sending.Lock()
+	defer e.sending.Unlock()
 	return stream.Send(m)
 }
 
 // sendInput sends what the client writes until it ends its input or the program has ended.
-func (x *execution) sendInput(ctx context.Context, input io.Reader) {
+func (e *execution) sendInput(ctx context.Context, input io.Reader) {
 	data := make([]byte, inputPart)
 	for {
 		n, err := input.Read(data)
 		if n > 0 {
-			x.input.Take(ctx, n)
-			if x.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
+			e.input.Take(ctx, n)
+			if e.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
 				return
 			}
 		}
 		if err != nil {
-			_ = x.send(&controlv1.ExecRequest{StdinClosed: true}) // fails if the program has ended
+			_ = e.send(&controlv1.ExecRequest{StdinClosed: true}) // fails if the program has ended
 			return
 		}
 	}

@@ -24,44 +24,44 @@ type itemIndex struct {
 
 // newItemIndex returns an index of a list. Without keys, it finds nothing.
 func newItemIndex(list []any, keys []string) itemIndex {
-	x := itemIndex{list: list, keys: keys, first: map[string]int{}}
+	ii := itemIndex{list: list, keys: keys, first: map[string]int{}}
 	if len(keys) == 0 {
-		return x
+		return ii
 	}
 	for i, item := range list {
-		text := x.textOf(item)
-		if _, ok := x.first[text]; !ok {
-			x.first[text] = i
+		text := ii.textOf(item)
+		if _, ok := ii.first[text]; !ok {
+			ii.first[text] = i
 		}
-		x.texts = append(x.texts, text)
+		ii.texts = append(ii.texts, text)
 	}
-	return x
+	return ii
 }
 
 // find returns the object with the same keys as item: the one at the same position, or else the first.
-func (x itemIndex) find(item any, at int) (any, bool) {
-	text := x.textOf(item)
+func (ii itemIndex) find(item any, at int) (any, bool) {
+	text := ii.textOf(item)
 	if text == "" {
 		return nil, false
 	}
-	if at < len(x.texts) && x.texts[at] == text {
-		return x.list[at], true
+	if at < len(ii.texts) && ii.texts[at] == text {
+		return ii.list[at], true
 	}
-	i, ok := x.first[text]
+	i, ok := ii.first[text]
 	if !ok {
 		return nil, false
 	}
-	return x.list[i], true
+	return ii.list[i], true
 }
 
 // textOf returns the values of the keys, and "" for what is no object.
-func (x itemIndex) textOf(item any) string {
+func (ii itemIndex) textOf(item any) string {
 	object, _ := item.(map[string]any)
-	if object == nil || len(x.keys) == 0 {
+	if object == nil || len(ii.keys) == 0 {
 		return ""
 	}
 	var b strings.Builder
-	for _, key := range x.keys {
+	for _, key := range ii.keys {
 		name, standard, _ := strings.Cut(key, "=")
 		text := ""
 		if value := valueIn(object, name); !isEmpty(value) {

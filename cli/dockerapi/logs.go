@@ -141,24 +141,24 @@ type logWriter struct {
 	held                                     int                  // bytes in parts
 }
 
-func (o *logWriter) line(l *localv1.LogLine) {
-	if l.GetStderr() && !o.stderr || !l.GetStderr() && !o.stdout {
+func (w *logWriter) line(l *localv1.LogLine) {
+	if l.GetStderr() && !w.stderr || !l.GetStderr() && !w.stdout {
 		return
 	}
 	from := logSource{string(l.GetTask()), l.GetStderr()}
-	o.held -= len(o.parts[from])
-	text := append(o.parts[from], l.GetText()...)
-	delete(o.parts, from)
-	if l.GetPartial() && len(text) < maxLine && o.held+len(text) <= maxParts {
-		o.parts[from] = text
-		o.held += len(text)
+	w.held -= len(w.parts[from])
+	text := append(w.parts[from], l.GetText()...)
+	delete(w.parts, from)
+	if l.GetPartial() && len(text) < maxLine && w.held+len(text) <= maxParts {
+		w.parts[from] = text
+		w.held += len(text)
 		return
 	}
-	payload := append([]byte(o.prefix(l)), append(text, '\n')...)
-	if !o.raw {
+	payload := append([]byte(w.prefix(l)), append(text, '\n')...)
+	if !w.raw {
 		payload = frame(l.GetStderr(), payload)
 	}
-	_, _ = o.w.Write(payload) // fails if the client has disconnected, which ends the stream
+	_, _ = w.w.Write(payload) // fails if the client has disconnected, which ends the stream
 }
 
 // frame returns output with the header by which clients tell standard output and errors apart.
@@ -172,13 +172,13 @@ func frame(stderr bool, data []byte) []byte {
 }
 
 // prefix returns the time and the details that the client asked for.
-func (o *logWriter) prefix(l *localv1.LogLine) string {
+func (w *logWriter) prefix(l *localv1.LogLine) string {
 	var b strings.Builder
-	if o.timestamps {
+	if w.timestamps {
 		b.WriteString(time.Unix(0, l.GetTime()).UTC().Format("2006-01-02T15:04:05.000000000Z07:00") + " ")
 	}
-	if o.details {
-		t := o.tasks[string(l.GetTask())]
+	if w.details {
+		t := w.tasks[string(l.GetTask())]
 		b.WriteString("com.docker.swarm.node.id=" + url.QueryEscape(idText(t.GetNode())) + ",com.docker.swarm.service.id=" + url.QueryEscape(idText(t.GetService())) +
 			",com.docker.swarm.task.id=" + url.QueryEscape(idText(l.GetTask())))
 		if t.GetAttributes() != "" {

@@ -118,11 +118,11 @@ type serviceRequest struct {
 }
 
 // spec returns the spec with the networks in the template. As in Docker, those of the template take precedence.
-func (q serviceRequest) spec() swarm.ServiceSpec {
-	if len(q.TaskTemplate.Networks) == 0 {
-		q.TaskTemplate.Networks = q.Networks
+func (r serviceRequest) spec() swarm.ServiceSpec {
+	if len(r.TaskTemplate.Networks) == 0 {
+		r.TaskTemplate.Networks = r.Networks
 	}
-	return q.ServiceSpec
+	return r.ServiceSpec
 }
 
 // readService reads the spec in a request, and returns it also in the terms of the control API. It refuses settings that

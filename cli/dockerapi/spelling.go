@@ -100,8 +100,8 @@ func spellingOf(v *controlv1.ServiceView) (s spelling) {
 
 // keptTemplate reports whether the last update of a service by this API has not changed its template. Docker then has the
 // same template in the previous spec, which is how programs that update images find that there was no new one.
-func (s spelling) keptTemplate(v *modelv1.Service) bool {
-	return s.Target != 0 && s.Target == v.GetTarget() && s.LastRevision == v.GetLastRevision()
+func (s spelling) keptTemplate(svc *modelv1.Service) bool {
+	return s.Target != 0 && s.Target == svc.GetTarget() && s.LastRevision == svc.GetLastRevision()
 }
 
 // previousSpec returns the spec of a service before its last update, or nil. The managers keep no previous template of a job, so

@@ -40,9 +40,9 @@ func TestAClientThatDoesNotReadDoesNotDelayTheEndOfTheServer(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		client, conn := net.Pipe()
 		defer client.Close()
-		x := &execution{request: container.ExecCreateRequest{Cmd: []string{"yes"}, AttachStdout: true, AttachStdin: true}}
+		e := &execution{request: container.ExecCreateRequest{Cmd: []string{"yes"}, AttachStdout: true, AttachStdin: true}}
 		ended := make(chan struct{})
-		go func() { x.attach(ctx, busyProgram{}, container.ExecStartRequest{}, conn, conn); close(ended) }()
+		go func() { e.attach(ctx, busyProgram{}, container.ExecStartRequest{}, conn, conn); close(ended) }()
 		synctest.Wait()
 		began := time.Now()
 		stop()

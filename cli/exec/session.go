@@ -50,64 +50,64 @@ type session struct {
 }
 
 // run starts the program and returns its exit status as an iostreams.Status.
-func (x *session) run(ctx context.Context, api *conn.Conn, limit time.Duration) error {
-	signals, stopSignals := x.s.Signals(forwarded...)
+func (s *session) run(ctx context.Context, api *conn.Conn, limit time.Duration) error {
+	signals, stopSignals := s.s.Signals(forwarded...)
 	defer stopSignals()
-	if x.start.GetTerminal() && x.s.Console != nil {
-		x.start.Size = x.size()
+	if s.start.GetTerminal() && s.s.Console != nil {
+		s.start.Size = s.size()
 	}
 	// An interrupt ends the connection until the program has started. Then the program gets it.
 	inner, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer end(nil)
 	disconnect := context.AfterFunc(ctx, func() { end(ctx.Err()) })
 	api.Waiting("the node of the task")
-	first, err := conn.Open(inner, api, limit, x.open)
+	first, err := conn.Open(inner, api, limit, s.open)
 	if err != nil {
 		return err
 	}
 	if !disconnect() {
 		return ctx.Err()
 	}
-	if x.start.GetDetach() {
-		return x.handle(first)
+	if s.start.GetDetach() {
+		return s.handle(first)
 	}
-	if x.start.GetTerminal() && x.start.GetStdin() {
-		restore, err := x.s.Console.Raw()
+	if s.start.GetTerminal() && s.start.GetStdin() {
+		restore, err := s.s.Console.Raw()
 		if err != nil {
 			return fmt.Errorf("exec: prepare the terminal: %w", err)
 		}
 		defer restore()
 	}
-	go x.sendSignals(inner, signals, end)
-	if x.start.GetStdin() {
-		go x.sendInput() // ends at the latest with this process, because a read cannot be interrupted
+	go s.sendSignals(inner, signals, end)
+	if s.start.GetStdin() {
+		go s.sendInput() // ends at the latest with this process, because a read cannot be interrupted
 	}
-	return x.receive(first)
+	return s.receive(first)
 }
 
 // open starts the program and returns the first answer.
-func (x *session) open(ctx context.Context, api controlv1.ControlClient) (*controlv1.ExecResponse, error) {
+func (s *session) open(ctx context.Context, api controlv1.ControlClient) (*controlv1.ExecResponse, error) {
 	stream, err := api.Exec(ctx)
 	if err != nil {
 		return nil, err
 	}
-	x.stream = stream
-	if err := stream.Send(&controlv1.ExecRequest{Start: x.start}); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
+	s.stream = stream
+	if err := stream.Send(&controlv1.ExecRequest{Start: s.start}); err != nil && !errors.Is(err, io.EOF) { // after io.EOF, Recv returns the reason
 		return nil, err
 	}
 	return stream.Recv()
 }
 
 // receive prints the output until the program has ended.
-func (x *session) receive(m *controlv1.ExecResponse) error {
+func (s *session) receive(m *controlv1.ExecResponse) error {
 	for {
-		if err := x.handle(m); err != nil {
+		if err := s.handle(m); err != nil {
 			return err
 		}
 		if m.GetExit() != nil {
 			return nil
 		}
-		next, err := x.stream.Recv()
+		next, err := s.stream.Recv()
 		if errors.Is(err, io.EOF) {
 			return errors.New("exec: the node sent no exit status")
 		}
@@ -119,11 +119,11 @@ func (x *session) receive(m *controlv1.ExecResponse) error {
 }
 
 // handle handles one message. For the end of the program it returns the exit status.
-func (x *session) handle(m *controlv1.ExecResponse) error {
+func (s *session) handle(m *controlv1.ExecResponse) error {
 	for _, o := range []struct {
 		to   io.Writer
 		data []byte
-	}{{iostreams.Raw(x.s.Out), m.GetStdout()}, {iostreams.Raw(x.s.Err), m.GetStderr()}} {
+	}{{iostreams.Raw(s.s.Out), m.GetStdout()}, {iostreams.Raw(s.s.Err), m.GetStderr()}} {
 		if len(o.data) == 0 {
 			continue
 		}
@@ -131,7 +131,7 @@ func (x *session) handle(m *controlv1.ExecResponse) error {
 			return fmt.Errorf("exec: write the output of the program: %w", err)
 		}
 	}
-	x.window.Confirm(m.GetStdinWritten())
+	s.window.Confirm(m.GetStdinWritten())
 	switch end := m.GetExit(); {
 	case end.GetError() != "":
 		return &iostreams.Error{Code: int(end.GetCode()), Err: fmt.Errorf("exec: %s", strings.TrimPrefix(end.GetError(), "exec: "))}
@@ -147,25 +147,25 @@ func isStatus(err error) bool {
 	return is
 }
 
-func (x *session) send(m *controlv1.ExecRequest) error {
-	x.sending.Lock()
-	defer x.sending.Unlock()
-	return x.stream.Send(m)
+func (s *session) send(m *controlv1.ExecRequest) error {
+	s.sending.Lock()
+	defer s.sending.Unlock()
+	return s.stream.Send(m)
 }
 
 // sendInput sends the standard input until it ends or the program has ended.
-func (x *session) sendInput() {
+func (s *session) sendInput() {
 	data := make([]byte, inputPart)
 	for {
-		n, err := x.s.In.Read(data)
+		n, err := s.s.In.Read(data)
 		if n > 0 {
-			x.window.Take(x.stream.Context(), n)
-			if x.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
+			s.window.Take(s.stream.Context(), n)
+			if s.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
 				return
 			}
 		}
 		if err != nil {
-			_ = x.send(&controlv1.ExecRequest{StdinClosed: true}) // fails if the program has ended
+			_ = s.send(&controlv1.ExecRequest{StdinClosed: true}) // fails if the program has ended
 			return
 		}
 	}
@@ -173,7 +173,7 @@ func (x *session) sendInput() {
 
 // sendSignals sends signals and sizes of the terminal until ctx ends. The last of several
 // interrupts ends ctl.
-func (x *session) sendSignals(ctx context.Context, signals <-chan os.Signal, end context.CancelCauseFunc) {
+func (s *session) sendSignals(ctx context.Context, signals <-chan os.Signal, end context.CancelCauseFunc) {
 	interrupts := 0
 	for {
 		select {
@@ -183,10 +183,10 @@ func (x *session) sendSignals(ctx context.Context, signals <-chan os.Signal, end
 			m := &controlv1.ExecRequest{}
 			if sig, ok := got.(syscall.Signal); ok && sig != syscall.SIGWINCH {
 				m.Signal = uint32(sig)
-			} else if !x.start.GetTerminal() || x.s.Console == nil {
+			} else if !s.start.GetTerminal() || s.s.Console == nil {
 				continue
 			} else {
-				m.Resize = x.size()
+				m.Resize = s.size()
 			}
 			if got == syscall.SIGINT || got == syscall.SIGTERM {
 				interrupts++
@@ -194,13 +194,13 @@ func (x *session) sendSignals(ctx context.Context, signals <-chan os.Signal, end
 			if interrupts == lastInterrupt {
 				end(context.Canceled)
 			}
-			_ = x.send(m) // fails if the program has ended
+			_ = s.send(m) // fails if the program has ended
 		}
 	}
 }
 
 // size returns the size of the terminal.
-func (x *session) size() *controlv1.TerminalSize {
-	width, height := x.s.Console.Size()
+func (s *session) size() *controlv1.TerminalSize {
+	width, height := s.s.Console.Size()
 	return &controlv1.TerminalSize{Width: uint32(max(0, width)), Height: uint32(max(0, height))}
 }

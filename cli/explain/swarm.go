@@ -39,8 +39,8 @@ func printSwarm(s *iostreams.Streams, format string, swarm *state.Swarm) error {
 		return s.Println("%s\n%s", lines.First, lines.Second)
 	}
 	resp := &controlv1.ExplainResponse{Object: "swarm"}
-	for _, v := range swarm.Troubled() {
-		resp.Findings = append(resp.Findings, v.Findings...)
+	for _, s := range swarm.Troubled() {
+		resp.Findings = append(resp.Findings, s.Findings...)
 	}
 	e := newExplanation(resp)
 	e.Summary = []string{lines.First, lines.Second}

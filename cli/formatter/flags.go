@@ -37,16 +37,16 @@ func ListFlags() []cli.Flag {
 }
 
 // ListFlags returns the flags of a list with these filters.
-func (k Filters) ListFlags() []cli.Flag {
-	keys := k.keys()
+func (fs Filters) ListFlags() []cli.Flag {
+	keys := fs.keys()
 	last := len(keys) - 1
 	return append([]cli.Flag{&cli.StringSliceFlag{Name: "filter", Aliases: []string{"f"}, KeepSpace: true,
 		Usage: "show only objects that match `KEY=VALUE`; KEY is " + strings.Join(keys[:last], ", ") + " or " + keys[last]}}, ListFlags()...)
 }
 
 // TaskFlags returns the flags of a list of tasks with these filters.
-func (k Filters) TaskFlags() []cli.Flag {
-	return append(k.ListFlags(),
+func (fs Filters) TaskFlags() []cli.Flag {
+	return append(fs.ListFlags(),
 		&cli.BoolFlag{Name: "no-resolve", Usage: "show ids instead of names"},
 		&cli.BoolFlag{Name: "no-trunc", Usage: "do not truncate ids, images and errors"})
 }
@@ -130,13 +130,13 @@ var (
 )
 
 // keys returns the filter keys, sorted.
-func (k Filters) keys() []string { return slices.Sorted(maps.Keys(k)) }
+func (fs Filters) keys() []string { return slices.Sorted(maps.Keys(fs)) }
 
 // Read returns the filter from the --filter flags.
-func (k Filters) Read(c *cli.Context) (*controlv1.Filter, error) {
+func (fs Filters) Read(c *cli.Context) (*controlv1.Filter, error) {
 	f := &controlv1.Filter{}
 	for _, text := range c.StringSlice("filter") {
-		if err := k.add(f, iostreams.CommandPath(c.Command.HelpName), text); err != nil {
+		if err := fs.add(f, iostreams.CommandPath(c.Command.HelpName), text); err != nil {
 			return nil, err
 		}
 	}
@@ -144,8 +144,8 @@ func (k Filters) Read(c *cli.Context) (*controlv1.Filter, error) {
 }
 
 // Values returns the values of the --filter flags by key, for a command that applies them itself.
-func (k Filters) Values(c *cli.Context) (map[string][]string, error) {
-	if _, err := k.Read(c); err != nil {
+func (fs Filters) Values(c *cli.Context) (map[string][]string, error) {
+	if _, err := fs.Read(c); err != nil {
 		return nil, err
 	}
 	values := map[string][]string{}
@@ -158,8 +158,8 @@ func (k Filters) Values(c *cli.Context) (map[string][]string, error) {
 
 // Selection returns a function that reports whether an object with a name and labels matches the --filter flags. It is for
 // networks and volumes: the name must match one of the patterns, and the labels must match all filters, as in Docker.
-func (k Filters) Selection(c *cli.Context) (func(name string, labels map[string]string) bool, error) {
-	values, err := k.Values(c)
+func (fs Filters) Selection(c *cli.Context) (func(name string, labels map[string]string) bool, error) {
+	values, err := fs.Values(c)
 	if err != nil {
 		return nil, err
 	}
@@ -170,12 +170,12 @@ func (k Filters) Selection(c *cli.Context) (func(name string, labels map[string]
 }
 
 // add adds the text of one --filter flag to f.
-func (k Filters) add(f *controlv1.Filter, command, text string) error {
+func (fs Filters) add(f *controlv1.Filter, command, text string) error {
 	key, value, ok := cutFilter(text)
-	take, known := k[key]
+	take, known := fs[key]
 	switch {
 	case !known:
-		return iostreams.WithHint(iostreams.UsageError("%s: unknown filter %q", command, key), "filters are "+strings.Join(k.keys(), ", "))
+		return iostreams.WithHint(iostreams.UsageError("%s: unknown filter %q", command, key), "filters are "+strings.Join(fs.keys(), ", "))
 	case !ok:
 		return iostreams.UsageError("%s: filter %q: want %s=VALUE", command, text, key)
 	case !take(f, value):

@@ -43,11 +43,11 @@ func CompromisedFlags() []cli.Flag {
 func WithCompromised(s *iostreams.Streams, remove bool, otherwise cli.ActionFunc) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.Bool("compromised") {
-			o, err := parseCompromisedFlags(c, remove)
+			cc, err := parseCompromisedFlags(c, remove)
 			if err != nil {
 				return err
 			}
-			return conn.Streaming(s, o.run)(c)
+			return conn.Streaming(s, cc.run)(c)
 		}
 		for _, name := range []string{"deadline", "on-straggler", "quiet", "format"} {
 			if c.IsSet(name) {
@@ -70,11 +70,11 @@ type compromisedCommand struct {
 }
 
 func parseCompromisedFlags(c *cli.Context, remove bool) (*compromisedCommand, error) {
-	o := &compromisedCommand{
+	cc := &compromisedCommand{
 		command: c.Command.HelpName + " --compromised", refs: c.Args().Slice(),
 		force: c.Bool("force"), detach: c.Bool("detach"), quiet: c.Bool("quiet"), json: c.String("format") == "json",
 	}
-	if c.IsSet("format") && !o.json {
+	if c.IsSet("format") && !cc.json {
 		return nil, iostreams.UsageError("--format %s: want json", c.String("format"))
 	}
 	policy, err := ParseStragglerPolicy(c.String("on-straggler"))
@@ -84,59 +84,59 @@ func parseCompromisedFlags(c *cli.Context, remove bool) (*compromisedCommand, er
 	if c.IsSet("deadline") && c.Duration("deadline") <= 0 {
 		return nil, iostreams.UsageError("--deadline %v: must be greater than 0", c.Duration("deadline"))
 	}
-	o.ask.Remove, o.ask.Deadline, o.ask.OnStraggler = remove, int64(c.Duration("deadline")), policy
-	return o, nil
+	cc.ask.Remove, cc.ask.Deadline, cc.ask.OnStraggler = remove, int64(c.Duration("deadline")), policy
+	return cc, nil
 }
 
 // run prints the effects of the command, or sends the request and follows it to its end.
-func (o *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, limit time.Duration) error {
-	v, err := o.order(ctx, api, limit)
+func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, limit time.Duration) error {
+	v, err := cc.order(ctx, api, limit)
 	if err != nil {
 		return err
 	}
-	r := newRecovery(api, o, v)
-	f := newProgressView(api, r, o.json, o.quiet)
-	if o.detach {
-		return f.detach(v)
+	r := newRecovery(api, cc, v)
+	p := newProgressView(api, r, cc.json, cc.quiet)
+	if cc.detach {
+		return p.detach(v)
 	}
-	api.Background(o.followCommand())
-	err = watchRoot(ctx, api, limit, f)
+	api.Background(cc.followCommand())
+	err = watchRoot(ctx, api, limit, p)
 	if at := rpc.RefusalOf(err).GetNotManager(); at != nil {
-		return iostreams.WithHint(fmt.Errorf("this node is no longer a manager and cannot show the progress: %w", err), fmt.Sprintf(`run "%s" %s`, o.followCommand(), rpc.OnManager(at.GetAddresses())))
+		return iostreams.WithHint(fmt.Errorf("this node is no longer a manager and cannot show the progress: %w", err), fmt.Sprintf(`run "%s" %s`, cc.followCommand(), rpc.OnManager(at.GetAddresses())))
 	}
 	if err == nil {
-		err = r.showUnlockKey(ctx, f.last, limit)
+		err = r.showUnlockKey(ctx, p.last, limit)
 	}
 	if code := iostreams.Code(err); err != nil && code != iostreams.ExitPartial && code != iostreams.ExitDeadline {
 		return err
 	}
-	return cmp.Or(err, r.showSecrets(ctx, f.last, limit))
+	return cmp.Or(err, r.showSecrets(ctx, p.last, limit))
 }
 
 // followCommand returns the command that follows the same request.
-func (o *compromisedCommand) followCommand() string {
-	return o.command + " " + strings.Join(o.refs, " ")
+func (cc *compromisedCommand) followCommand() string {
+	return cc.command + " " + strings.Join(cc.refs, " ")
 }
 
 // order declares each node compromised. limit is the timeout.
-func (o *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (v *controlv1.RootView, err error) {
+func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (v *controlv1.RootView, err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	if !o.force {
-		if err := o.checkConfirmed(ctx, api); err != nil {
+	if !cc.force {
+		if err := cc.checkConfirmed(ctx, api); err != nil {
 			return nil, err
 		}
 	}
-	for _, ref := range o.refs {
+	for _, ref := range cc.refs {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CondemnNode, &controlv1.CondemnNodeRequest{
-			RequestId: conn.RequestID(), Ref: ref, Remove: o.ask.GetRemove(), Deadline: o.ask.GetDeadline(), OnStraggler: o.ask.GetOnStraggler(),
+			RequestId: conn.RequestID(), Ref: ref, Remove: cc.ask.GetRemove(), Deadline: cc.ask.GetDeadline(), OnStraggler: cc.ask.GetOnStraggler(),
 		})
 		if err != nil {
 			return nil, err
 		}
 		v = resp.GetRoot()
 		api.Streams().Warnings(resp.GetWarnings())
-		if resp.GetJoined() && !o.json && !o.quiet {
+		if resp.GetJoined() && !cc.json && !cc.quiet {
 			api.Streams().Info("the keys and tokens that %s knew are already being replaced, requested by %s; following it", ref, v.GetCondemnation().GetBy())
 		}
 	}
@@ -145,13 +145,13 @@ func (o *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit ti
 
 // checkConfirmed returns nil if everything requested is already in progress. Otherwise it
 // returns an error that describes the effects of the command.
-func (o *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn) error {
+func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn) error {
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{})
 	if err != nil {
 		return err
 	}
 	fresh := false
-	for _, ref := range o.refs {
+	for _, ref := range cc.refs {
 		fresh = fresh || !listed(resp.GetRoot().GetCondemnation(), ref)
 	}
 	if !fresh {
@@ -165,12 +165,12 @@ func (o *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn)
 	if err != nil {
 		return err
 	}
-	return iostreams.WithHint(errors.New(o.effects(cluster, nodes)), "to confirm, run: "+o.command+" --force "+strings.Join(o.refs, " "))
+	return iostreams.WithHint(errors.New(cc.effects(cluster, nodes)), "to confirm, run: "+cc.command+" --force "+strings.Join(cc.refs, " "))
 }
 
 // listed reports whether ref names a node that is already declared compromised.
-func listed(x *modelv1.Condemnation, ref string) bool {
-	for _, n := range x.GetNodes() {
+func listed(c *modelv1.Condemnation, ref string) bool {
+	for _, n := range c.GetNodes() {
 		if id := formatter.ID(n.GetNode()); ref == n.GetName() || ref == id || len(ref) >= 12 && strings.HasPrefix(id, ref) {
 			return true
 		}
@@ -179,9 +179,9 @@ func listed(x *modelv1.Condemnation, ref string) bool {
 }
 
 // effects describes the effects of the command.
-func (o *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*controlv1.NodeView) string {
+func (cc *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*controlv1.NodeView) string {
 	what := "made a worker"
-	if o.ask.GetRemove() {
+	if cc.ask.GetRemove() {
 		what = "removed from the swarm"
 	}
 	keys := "the data key and the root would be replaced"
@@ -194,19 +194,19 @@ func (o *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*c
 		tokens += " and " + formatter.Count(uint64(n), "other token")
 	}
 	fmt.Fprintf(b, "nothing was changed. %s would be %s; %s would be revoked, without new ones until the root is replaced; %s; ",
-		strings.Join(o.refs, ", "), what, tokens, keys)
+		strings.Join(cc.refs, ", "), what, tokens, keys)
 	deadline := "10m0s"
-	if d := time.Duration(o.ask.GetDeadline()); d != 0 {
+	if d := time.Duration(cc.ask.GetDeadline()); d != 0 {
 		deadline = d.String()
 	}
-	if o.ask.GetOnStraggler() == modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
+	if cc.ask.GetOnStraggler() == modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
 		fmt.Fprintf(b, "the previous root would stay trusted until every node and user has renewed its certificate, with a deadline of %s", deadline)
 	} else {
 		fmt.Fprintf(b, "nodes and users that do not renew their certificates within %s after that would lose access", deadline)
 	}
 	var down []string
 	for _, n := range nodes {
-		if n.GetNode().GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY && !o.names(n.GetNode()) {
+		if n.GetNode().GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY && !cc.names(n.GetNode()) {
 			down = append(down, n.GetNode().GetDescription().GetHostname())
 		}
 	}
@@ -217,8 +217,8 @@ func (o *compromisedCommand) effects(c *controlv1.GetClusterResponse, nodes []*c
 }
 
 // names reports whether the command line names a node.
-func (o *compromisedCommand) names(n *modelv1.Node) bool {
-	for _, ref := range o.refs {
+func (cc *compromisedCommand) names(n *modelv1.Node) bool {
+	for _, ref := range cc.refs {
 		if ref == n.GetSpec().GetName() || ref == n.GetDescription().GetHostname() || strings.HasPrefix(formatter.ID(n.GetId()), ref) {
 			return true
 		}

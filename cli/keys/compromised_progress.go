@@ -56,10 +56,10 @@ var compromisedSteps = map[modelv1.CondemnationStep]string{
 // newCompromisedLine describes the current recovery, or the last one.
 func newCompromisedLine(v *controlv1.RootView) compromisedLine {
 	l := compromisedLine{Time: time.Unix(0, v.GetNow()).UTC()}
-	if x := v.GetCondemnation(); x != nil {
-		l.Step, l.ID, l.By, l.Nodes = compromisedSteps[x.GetStep()], hex.EncodeToString(x.GetId()), x.GetBy(), newCompromisedNodes(x.GetNodes())
-		l.Started, l.UnlockKey = formatter.Time(x.GetStartedAt()), x.GetRelocked()
-		if v.GetRotation() != nil && x.GetStep() == modelv1.CondemnationStep_CONDEMNATION_STEP_ROOT {
+	if c := v.GetCondemnation(); c != nil {
+		l.Step, l.ID, l.By, l.Nodes = compromisedSteps[c.GetStep()], hex.EncodeToString(c.GetId()), c.GetBy(), newCompromisedNodes(c.GetNodes())
+		l.Started, l.UnlockKey = formatter.Time(c.GetStartedAt()), c.GetRelocked()
+		if v.GetRotation() != nil && c.GetStep() == modelv1.CondemnationStep_CONDEMNATION_STEP_ROOT {
 			r := newCALine(v)
 			l.Rotation, l.Behind, l.Stragglers = &r, r.Behind, r.Stragglers
 		}
@@ -117,45 +117,45 @@ type recovery struct {
 	id    []byte
 }
 
-func newRecovery(api *conn.Conn, o *compromisedCommand, v *controlv1.RootView) *recovery {
-	f := &recovery{api: api, order: o, id: v.GetCondemnation().GetId()}
+func newRecovery(api *conn.Conn, cc *compromisedCommand, v *controlv1.RootView) *recovery {
+	r := &recovery{api: api, order: cc, id: v.GetCondemnation().GetId()}
 	if v.GetCondemnation() == nil { // the recovery ended before the first view
-		f.id = v.GetCondemned().GetId()
+		r.id = v.GetCondemned().GetId()
 	}
-	return f
+	return r
 }
 
-func (f *recovery) detached(v *controlv1.RootView) error {
-	if err := f.api.Streams().Println("The keys and tokens that %s knew are being replaced in the background; show the progress with: %s", newCompromisedLine(v).nodeNames(), f.order.followCommand()); err != nil {
+func (r *recovery) detached(v *controlv1.RootView) error {
+	if err := r.api.Streams().Println("The keys and tokens that %s knew are being replaced in the background; show the progress with: %s", newCompromisedLine(v).nodeNames(), r.order.followCommand()); err != nil {
 		return err
 	}
-	f.api.Streams().Info("with autolock, the unlock key is replaced too: \"ctl swarm unlock-key\" shows the new one as soon as the root is being replaced")
-	f.api.Streams().Info("afterwards, replace the secrets of services with \"ctl secret rotate\": the node could read all that \"ctl secret ls\" lists")
+	r.api.Streams().Info("with autolock, the unlock key is replaced too: \"ctl swarm unlock-key\" shows the new one as soon as the root is being replaced")
+	r.api.Streams().Info("afterwards, replace the secrets of services with \"ctl secret rotate\": the node could read all that \"ctl secret ls\" lists")
 	return nil
 }
 
-func (f *recovery) status(v *controlv1.RootView) status { return newCompromisedLine(v) }
+func (r *recovery) status(v *controlv1.RootView) status { return newCompromisedLine(v) }
 
-func (f *recovery) check(v *controlv1.RootView) error {
-	switch x := v.GetCondemnation(); {
-	case x != nil && bytes.Equal(x.GetId(), f.id):
+func (r *recovery) check(v *controlv1.RootView) error {
+	switch c := v.GetCondemnation(); {
+	case c != nil && bytes.Equal(c.GetId(), r.id):
 		return nil
-	case x == nil && bytes.Equal(v.GetCondemned().GetId(), f.id):
+	case c == nil && bytes.Equal(v.GetCondemned().GetId(), r.id):
 		return errFinished
 	}
 	return iostreams.WithHint(errors.New("the replacement of the keys has ended, and its result is no longer stored because another one followed"), "show the state of the new one with: ctl swarm ca")
 }
 
-func (f *recovery) result(v *controlv1.RootView) error {
+func (r *recovery) result(v *controlv1.RootView) error {
 	l := newCompromisedLine(v)
 	if l.Behind > 0 {
 		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
 			Err: fmt.Errorf("all keys and tokens that %s knew were replaced, but these nodes or users have not renewed (%d): %s%s", l.nodeNames(), l.Behind, caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names(), unlockKeyNote(l))}
 	}
-	if f.order.json || f.order.quiet {
+	if r.order.json || r.order.quiet {
 		return nil
 	}
-	return f.api.Streams().Println("All keys and tokens that %s knew were replaced.", l.nodeNames())
+	return r.api.Streams().Println("All keys and tokens that %s knew were replaced.", l.nodeNames())
 }
 
 // unlockKeyNote explains how to get the new unlock key where it is not shown.
@@ -166,7 +166,7 @@ func unlockKeyNote(l compromisedLine) string {
 	return "; the managers have a new unlock key: \"ctl swarm unlock-key\" shows it"
 }
 
-func (f *recovery) overdue(v *controlv1.RootView) error {
+func (r *recovery) overdue(v *controlv1.RootView) error {
 	l := newCompromisedLine(v)
 	return &iostreams.Error{Code: iostreams.ExitDeadline, Hint: `reconnect or remove them (ctl node rm, ctl user rm), or end the rotation without them: "ctl swarm ca --rotate --on-straggler quarantine"`,
 		Err: fmt.Errorf("the deadline has passed, and the root that %s knew stays trusted for these nodes or users (%d): %s%s", l.nodeNames(), l.Behind, caLine{Stragglers: l.Stragglers, Behind: l.Behind}.names(), unlockKeyNote(l))}
@@ -174,34 +174,34 @@ func (f *recovery) overdue(v *controlv1.RootView) error {
 
 // showUnlockKey prints the new unlock key once, unless the output is JSON or quiet. limit is the
 // timeout of the request.
-func (f *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
-	if !newCompromisedLine(v).UnlockKey || f.order.json || f.order.quiet {
+func (r *recovery) showUnlockKey(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
+	if !newCompromisedLine(v).UnlockKey || r.order.json || r.order.quiet {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	key, behind, err := GetUnlockKey(ctx, f.api, false)
+	key, behind, err := GetUnlockKey(ctx, r.api, false)
 	if err != nil {
 		return fmt.Errorf("get the new unlock key of the managers: %w", err)
 	}
-	if err := PrintUnlockKey(f.api.Streams(), key); err != nil {
+	if err := PrintUnlockKey(r.api.Streams(), key); err != nil {
 		return err
 	}
 	if len(behind) > 0 {
-		f.api.Streams().Warn(FormerKeyText(behind))
+		r.api.Streams().Warn(FormerKeyText(behind))
 	}
 	return nil
 }
 
 // showSecrets lists the secrets of services that the compromised managers could read, with the commands
 // that replace them, unless the output is JSON or quiet. limit is the timeout of the request.
-func (f *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
-	if f.order.json || f.order.quiet {
+func (r *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
+	if r.order.json || r.order.quiet {
 		return nil
 	}
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	secrets, _, err := conn.ListSecrets(ctx, f.api, nil)
+	secrets, _, err := conn.ListSecrets(ctx, r.api, nil)
 	if errdefs.IsNotImplemented(err) || errdefs.IsFailedPrecondition(err) {
 		return nil // the swarm has no secrets yet, because of its version or feature level
 	}
@@ -224,5 +224,5 @@ func (f *recovery) showSecrets(ctx context.Context, v *controlv1.RootView, limit
 	for _, s := range secrets {
 		lines = append(lines, fmt.Sprintf("    ctl secret rotate %s FILE", s.GetSpec().GetName()))
 	}
-	return f.api.Streams().Println("%s", strings.Join(lines, "\n"))
+	return r.api.Streams().Println("%s", strings.Join(lines, "\n"))
 }

@@ -57,75 +57,75 @@ type progressView struct {
 }
 
 func newProgressView(api *conn.Conn, x operation, json, quiet bool) *progressView {
-	f := &progressView{operation: x, api: api, json: json, quiet: quiet}
+	p := &progressView{operation: x, api: api, json: json, quiet: quiet}
 	if s := api.Streams(); !quiet && !json {
-		f.screen = &progress.Screen{W: s.Err}
-		f.screen.Width, _ = s.Terminal()
+		p.screen = &progress.Screen{W: s.Err}
+		p.screen.Width, _ = s.Terminal()
 	}
-	return f
+	return p
 }
 
 // line prints a view as one line for scripts.
-func (f *progressView) line(v *controlv1.RootView) error {
-	b, err := json.Marshal(f.status(v))
+func (p *progressView) line(v *controlv1.RootView) error {
+	b, err := json.Marshal(p.status(v))
 	if err != nil {
 		return err
 	}
-	return f.api.Streams().Println("%s", b)
+	return p.api.Streams().Println("%s", b)
 }
 
 // detach reports that the operation continues in the background.
-func (f *progressView) detach(v *controlv1.RootView) error {
+func (p *progressView) detach(v *controlv1.RootView) error {
 	switch {
-	case f.json:
-		return f.line(v)
-	case f.quiet:
+	case p.json:
+		return p.line(v)
+	case p.quiet:
 		return nil
 	}
-	return f.detached(v)
+	return p.detached(v)
 }
 
 // timeLeft returns the time until the deadline of an operation that waits for nodes or users.
 // It returns false if the operation ends by itself at the deadline.
-func (f *progressView) timeLeft(v *controlv1.RootView) (time.Duration, bool) {
-	if f.check(v) != nil || f.status(v).rotation() == nil || v.GetRotation().GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
+func (p *progressView) timeLeft(v *controlv1.RootView) (time.Duration, bool) {
+	if p.check(v) != nil || p.status(v).rotation() == nil || v.GetRotation().GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT {
 		return 0, false
 	}
 	return time.Duration(v.GetRotation().GetDeadline() - v.GetNow()), true
 }
 
 // update shows one view. It returns an error if there is nothing more to follow.
-func (f *progressView) update(v *controlv1.RootView) error {
-	f.last = v
-	if err := f.check(v); err != nil {
+func (p *progressView) update(v *controlv1.RootView) error {
+	p.last = v
+	if err := p.check(v); err != nil {
 		return err
 	}
-	if f.json {
-		return f.line(v)
+	if p.json {
+		return p.line(v)
 	}
-	if f.screen != nil {
-		f.screen.Draw(f.status(v).frame())
+	if p.screen != nil {
+		p.screen.Draw(p.status(v).frame())
 	}
 	return nil
 }
 
 // finish reports the result, given the error of update.
-func (f *progressView) finish(end error) error {
-	if f.screen != nil {
-		f.screen.End()
+func (p *progressView) finish(end error) error {
+	if p.screen != nil {
+		p.screen.End()
 	}
 	switch {
 	case errors.Is(end, errOverdue):
-		return f.overdue(f.last)
+		return p.overdue(p.last)
 	case !errors.Is(end, errFinished):
 		return end
 	}
-	if f.json {
-		if err := f.line(f.last); err != nil {
+	if p.json {
+		if err := p.line(p.last); err != nil {
 			return err
 		}
 	}
-	return f.result(f.last)
+	return p.result(p.last)
 }
 
 // watchRoot follows x until it ends or its deadline passes, and changes to another
@@ -190,10 +190,10 @@ type selfRenewal struct{ failed bool }
 // follow renews the certificate of the current context once the next root signs, and then
 // uses it: all streams have to be opened again. It reports whether it did so. It reports a failure only once, because the
 // rotation also lists users that have not renewed.
-func (f *selfRenewal) follow(ctx context.Context, api *conn.Conn, v *controlv1.RootView, limit time.Duration) (switched bool) {
+func (s *selfRenewal) follow(ctx context.Context, api *conn.Conn, v *controlv1.RootView, limit time.Duration) (switched bool) {
 	who, name := api.Context()
 	r := v.GetRotation()
-	if f.failed || name == "" || r == nil || r.GetPhase() == modelv1.RootPhase_ROOT_PHASE_TRUST {
+	if s.failed || name == "" || r == nil || r.GetPhase() == modelv1.RootPhase_ROOT_PHASE_TRUST {
 		return false
 	}
 	root := ca.RootDigest(r.GetTarget())
@@ -204,7 +204,7 @@ func (f *selfRenewal) follow(ctx context.Context, api *conn.Conn, v *controlv1.R
 	defer stop()
 	next, err := user.EnsureSignedBy(ctx, api, name, root)
 	if err != nil {
-		f.failed = true
+		s.failed = true
 		api.Streams().Warn("your certificate was signed by the previous root, and renewing it failed: " + err.Error())
 		return false
 	}

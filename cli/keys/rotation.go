@@ -24,27 +24,27 @@ type Rotation struct {
 	id []byte
 }
 
-func (f *Rotation) view() *progressView { return newProgressView(f.API, f, f.JSON, f.Quiet) }
+func (rot *Rotation) view() *progressView { return newProgressView(rot.API, rot, rot.JSON, rot.Quiet) }
 
 // Detach reports that the rotation continues in the background.
-func (f *Rotation) Detach(v *controlv1.RootView) error { return f.view().detach(v) }
+func (rot *Rotation) Detach(v *controlv1.RootView) error { return rot.view().detach(v) }
 
 // Follow shows the rotation in v until it ends or its deadline passes. It gives up when no
 // manager has answered for limit.
-func (f *Rotation) Follow(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
-	f.id = v.GetRotation().GetId()
+func (rot *Rotation) Follow(ctx context.Context, v *controlv1.RootView, limit time.Duration) error {
+	rot.id = v.GetRotation().GetId()
 	if v.GetRotation() == nil { // the rotation ended before the first view
-		f.id = v.GetLast().GetId()
+		rot.id = v.GetLast().GetId()
 	}
-	return watchRoot(ctx, f.API, limit, f.view())
+	return watchRoot(ctx, rot.API, limit, rot.view())
 }
 
 // Show prints the root and whether it is being rotated.
-func (f *Rotation) Show(v *controlv1.RootView) error {
-	if f.JSON {
-		return f.view().line(v)
+func (rot *Rotation) Show(v *controlv1.RootView) error {
+	if rot.JSON {
+		return rot.view().line(v)
 	}
-	s := f.API.Streams()
+	s := rot.API.Streams()
 	l := newCALine(v)
 	if v.GetCondemnation() != nil {
 		c := newCompromisedLine(v)
@@ -58,25 +58,25 @@ func (f *Rotation) Show(v *controlv1.RootView) error {
 	case l.Behind > 0:
 		s.Warn("the last root rotation ended without " + l.names())
 	}
-	if f.Quiet {
+	if rot.Quiet {
 		return nil
 	}
 	_, err := io.WriteString(s.Out, pemOf(v.GetCertificates()))
 	return err
 }
 
-func (f *Rotation) detached(*controlv1.RootView) error {
-	return f.API.Streams().Println("The root rotation continues in the background; show its state with: ctl swarm ca --format json")
+func (rot *Rotation) detached(*controlv1.RootView) error {
+	return rot.API.Streams().Println("The root rotation continues in the background; show its state with: ctl swarm ca --format json")
 }
 
-func (f *Rotation) status(v *controlv1.RootView) status { return newCALine(v) }
+func (rot *Rotation) status(v *controlv1.RootView) status { return newCALine(v) }
 
-func (f *Rotation) check(v *controlv1.RootView) error {
+func (rot *Rotation) check(v *controlv1.RootView) error {
 	r := v.GetRotation()
 	switch {
-	case r != nil && bytes.Equal(r.GetId(), f.id):
+	case r != nil && bytes.Equal(r.GetId(), rot.id):
 		return nil
-	case r == nil && bytes.Equal(v.GetLast().GetId(), f.id):
+	case r == nil && bytes.Equal(v.GetLast().GetId(), rot.id):
 		return errFinished
 	case r != nil:
 		return iostreams.WithHint(fmt.Errorf("the rotation was replaced by another one, requested by %s", r.GetBy()), "follow the new rotation with: ctl swarm ca --rotate")
@@ -87,22 +87,22 @@ func (f *Rotation) check(v *controlv1.RootView) error {
 // leftBehindHint describes what to do with nodes and users that did not renew.
 const leftBehindHint = `remove these nodes ("ctl node rm", for managers after "ctl node demote") and join them again ("ctl swarm leave --force", then "ctl swarm join"); issue new certificates to users: ctl user renew USER -o FILE`
 
-func (f *Rotation) result(v *controlv1.RootView) error {
+func (rot *Rotation) result(v *controlv1.RootView) error {
 	l := newCALine(v)
 	switch {
-	case l.State == "aborted" && !f.Abort:
+	case l.State == "aborted" && !rot.Abort:
 		return iostreams.WithHint(errors.New("the rotation was aborted: the previous root stays in use"), `"ctl events --since 1h" shows when`)
 	case l.Behind > 0:
 		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
 			Err: fmt.Errorf("the rotation ended, but these nodes or users have not renewed (%d): %s", l.Behind, l.names())}
-	case f.Quiet || f.JSON:
+	case rot.Quiet || rot.JSON:
 		return nil
 	}
-	_, err := io.WriteString(f.API.Streams().Out, pemOf(v.GetCertificates()))
+	_, err := io.WriteString(rot.API.Streams().Out, pemOf(v.GetCertificates()))
 	return err
 }
 
-func (f *Rotation) overdue(v *controlv1.RootView) error {
+func (rot *Rotation) overdue(v *controlv1.RootView) error {
 	l := newCALine(v)
 	return &iostreams.Error{Code: iostreams.ExitDeadline, Hint: `reconnect or remove them (ctl node rm, ctl user rm), end the rotation without them: "ctl swarm ca --rotate --on-straggler quarantine", or abort it: "ctl swarm ca --abort"`,
 		Err: fmt.Errorf("the deadline has passed, and the rotation still waits for these nodes or users (%d): %s", l.Behind, l.names())}

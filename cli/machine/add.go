@@ -246,14 +246,14 @@ func (a *addition) adopt(ctx context.Context, h *host, labels map[string]string)
 }
 
 func (a *addition) steps(h *host, addressLabels map[string]string) []step {
-	n := &joining{addition: a, host: h, nodeLabels: maps.Clone(a.labels)}
-	maps.Copy(n.nodeLabels, addressLabels)
-	steps := append(a.installSteps(h), step{name: "join", do: n.join, undo: n.undo})
+	j := &joining{addition: a, host: h, nodeLabels: maps.Clone(a.labels)}
+	maps.Copy(j.nodeLabels, addressLabels)
+	steps := append(a.installSteps(h), step{name: "join", do: j.join, undo: j.undo})
 	if a.fips && !h.facts.settings {
 		steps = slices.Insert(steps, 0, step{name: "turn on FIPS 140-3 mode", do: h.writeFIPSSettings, undo: h.removeSettings})
 	}
 	if h.facts.daemon.Swarm.PendingFingerprint != "" { // "ctl install" would wait for its node
-		return slices.Insert(steps, 0, step{name: "cancel the former request", do: n.cancelRequest})
+		return slices.Insert(steps, 0, step{name: "cancel the former request", do: j.cancelRequest})
 	}
 	return steps
 }

@@ -35,8 +35,8 @@ type joining struct {
 	tokenID string // empty until the token exists
 }
 
-func (n *joining) join(ctx context.Context) error {
-	token, err := n.createToken(ctx)
+func (j *joining) join(ctx context.Context) error {
+	token, err := j.createToken(ctx)
 	if err != nil {
 		return err
 	}
@@ -44,19 +44,19 @@ func (n *joining) join(ctx context.Context) error {
 	var id string
 	both, bothCtx := errgroup.WithContext(ctx)
 	both.Go(func() error {
-		_, err := n.host.shell.run(bothCtx, n.host.ctl(joinArgs(n.managers)...), strings.NewReader(token.Reveal()))
+		_, err := j.host.shell.run(bothCtx, j.host.ctl(joinArgs(j.managers)...), strings.NewReader(token.Reveal()))
 		return err
 	})
 	both.Go(func() (err error) {
-		id, err = n.accept(bothCtx)
+		id, err = j.accept(bothCtx)
 		return err
 	})
 	if err := both.Wait(); err != nil {
-		return n.explain(ctx, err)
+		return j.explain(ctx, err)
 	}
-	return n.await(ctx, n.host, func() (_ string, err error) {
-		n.host.node, err = n.getNode(ctx, id)
-		return notReady(n.host.node, n.role == modelv1.Role_ROLE_MANAGER), err
+	return j.await(ctx, j.host, func() (_ string, err error) {
+		j.host.node, err = j.getNode(ctx, id)
+		return notReady(j.host.node, j.role == modelv1.Role_ROLE_MANAGER), err
 	})
 }
 
@@ -65,38 +65,38 @@ func joinArgs(managers []string) []string {
 }
 
 // cancelRequest ends the request to join that a ctl has left when it was killed. The rejection also ends its "ctl swarm join".
-func (n *joining) cancelRequest(ctx context.Context) error {
-	swarm := n.host.facts.daemon.Swarm
-	old, _ := n.getNode(ctx, swarm.NodeID) // without an answer, the request expires by itself
+func (j *joining) cancelRequest(ctx context.Context) error {
+	swarm := j.host.facts.daemon.Swarm
+	old, _ := j.getNode(ctx, swarm.NodeID) // without an answer, the request expires by itself
 	if old.GetNode().GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING && fingerprint(old.GetNode().GetEnrolmentKey()) == swarm.PendingFingerprint {
-		if _, err := n.api.RejectNode(ctx, &controlv1.RejectNodeRequest{RequestId: conn.RequestID(), Ref: idOf(old)}); err != nil {
+		if _, err := j.api.RejectNode(ctx, &controlv1.RejectNodeRequest{RequestId: conn.RequestID(), Ref: idOf(old)}); err != nil {
 			return err
 		}
 	}
-	return n.host.leave(ctx)
+	return j.host.leave(ctx)
 }
 
 var patternCharacter = regexp.MustCompile(`[*?[\\]`)
 
 // createToken creates a token for one use by a host of this name, whose node then waits for accept.
-func (n *joining) createToken(ctx context.Context) (ca.Token, error) {
+func (j *joining) createToken(ctx context.Context) (ca.Token, error) {
 	secret := ca.NewTokenSecret()
 	hash := sha256.Sum256(secret.Reveal())
-	resp, err := n.api.CreateToken(context.WithoutCancel(ctx), &controlv1.CreateTokenRequest{ // undo needs the answer
-		RequestId: conn.RequestID(), SecretHash: hash[:], Role: n.role, Ttl: int64(tokenLife), Uses: 1, Approve: true,
-		Name: patternCharacter.ReplaceAllString(n.host.facts.daemon.Name, `\$0`), Labels: n.nodeLabels, Description: "ctl machine add " + n.host.name,
+	resp, err := j.api.CreateToken(context.WithoutCancel(ctx), &controlv1.CreateTokenRequest{ // undo needs the answer
+		RequestId: conn.RequestID(), SecretHash: hash[:], Role: j.role, Ttl: int64(tokenLife), Uses: 1, Approve: true,
+		Name: patternCharacter.ReplaceAllString(j.host.facts.daemon.Name, `\$0`), Labels: j.nodeLabels, Description: "ctl machine add " + j.host.name,
 	})
 	if err != nil {
 		return ca.Token{}, err
 	}
-	n.tokenID = formatter.ID(resp.GetToken().GetId())
+	j.tokenID = formatter.ID(resp.GetToken().GetId())
 	root, err := ca.DigestFromBytes(resp.GetToken().GetRoot())
 	return ca.Token{Digest: root, Secret: secret, FIPS: resp.GetFips()}, err
 }
 
 // use returns the use of the token, or nil.
-func (n *joining) use(ctx context.Context) (*modelv1.TokenUse, error) {
-	resp, err := n.api.GetToken(ctx, &controlv1.GetTokenRequest{Ref: n.tokenID})
+func (j *joining) use(ctx context.Context) (*modelv1.TokenUse, error) {
+	resp, err := j.api.GetToken(ctx, &controlv1.GetTokenRequest{Ref: j.tokenID})
 	if used := resp.GetToken().GetUsed(); len(used) > 0 {
 		return used[0], nil
 	}
@@ -104,30 +104,30 @@ func (n *joining) use(ctx context.Context) (*modelv1.TokenUse, error) {
 }
 
 // accept waits until the token is used and the host shows its key. It accepts the node if it has that key, and returns its id.
-func (n *joining) accept(ctx context.Context) (string, error) {
+func (j *joining) accept(ctx context.Context) (string, error) {
 	var use *modelv1.TokenUse
-	err := n.await(ctx, n.host, func() (_ string, err error) {
-		if use, err = n.use(ctx); use == nil {
+	err := j.await(ctx, j.host, func() (_ string, err error) {
+		if use, err = j.use(ctx); use == nil {
 			return "the host has not reached a manager yet", err
 		}
 		return "", nil
 	})
 	for err == nil {
 		var info daemonInfo
-		switch info, err = n.host.info(ctx); {
+		switch info, err = j.host.info(ctx); {
 		case err != nil:
 		case info.Swarm.PendingFingerprint == "" && info.Swarm.NodeID == formatter.ID(use.GetNode()): // an operator was faster
 			return info.Swarm.NodeID, nil
 		case info.Swarm.PendingFingerprint == "":
-			if !wait.Sleep(ctx, n.s.Poll) {
+			if !wait.Sleep(ctx, j.s.Poll) {
 				err = ctx.Err()
 			}
 		case info.Swarm.PendingFingerprint != fingerprint(use.GetKey()):
 			err = foreignKeyError(use)
 		default:
 			id := formatter.ID(use.GetNode())
-			n.host.status.explain("the node is accepted, and starts")
-			_, err = n.api.AcceptNode(ctx, &controlv1.AcceptNodeRequest{RequestId: conn.RequestID(), Ref: id})
+			j.host.status.explain("the node is accepted, and starts")
+			_, err = j.api.AcceptNode(ctx, &controlv1.AcceptNodeRequest{RequestId: conn.RequestID(), Ref: id})
 			return id, err
 		}
 	}
@@ -150,38 +150,38 @@ func foreignKeyError(use *modelv1.TokenUse) error {
 }
 
 // explain returns the reason of a failed join. The host only learns that its token is used up.
-func (n *joining) explain(ctx context.Context, err error) error {
-	use, _ := n.use(ctx) // without an answer, err is all that is known
+func (j *joining) explain(ctx context.Context, err error) error {
+	use, _ := j.use(ctx) // without an answer, err is all that is known
 	if errors.Is(err, errForeignKey) || use.GetVerdict() != modelv1.TokenVerdict_TOKEN_VERDICT_PENDING {
 		return err
 	}
-	if info, infoErr := n.host.info(ctx); infoErr != nil || info.Swarm.PendingFingerprint == fingerprint(use.GetKey()) {
+	if info, infoErr := j.host.info(ctx); infoErr != nil || info.Swarm.PendingFingerprint == fingerprint(use.GetKey()) {
 		return err
 	}
 	return foreignKeyError(use)
 }
 
 // undo revokes the token first, which also rejects a node that waits. So no node appears after undo has looked for one.
-func (n *joining) undo(ctx context.Context) error {
-	if n.tokenID == "" {
+func (j *joining) undo(ctx context.Context) error {
+	if j.tokenID == "" {
 		return nil
 	}
-	if _, err := n.api.RevokeToken(ctx, &controlv1.RevokeTokenRequest{RequestId: conn.RequestID(), Ref: n.tokenID}); err != nil {
+	if _, err := j.api.RevokeToken(ctx, &controlv1.RevokeTokenRequest{RequestId: conn.RequestID(), Ref: j.tokenID}); err != nil {
 		return err
 	}
-	use, err := n.use(ctx)
+	use, err := j.use(ctx)
 	if err != nil {
 		return err
 	}
 	id := formatter.ID(use.GetNode())
 	accepted := use != nil && use.GetVerdict() == verdictAccepted
-	if accepted && n.role == modelv1.Role_ROLE_MANAGER {
-		if err := n.demote(ctx, n.host, id); err != nil && !errdefs.IsNotFound(err) {
+	if accepted && j.role == modelv1.Role_ROLE_MANAGER {
+		if err := j.demote(ctx, j.host, id); err != nil && !errdefs.IsNotFound(err) {
 			return err
 		}
 	}
-	if err = n.host.leave(ctx); accepted {
-		return errors.Join(err, n.removeNode(ctx, id)) // also if the host is gone
+	if err = j.host.leave(ctx); accepted {
+		return errors.Join(err, j.removeNode(ctx, id)) // also if the host is gone
 	}
 	return err
 }

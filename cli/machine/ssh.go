@@ -96,20 +96,20 @@ func (p *sshProgram) connect(ctx context.Context, a address) (shell, error) {
 	}
 	shared := slices.Concat(p.argv, sessionOptions, []string{"-S", filepath.Join(dir, "s")})
 	uid, end, err := p.startMaster(ctx, slices.Concat(shared, []string{"-o", "ControlMaster=yes", "-o", "ControlPersist=no"}, a.args()))
-	k := &connection{
+	c := &connection{
 		argv: slices.Concat(shared, []string{"-o", "ControlMaster=no", "-o", "BatchMode=yes"}, a.args()),
 		end:  func() { end(); _ = os.RemoveAll(dir) }, // it has only the socket
 	}
 	if err != nil {
 		err = iostreams.WithHint(err, fmt.Sprintf("%q has to work first", quote(slices.Concat(p.argv, a.args())...)))
 	} else if uid != "0" {
-		err = p.useSudo(ctx, k)
+		err = p.useSudo(ctx, c)
 	}
 	if err != nil {
-		k.close()
+		c.close()
 		return nil, err
 	}
-	return k, nil
+	return c, nil
 }
 
 // socketDir creates a private directory. The path of a socket has at most 104 bytes, of which ssh uses 17 itself.
@@ -148,10 +148,10 @@ func (p *sshProgram) startMaster(ctx context.Context, argv []string) (uid string
 	return "", stop, errors.New("ssh has opened no shell")
 }
 
-// useSudo lets k run its scripts with sudo. It sends a password only to a sudo that reads it: otherwise the script would get it.
-func (p *sshProgram) useSudo(ctx context.Context, k *connection) (err error) {
-	k.sudo = []string{"sudo", "-k", "-n"}
-	if _, err = k.run(ctx, "true", nil); err == nil {
+// useSudo lets c run its scripts with sudo. It sends a password only to a sudo that reads it: otherwise the script would get it.
+func (p *sshProgram) useSudo(ctx context.Context, c *connection) (err error) {
+	c.sudo = []string{"sudo", "-k", "-n"}
+	if _, err = c.run(ctx, "true", nil); err == nil {
 		return nil
 	}
 	if !p.askSudo {
@@ -162,8 +162,8 @@ func (p *sshProgram) useSudo(ctx context.Context, k *connection) (err error) {
 			return err
 		}
 	}
-	k.sudo, k.password = []string{"sudo", "-k", "-S", "-p", ""}, sealed.NewSecret(slices.Concat(p.password.Reveal(), []byte("\n")))
-	if _, err := k.run(ctx, "true", nil); err != nil {
+	c.sudo, c.password = []string{"sudo", "-k", "-S", "-p", ""}, sealed.NewSecret(slices.Concat(p.password.Reveal(), []byte("\n")))
+	if _, err := c.run(ctx, "true", nil); err != nil {
 		return fmt.Errorf("become root: %w", err)
 	}
 	return nil
@@ -180,18 +180,18 @@ type connection struct {
 // preamble begins each script. sudo and ssh can set a PATH without these directories.
 const preamble = `export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"; echo; echo ` + marker + "; "
 
-func (k *connection) run(ctx context.Context, script string, input io.Reader) (string, error) {
-	inputs := []io.Reader{bytes.NewReader(k.password.Reveal())}
+func (c *connection) run(ctx context.Context, script string, input io.Reader) (string, error) {
+	inputs := []io.Reader{bytes.NewReader(c.password.Reveal())}
 	if input != nil {
 		inputs = append(inputs, input)
 	}
-	line := quote(slices.Concat(k.sudo, []string{"sh", "-c", preamble + script})...)
-	out, err := capture(ctx, slices.Concat(k.argv, []string{line}), io.MultiReader(inputs...))
+	line := quote(slices.Concat(c.sudo, []string{"sh", "-c", preamble + script})...)
+	out, err := capture(ctx, slices.Concat(c.argv, []string{line}), io.MultiReader(inputs...))
 	_, out, _ = strings.Cut(out, "\n"+marker+"\n")
 	return out, err
 }
 
-func (k *connection) close() { k.end() }
+func (c *connection) close() { c.end() }
 
 // capture runs a program without the terminal, so that an interrupt there does not end it.
 func capture(ctx context.Context, argv []string, input io.Reader) (string, error) {

@@ -167,44 +167,44 @@ func connected(t *modelv1.TaskTemplate, n *modelv1.Network) bool {
 }
 
 func pretty(o object) *formatter.Details {
-	s := &formatter.Details{}
-	s.Field("ID", o.ID)
-	s.Field("Name", o.Name)
-	s.Items("Labels", formatter.Labels(o.Labels))
-	s.Items("Options", formatter.Labels(o.Options))
+	d := &formatter.Details{}
+	d.Field("ID", o.ID)
+	d.Field("Name", o.Name)
+	d.Items("Labels", formatter.Labels(o.Labels))
+	d.Items("Options", formatter.Labels(o.Options))
 	var subnets []string
 	for _, c := range o.IPAM.Config {
 		subnets = append(subnets, o.withIPv6(c.Subnet))
 	}
-	s.Field("Subnets", strings.Join(subnets, ", "))
+	d.Field("Subnets", strings.Join(subnets, ", "))
 	for _, f := range []struct {
 		name string
 		on   bool
 	}{{"Internal", o.Internal}, {"Isolated", o.Isolated}, {"Removing", o.Removing}} {
 		if f.on {
-			s.Field(f.name, "true")
+			d.Field(f.name, "true")
 		}
 	}
-	s.Block("Services", func(s *formatter.Details) {
+	d.Block("Services", func(det *formatter.Details) {
 		for _, name := range slices.SortedFunc(maps.Keys(o.Services), formatter.CompareNatural) {
-			o.prettyService(s, name)
+			o.prettyService(det, name)
 		}
 	})
-	return s
+	return d
 }
 
 // prettyService writes the service with its virtual address, and below it its tasks.
-func (o object) prettyService(s *formatter.Details, name string) {
+func (o object) prettyService(d *formatter.Details, name string) {
 	v := o.Services[name]
 	switch {
 	case v.PreviousOnly:
-		s.Field(name, "before its last update")
+		d.Field(name, "before its last update")
 	case v.VIP == "":
-		s.Line(name + ":")
+		d.Line(name + ":")
 	default:
-		s.Field(name, o.withIPv6(v.VIP))
+		d.Field(name, o.withIPv6(v.VIP))
 	}
 	for _, t := range v.Tasks {
-		s.Field(" "+t.Name, o.withIPv6(t.EndpointIP)+" on "+t.Node)
+		d.Field(" "+t.Name, o.withIPv6(t.EndpointIP)+" on "+t.Node)
 	}
 }

@@ -79,76 +79,76 @@ func print(s *iostreams.Streams, c *cli.Context, found []inspected) error {
 func pretty(resp inspected, now time.Time) *formatter.Details {
 	view, n := resp.GetNode(), resp.GetNode().GetNode()
 	d := n.GetDescription()
-	s := &formatter.Details{}
-	s.Field("ID", formatter.ID(n.GetId()))
-	s.Field("Name", n.GetSpec().GetName())
-	s.Items("Labels", formatter.Labels(n.GetSpec().GetLabels()))
-	s.Field("Hostname", d.GetHostname())
-	s.Field("Joined at", formatter.FormatTime(n.GetMeta().GetCreatedAt()))
-	s.Field("Role", roleWithReason(n))
+	det := &formatter.Details{}
+	det.Field("ID", formatter.ID(n.GetId()))
+	det.Field("Name", n.GetSpec().GetName())
+	det.Items("Labels", formatter.Labels(n.GetSpec().GetLabels()))
+	det.Field("Hostname", d.GetHostname())
+	det.Field("Joined at", formatter.FormatTime(n.GetMeta().GetCreatedAt()))
+	det.Field("Role", roleWithReason(n))
 	if after := time.Duration(n.GetGoneAfter()); after != 0 {
-		s.Field("Gone after", after.String())
+		det.Field("Gone after", after.String())
 	}
 	if n.GetMembership() == modelv1.Membership_MEMBERSHIP_PENDING {
-		s.Field("Pending key", fingerprint(n))
+		det.Field("Pending key", fingerprint(n))
 	}
 	if formatter.AwaitsRenewal(n) {
-		s.Block("Waits for renewal", func(s *formatter.Details) {
-			s.Field("Reason", n.GetWait().GetReason())
-			s.Field("Key", digest(n.GetWait().GetKey()))
-			s.Field("From", n.GetWait().GetFrom())
-			s.Field("Since", formatter.FormatTime(n.GetWait().GetAskedAt()))
+		det.Block("Waits for renewal", func(d *formatter.Details) {
+			d.Field("Reason", n.GetWait().GetReason())
+			d.Field("Key", digest(n.GetWait().GetKey()))
+			d.Field("From", n.GetWait().GetFrom())
+			d.Field("Since", formatter.FormatTime(n.GetWait().GetAskedAt()))
 		})
 	}
-	s.Field("Certificates revoked", formatter.FormatTime(n.GetRevokedAt()))
-	s.Block("Status", func(s *formatter.Details) {
-		s.Field("State", formatter.NodeState(n))
-		s.Field("Message", n.GetStatus().GetMessage())
-		s.Items("Conditions", formatter.ConditionLines(formatter.NodeConditions(n)))
-		s.Field("Unreachable since", formatter.FormatTime(n.GetStatus().GetLostSince()))
-		s.Field("Also used at", n.GetStatus().GetTwinAddress())
-		s.Field("Clock", formatter.Clock(n.GetStatus().GetClockAhead(), n.GetStatus().GetClockBy()))
-		s.Field("Availability", formatter.Title(availability(n)))
-		s.Field("Address", address(n))
+	det.Field("Certificates revoked", formatter.FormatTime(n.GetRevokedAt()))
+	det.Block("Status", func(d *formatter.Details) {
+		d.Field("State", formatter.NodeState(n))
+		d.Field("Message", n.GetStatus().GetMessage())
+		d.Items("Conditions", formatter.ConditionLines(formatter.NodeConditions(n)))
+		d.Field("Unreachable since", formatter.FormatTime(n.GetStatus().GetLostSince()))
+		d.Field("Also used at", n.GetStatus().GetTwinAddress())
+		d.Field("Clock", formatter.Clock(n.GetStatus().GetClockAhead(), n.GetStatus().GetClockBy()))
+		d.Field("Availability", formatter.Title(availability(n)))
+		d.Field("Address", address(n))
 	})
 	if m := view.GetManager(); m != nil {
-		s.Block("Manager Status", func(s *formatter.Details) {
-			s.Field("Address", m.GetAddress())
-			s.Field("Raft Status", formatter.Title(reachability(m)))
-			s.Field("Unreachable since", formatter.FormatTime(m.GetUnreachableSince()))
-			s.Field("Leader", yesNo(m.GetLeader()))
+		det.Block("Manager Status", func(d *formatter.Details) {
+			d.Field("Address", m.GetAddress())
+			d.Field("Raft Status", formatter.Title(reachability(m)))
+			d.Field("Unreachable since", formatter.FormatTime(m.GetUnreachableSince()))
+			d.Field("Leader", yesNo(m.GetLeader()))
 			if m.GetWitness() {
-				s.Field("Witness", "yes")
-				s.Field("Votes", yesNo(m.GetVoter()))
+				d.Field("Witness", "yes")
+				d.Field("Votes", yesNo(m.GetVoter()))
 			}
 		})
 	}
-	s.Block("Platform", func(s *formatter.Details) {
-		s.Field("Operating System", d.GetOs())
-		s.Field("Architecture", d.GetArchitecture())
+	det.Block("Platform", func(details *formatter.Details) {
+		details.Field("Operating System", d.GetOs())
+		details.Field("Architecture", d.GetArchitecture())
 	})
 	if r := d.GetResources(); r != nil {
-		s.Block("Resources", func(s *formatter.Details) {
-			s.Field("CPUs", formatter.CPUs(r.GetNanoCpus()))
-			s.Field("Memory", formatter.Bytes(r.GetMemoryBytes()))
-			s.Items("Generic Resources", formatter.GenericAmounts(r.GetGeneric()))
-			s.Items("Devices", d.GetDevices())
+		det.Block("Resources", func(details *formatter.Details) {
+			details.Field("CPUs", formatter.CPUs(r.GetNanoCpus()))
+			details.Field("Memory", formatter.Bytes(r.GetMemoryBytes()))
+			details.Items("Generic Resources", formatter.GenericAmounts(r.GetGeneric()))
+			details.Items("Devices", d.GetDevices())
 		})
 	}
-	resp.network.print(s, now)
-	s.Field("Engine Version", d.GetVersion())
-	s.Field("Runtime", d.GetRuntime())
-	s.Field("FIPS 140-3", formatter.FIPS(d.GetFips(), ""))
-	s.Items("Engine Labels", formatter.Labels(d.GetEngineLabels()))
+	resp.network.print(det, now)
+	det.Field("Engine Version", d.GetVersion())
+	det.Field("Runtime", d.GetRuntime())
+	det.Field("FIPS 140-3", formatter.FIPS(d.GetFips(), ""))
+	det.Items("Engine Labels", formatter.Labels(d.GetEngineLabels()))
 	if t := newTLSInfo(resp.GetRoots()); t != nil {
-		s.Block("TLS Info", func(s *formatter.Details) {
-			s.Line("TrustRoot:")
-			s.Raw(t.TrustRoot)
-			s.Field("Issuer Subject", t.CertIssuerSubject)
-			s.Field("Issuer Public Key", t.CertIssuerPublicKey)
+		det.Block("TLS Info", func(d *formatter.Details) {
+			d.Line("TrustRoot:")
+			d.Raw(t.TrustRoot)
+			d.Field("Issuer Subject", t.CertIssuerSubject)
+			d.Field("Issuer Public Key", t.CertIssuerPublicKey)
 		})
 	}
-	return s
+	return det
 }
 
 // roleWithReason returns the role of a node and the reason, or "" if the managers have recorded

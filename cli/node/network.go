@@ -84,19 +84,19 @@ func newNetwork(resp *controlv1.CheckNodeNetworkResponse) network {
 }
 
 // print adds the network to the details of its node.
-func (n network) print(s *formatter.Details, now time.Time) {
-	s.Block("Container Network", func(s *formatter.Details) {
-		s.Field("Encryption", n.Encryption)
+func (n network) print(d *formatter.Details, now time.Time) {
+	d.Block("Container Network", func(det *formatter.Details) {
+		det.Field("Encryption", n.Encryption)
 		if n.UDPPort != 0 {
-			s.Field("UDP Port", strconv.FormatUint(uint64(n.UDPPort), 10))
+			det.Field("UDP Port", strconv.FormatUint(uint64(n.UDPPort), 10))
 		}
 		var peers []string
 		for _, p := range n.Peers {
 			peers = append(peers, p.describe(n.Encryption, now))
 		}
-		s.Items("Peers", peers)
-		s.Items("Faults", n.Faults)
-		s.Field("Not available", n.Error)
+		det.Items("Peers", peers)
+		det.Items("Faults", n.Faults)
+		det.Field("Not available", n.Error)
 	})
 }
 

@@ -58,10 +58,10 @@ type roleChange struct {
 	past                      string
 }
 
-func roleCommand(s *iostreams.Streams, t roleChange) *cli.Command {
+func roleCommand(s *iostreams.Streams, r roleChange) *cli.Command {
 	return &cli.Command{
-		Name:      t.name,
-		Usage:     t.usage,
+		Name:      r.name,
+		Usage:     r.usage,
 		ArgsUsage: "NODE...",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the node has its new role"},
@@ -70,46 +70,46 @@ func roleCommand(s *iostreams.Streams, t roleChange) *cli.Command {
 		Before: needNodes,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
-				return t.apply(ctx, api, ref, c.Bool("detach"))
+				return r.apply(ctx, api, ref, c.Bool("detach"))
 			})
 		}),
 	}
 }
 
 // apply requests the role and waits until the node has it.
-func (t roleChange) apply(ctx context.Context, api *conn.Conn, ref string, detach bool) error {
+func (c roleChange) apply(ctx context.Context, api *conn.Conn, ref string, detach bool) error {
 	s := api.Streams()
-	api.Waiting(t.waitingFor, ref)
-	self := t.answeringNode(ctx, api)
+	api.Waiting(c.waitingFor, ref)
+	self := c.answeringNode(ctx, api)
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateNode,
-		&controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: ref, Role: t.to.Enum()})
+		&controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: ref, Role: c.to.Enum()})
 	if err != nil {
-		return t.explainNotManager(err, ref, !conn.OutcomeUnknown(err))
+		return c.explainNotManager(err, ref, !conn.OutcomeUnknown(err))
 	}
 	s.Warnings(resp.GetWarnings())
 	switch {
-	case resp.GetUnchanged() && t.hasRole(resp.GetNode()):
-		return s.Println(t.already, ref)
+	case resp.GetUnchanged() && c.hasRole(resp.GetNode()):
+		return s.Println(c.already, ref)
 	case detach && resp.GetUnchanged():
-		return s.Println(t.inProgress, ref)
+		return s.Println(c.inProgress, ref)
 	case detach:
-		return s.Println(t.requested, ref)
+		return s.Println(c.requested, ref)
 	}
 	api.Background("ctl node ls")
-	if err := t.wait(ctx, api, resp.GetNode(), ref, self); err != nil {
-		return t.explainNotManager(err, ref, false)
+	if err := c.wait(ctx, api, resp.GetNode(), ref, self); err != nil {
+		return c.explainNotManager(err, ref, false)
 	}
-	return s.Println(t.done, ref)
+	return s.Println(c.done, ref)
 }
 
 // answeringNode returns the id of the node that answers. If that node itself is demoted, it cannot
 // report on the swarm afterwards. The response to the change does not name it, because
 // the leader may have answered. answeringNode returns "" if the id is unknown; the change then
 // reports any error.
-func (t roleChange) answeringNode(ctx context.Context, api *conn.Conn) string {
+func (c roleChange) answeringNode(ctx context.Context, api *conn.Conn) string {
 	p, err := conn.CurrentRemote(ctx, api)
 	switch {
-	case err != nil || t.to != modelv1.Role_ROLE_WORKER:
+	case err != nil || c.to != modelv1.Role_ROLE_WORKER:
 		return ""
 	case p != nil:
 		return formatter.ID(p.Host.Peer.Node.Bytes())
@@ -123,25 +123,25 @@ func (t roleChange) answeringNode(ctx context.Context, api *conn.Conn) string {
 
 // explainNotManager explains the result if the wait ended because the answering node is not a
 // manager. That node may have been demoted during the wait.
-func (t roleChange) explainNotManager(err error, ref string, untouched bool) error {
+func (c roleChange) explainNotManager(err error, ref string, untouched bool) error {
 	at := rpc.RefusalOf(err).GetNotManager()
 	if at == nil {
 		return err
 	}
 	where := rpc.OnManager(at.GetAddresses())
 	if untouched {
-		return iostreams.WithHint(fmt.Errorf("node %s was not %s: %w", ref, t.past, err), fmt.Sprintf(`run "ctl node %s %s" %s`, t.name, ref, where))
+		return iostreams.WithHint(fmt.Errorf("node %s was not %s: %w", ref, c.past, err), fmt.Sprintf(`run "ctl node %s %s" %s`, c.name, ref, where))
 	}
 	return &iostreams.Error{Code: iostreams.ExitError, Hint: `run "ctl node ls" ` + where,
-		Err: fmt.Errorf("cannot tell whether node %s was %s: this node is no longer a manager", ref, t.past)}
+		Err: fmt.Errorf("cannot tell whether node %s was %s: this node is no longer a manager", ref, c.past)}
 }
 
-func (t roleChange) wait(ctx context.Context, api *conn.Conn, n *controlv1.NodeView, ref, self string) error {
+func (c roleChange) wait(ctx context.Context, api *conn.Conn, n *controlv1.NodeView, ref, self string) error {
 	screen := progress.Screen{W: api.Streams().Err}
 	screen.Width, _ = api.Streams().Terminal()
 	id := formatter.ID(n.GetNode().GetId())
-	for shown := ""; !t.reached(n); {
-		if line := t.progressLine(n, ref); line != shown && screen.Width > 0 {
+	for shown := ""; !c.reached(n); {
+		if line := c.progressLine(n, ref); line != shown && screen.Width > 0 {
 			screen.Draw([]progress.Line{{Text: line}})
 			shown = line
 		}
@@ -165,28 +165,28 @@ func (t roleChange) wait(ctx context.Context, api *conn.Conn, n *controlv1.NodeV
 
 // hasRole reports whether the node has the role and, for a manager, its vote. A requested
 // role is not enough, because the change may still be in progress.
-func (t roleChange) hasRole(n *controlv1.NodeView) bool {
-	return n.GetNode().GetRole() == t.to && n.GetManager().GetVoter() == (t.to == modelv1.Role_ROLE_MANAGER)
+func (c roleChange) hasRole(n *controlv1.NodeView) bool {
+	return n.GetNode().GetRole() == c.to && n.GetManager().GetVoter() == (c.to == modelv1.Role_ROLE_MANAGER)
 }
 
 // reached reports whether the node has the role and has given up the previous one.
-func (t roleChange) reached(n *controlv1.NodeView) bool {
-	if t.to == modelv1.Role_ROLE_WORKER {
-		return t.hasRole(n) && n.GetManager() == nil
+func (c roleChange) reached(n *controlv1.NodeView) bool {
+	if c.to == modelv1.Role_ROLE_WORKER {
+		return c.hasRole(n) && n.GetManager() == nil
 	}
-	return t.hasRole(n) && n.GetManager().GetReachability() == controlv1.ManagerStatus_REACHABILITY_REACHABLE
+	return c.hasRole(n) && n.GetManager().GetReachability() == controlv1.ManagerStatus_REACHABILITY_REACHABLE
 }
 
 // progressLine formats the progress of the node.
-func (t roleChange) progressLine(n *controlv1.NodeView, ref string) string {
+func (c roleChange) progressLine(n *controlv1.NodeView, ref string) string {
 	at := "requested"
 	switch m := n.GetManager(); {
 	case formatter.NodeState(n.GetNode()) != "Ready":
 		at = "the node is " + formatter.NodeState(n.GetNode())
 	case m != nil && !m.GetVoter():
 		at = "it is receiving the raft log"
-	case m != nil && t.to == modelv1.Role_ROLE_MANAGER:
+	case m != nil && c.to == modelv1.Role_ROLE_MANAGER:
 		at = "its manager is " + reachability(m)
 	}
-	return fmt.Sprintf("waiting for "+t.waitingFor+": %s", ref, at)
+	return fmt.Sprintf("waiting for "+c.waitingFor+": %s", ref, at)
 }

@@ -83,15 +83,15 @@ func newObject(r modelv1.UserRole) (object, error) {
 	if err != nil {
 		return o, err
 	}
-	for _, d := range all {
-		if !d.AllowedFor(r) {
+	for _, a := range all {
+		if !a.AllowedFor(r) {
 			continue
 		}
-		limit := d.Limit
+		limit := a.Limit
 		if r == modelv1.UserRole_USER_ROLE_ADMIN {
 			limit = ""
 		}
-		o.Deeds = append(o.Deeds, permission{May: d.Description, Method: d.Method, Limit: limit})
+		o.Deeds = append(o.Deeds, permission{May: a.Description, Method: a.Method, Limit: limit})
 	}
 	return o, nil
 }
@@ -134,17 +134,17 @@ func find(name string) (object, error) {
 }
 
 func pretty(o object) *formatter.Details {
-	s := &formatter.Details{}
-	s.Field("Name", o.Name)
-	s.Field("Description", o.Summary)
-	s.Block("Permissions", func(s *formatter.Details) {
+	det := &formatter.Details{}
+	det.Field("Name", o.Name)
+	det.Field("Description", o.Summary)
+	det.Block("Permissions", func(details *formatter.Details) {
 		for _, d := range o.Deeds {
 			if d.Limit != "" {
-				s.Line(d.May + ": " + d.Limit)
+				details.Line(d.May + ": " + d.Limit)
 				continue
 			}
-			s.Line(d.May)
+			details.Line(d.May)
 		}
 	})
-	return s
+	return det
 }

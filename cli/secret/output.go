@@ -112,28 +112,28 @@ func (n noun) inspect(s *iostreams.Streams) *cli.Command {
 }
 
 func pretty(v view) *formatter.Details {
-	s, f := &formatter.Details{}, v.file
-	s.Field("ID", formatter.ID(f.GetId()))
-	s.Field("Name", f.GetSpec().GetName())
-	s.Field("Template driver", f.GetSpec().GetTemplateDriver())
-	s.Items("Labels", formatter.Labels(f.GetSpec().GetLabels()))
-	s.Field("Created at", formatter.FormatTime(f.GetMeta().GetCreatedAt()))
-	s.Field("Updated at", formatter.FormatTime(f.GetMeta().GetUpdatedAt()))
-	s.Field("Version", strconv.FormatUint(number(f), 10))
-	s.Field("Services", v.services())
+	d, f := &formatter.Details{}, v.file
+	d.Field("ID", formatter.ID(f.GetId()))
+	d.Field("Name", f.GetSpec().GetName())
+	d.Field("Template driver", f.GetSpec().GetTemplateDriver())
+	d.Items("Labels", formatter.Labels(f.GetSpec().GetLabels()))
+	d.Field("Created at", formatter.FormatTime(f.GetMeta().GetCreatedAt()))
+	d.Field("Updated at", formatter.FormatTime(f.GetMeta().GetUpdatedAt()))
+	d.Field("Version", strconv.FormatUint(number(f), 10))
+	d.Field("Services", v.services())
 	if r := f.GetRotation(); r != nil {
-		s.Block("Rotation", func(s *formatter.Details) {
-			s.Field("State", rotationState(r))
-			s.Field("Started at", formatter.FormatTime(r.GetStartedAt()))
-			s.Field("Started by", r.GetBy())
-			s.Field("Message", r.GetMessage())
+		d.Block("Rotation", func(det *formatter.Details) {
+			det.Field("State", rotationState(r))
+			det.Field("Started at", formatter.FormatTime(r.GetStartedAt()))
+			det.Field("Started by", r.GetBy())
+			det.Field("Message", r.GetMessage())
 		})
 	}
 	if len(f.GetData()) > 0 {
-		s.Line("Data:")
-		s.Raw(string(f.GetData()))
+		d.Line("Data:")
+		d.Raw(string(f.GetData()))
 	}
-	return s
+	return d
 }
 
 func (n noun) ls(s *iostreams.Streams) *cli.Command {

@@ -40,9 +40,9 @@ func newFileTarget(r *modelv1.FileReference, dir string) fileTarget {
 }
 
 // prettyFiles writes the targets and names of secrets or configs.
-func prettyFiles(s *formatter.Details, all []*modelv1.FileReference) {
+func prettyFiles(d *formatter.Details, all []*modelv1.FileReference) {
 	for _, r := range all {
-		s.Field("Target", r.GetTarget())
-		s.Field(" Source", r.GetName())
+		d.Field("Target", r.GetTarget())
+		d.Field(" Source", r.GetName())
 	}
 }

@@ -28,11 +28,11 @@ func newHealthcheck(h *modelv1.HealthCheck) *healthcheck {
 }
 
 // prettyHealth omits the values that come from the image.
-func prettyHealth(s *formatter.Details, h *modelv1.HealthCheck) {
-	s.Field("Interval", duration(h.GetInterval()))
-	s.Field("Retries", number(int64(h.GetRetries())))
-	s.Field("StartPeriod", duration(h.GetStartPeriod()))
-	s.Field("StartInterval", duration(h.GetStartInterval()))
-	s.Field("Timeout", duration(h.GetTimeout()))
-	s.Field("Test", strings.Join(h.GetTest(), " "))
+func prettyHealth(d *formatter.Details, h *modelv1.HealthCheck) {
+	d.Field("Interval", duration(h.GetInterval()))
+	d.Field("Retries", number(int64(h.GetRetries())))
+	d.Field("StartPeriod", duration(h.GetStartPeriod()))
+	d.Field("StartInterval", duration(h.GetStartInterval()))
+	d.Field("Timeout", duration(h.GetTimeout()))
+	d.Field("Test", strings.Join(h.GetTest(), " "))
 }

@@ -25,139 +25,139 @@ func inspect(s *iostreams.Streams) *cli.Command {
 
 func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details {
 	svc, tpl := v.GetService(), v.GetTemplate()
-	s := &formatter.Details{}
-	s.Field("ID", idOf(v))
-	s.Field("Name", svc.GetSpec().GetName())
-	s.Items("Labels", formatter.Labels(svc.GetSpec().GetLabels()))
-	s.Field("Service Mode", formatter.Title(formatter.ServiceMode(v)))
+	d := &formatter.Details{}
+	d.Field("ID", idOf(v))
+	d.Field("Name", svc.GetSpec().GetName())
+	d.Items("Labels", formatter.Labels(svc.GetSpec().GetLabels()))
+	d.Field("Service Mode", formatter.Title(formatter.ServiceMode(v)))
 	if r := svc.GetSpec().GetReplicated(); r != nil {
-		s.Field(" Replicas", strconv.FormatUint(r.GetReplicas(), 10))
+		d.Field(" Replicas", strconv.FormatUint(r.GetReplicas(), 10))
 	}
 	if svc.GetSpec().GetExclusive() {
-		s.Field("Exclusive", "true")
+		d.Field("Exclusive", "true")
 	}
-	s.Field("Refusal", svc.GetRefusal())
-	prettyJob(s, v)
+	d.Field("Refusal", svc.GetRefusal())
+	prettyJob(d, v)
 	if u := svc.GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
-		s.Block("UpdateStatus", func(s *formatter.Details) {
-			s.Field("State", updateState(u.GetState()))
-			s.Field("Started", since(io, u.GetStartedAt()))
-			s.Field("Completed", since(io, u.GetCompletedAt()))
-			s.Field("Message", u.GetMessage())
+		d.Block("UpdateStatus", func(det *formatter.Details) {
+			det.Field("State", updateState(u.GetState()))
+			det.Field("Started", since(io, u.GetStartedAt()))
+			det.Field("Completed", since(io, u.GetCompletedAt()))
+			det.Field("Message", u.GetMessage())
 		})
 	}
-	s.Block("Placement", func(s *formatter.Details) { prettyPlacement(s, tpl.GetPlacement()) })
-	s.Block("UpdateConfig", func(s *formatter.Details) { prettyUpdate(s, "Update", svc.GetSpec().GetUpdate()) })
-	s.Block("RollbackConfig", func(s *formatter.Details) { prettyUpdate(s, "Rollback", svc.GetSpec().GetRollback()) })
-	s.Block("RestartPolicy", func(s *formatter.Details) { prettyRestart(s, svc.GetSpec().GetRestart()) })
-	prettyContainer(s, tpl)
-	s.Block("Configs", func(s *formatter.Details) { prettyFiles(s, tpl.GetConfigs()) })
-	s.Block("Secrets", func(s *formatter.Details) { prettyFiles(s, tpl.GetSecrets()) })
-	s.Block("Log Driver", func(s *formatter.Details) { prettyLogDriver(s, tpl.GetLogDriver()) })
-	s.Block("Resources", func(s *formatter.Details) { prettyResources(s, tpl) })
+	d.Block("Placement", func(det *formatter.Details) { prettyPlacement(det, tpl.GetPlacement()) })
+	d.Block("UpdateConfig", func(det *formatter.Details) { prettyUpdate(det, "Update", svc.GetSpec().GetUpdate()) })
+	d.Block("RollbackConfig", func(det *formatter.Details) { prettyUpdate(det, "Rollback", svc.GetSpec().GetRollback()) })
+	d.Block("RestartPolicy", func(det *formatter.Details) { prettyRestart(det, svc.GetSpec().GetRestart()) })
+	prettyContainer(d, tpl)
+	d.Block("Configs", func(det *formatter.Details) { prettyFiles(det, tpl.GetConfigs()) })
+	d.Block("Secrets", func(det *formatter.Details) { prettyFiles(det, tpl.GetSecrets()) })
+	d.Block("Log Driver", func(det *formatter.Details) { prettyLogDriver(det, tpl.GetLogDriver()) })
+	d.Block("Resources", func(det *formatter.Details) { prettyResources(det, tpl) })
 	if names := networkNames(v); len(names) > 0 {
-		s.Field("Networks", strings.Join(names, " "))
-		s.Field("Endpoint Mode", endpointMode(svc.GetSpec()))
+		d.Field("Networks", strings.Join(names, " "))
+		d.Field("Endpoint Mode", endpointMode(svc.GetSpec()))
 	} else {
-		s.Field("Networks", hostNetwork)
+		d.Field("Networks", hostNetwork)
 	}
-	s.Block("Ports", func(s *formatter.Details) { prettyPorts(s, svc.GetSpec(), tpl) })
-	s.Block("Healthcheck", func(s *formatter.Details) { prettyHealth(s, tpl.GetContainer().GetHealth()) })
-	return s
+	d.Block("Ports", func(det *formatter.Details) { prettyPorts(det, svc.GetSpec(), tpl) })
+	d.Block("Healthcheck", func(det *formatter.Details) { prettyHealth(det, tpl.GetContainer().GetHealth()) })
+	return d
 }
 
-func prettyPlacement(s *formatter.Details, p *modelv1.Placement) {
-	s.Field("Constraints", bracketed(p.GetConstraints()))
+func prettyPlacement(d *formatter.Details, p *modelv1.Placement) {
+	d.Field("Constraints", bracketed(p.GetConstraints()))
 	var spread []string
 	for _, over := range p.GetSpread() {
 		spread = append(spread, "spread="+over)
 	}
-	s.Field("Preferences", strings.Join(spread, ", "))
-	s.Field("Max Replicas Per Node", number(int64(p.GetMaxReplicasPerNode())))
+	d.Field("Preferences", strings.Join(spread, ", "))
+	d.Field("Max Replicas Per Node", number(int64(p.GetMaxReplicasPerNode())))
 }
 
-func prettyUpdate(s *formatter.Details, name string, c *modelv1.UpdateConfig) {
+func prettyUpdate(d *formatter.Details, name string, c *modelv1.UpdateConfig) {
 	if c == nil {
 		return
 	}
 	o := newUpdateConfig(c)
-	s.Field("Parallelism", strconv.FormatUint(o.Parallelism, 10))
-	s.Field("Delay", duration(c.GetDelay()))
-	s.Field("On failure", o.FailureAction)
-	s.Field("Monitoring Period", duration(c.GetMonitor()))
-	s.Field("Max failure ratio", fmt.Sprintf("%g", o.MaxFailureRatio))
-	s.Field(name+" order", o.Order)
-	s.Field(name+" wait", o.Wait)
+	d.Field("Parallelism", strconv.FormatUint(o.Parallelism, 10))
+	d.Field("Delay", duration(c.GetDelay()))
+	d.Field("On failure", o.FailureAction)
+	d.Field("Monitoring Period", duration(c.GetMonitor()))
+	d.Field("Max failure ratio", fmt.Sprintf("%g", o.MaxFailureRatio))
+	d.Field(name+" order", o.Order)
+	d.Field(name+" wait", o.Wait)
 }
 
-func prettyRestart(s *formatter.Details, r *modelv1.RestartPolicy) {
+func prettyRestart(d *formatter.Details, r *modelv1.RestartPolicy) {
 	if r == nil {
 		return
 	}
-	s.Field("Condition", enumText(r.GetCondition().String(), "RESTART_CONDITION_", "any"))
-	s.Field("Delay", duration(r.GetDelay()))
-	s.Field("Max attempts", number(int64(r.GetMaxAttempts())))
-	s.Field("Window", duration(r.GetWindow()))
+	d.Field("Condition", enumText(r.GetCondition().String(), "RESTART_CONDITION_", "any"))
+	d.Field("Delay", duration(r.GetDelay()))
+	d.Field("Max attempts", number(int64(r.GetMaxAttempts())))
+	d.Field("Window", duration(r.GetWindow()))
 }
 
-func prettyContainer(s *formatter.Details, t *modelv1.TaskTemplate) {
+func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 	c := t.GetContainer()
-	s.Block("ContainerSpec", func(s *formatter.Details) {
-		s.Field("Image", formatter.Image(c.GetImage(), true))
-		s.Field("Command", strings.Join(c.GetCommand(), " "))
-		s.Field("Args", strings.Join(c.GetArgs(), " "))
-		s.Field("Env", strings.Join(c.GetEnv(), " "))
-		s.Field("Dir", c.GetDir())
+	d.Block("ContainerSpec", func(det *formatter.Details) {
+		det.Field("Image", formatter.Image(c.GetImage(), true))
+		det.Field("Command", strings.Join(c.GetCommand(), " "))
+		det.Field("Args", strings.Join(c.GetArgs(), " "))
+		det.Field("Env", strings.Join(c.GetEnv(), " "))
+		det.Field("Dir", c.GetDir())
 		if c.GetInit() {
-			s.Field("Init", "true")
+			det.Field("Init", "true")
 		}
-		s.Field("User", c.GetUser())
+		det.Field("User", c.GetUser())
 		if noNewPrivileges(t) {
-			s.Field("No New Privileges", "true")
+			det.Field("No New Privileges", "true")
 		}
-		s.Block("Capabilities", func(s *formatter.Details) {
-			s.Field("Add", strings.Join(c.GetCapAdd(), ", "))
-			s.Field("Drop", strings.Join(c.GetCapDrop(), ", "))
+		det.Block("Capabilities", func(details *formatter.Details) {
+			details.Field("Add", strings.Join(c.GetCapAdd(), ", "))
+			details.Field("Drop", strings.Join(c.GetCapDrop(), ", "))
 		})
 	})
-	s.Items("SysCtls", formatter.Labels(c.GetSysctls()))
-	s.Block("Ulimits", func(s *formatter.Details) {
+	d.Items("SysCtls", formatter.Labels(c.GetSysctls()))
+	d.Block("Ulimits", func(det *formatter.Details) {
 		for _, u := range c.GetUlimits() {
-			s.Field(u.GetName(), fmt.Sprintf("%d:%d", u.GetSoft(), u.GetHard()))
+			det.Field(u.GetName(), fmt.Sprintf("%d:%d", u.GetSoft(), u.GetHard()))
 		}
 	})
-	s.Items("Devices", deviceTexts(c.GetDevices()))
-	s.Block("DNSConfig", func(s *formatter.Details) { prettyDNS(s, c.GetDns()) })
-	s.Block("Mounts", func(s *formatter.Details) {
+	d.Items("Devices", deviceTexts(c.GetDevices()))
+	d.Block("DNSConfig", func(det *formatter.Details) { prettyDNS(det, c.GetDns()) })
+	d.Block("Mounts", func(det *formatter.Details) {
 		for _, m := range c.GetMounts() {
-			s.Field("Target", m.GetTarget())
-			s.Field(" Source", m.GetSource())
-			s.Field(" ReadOnly", strconv.FormatBool(m.GetReadOnly()))
-			s.Field(" Type", mountType(m))
+			det.Field("Target", m.GetTarget())
+			det.Field(" Source", m.GetSource())
+			det.Field(" ReadOnly", strconv.FormatBool(m.GetReadOnly()))
+			det.Field(" Type", mountType(m))
 		}
 	})
 }
 
-func prettyDNS(s *formatter.Details, d *modelv1.DNSConfig) {
-	s.Field("Nameservers", strings.Join(d.GetNameservers(), " "))
-	s.Field("Search", strings.Join(d.GetSearch(), " "))
-	s.Field("Options", strings.Join(d.GetOptions(), " "))
+func prettyDNS(det *formatter.Details, d *modelv1.DNSConfig) {
+	det.Field("Nameservers", strings.Join(d.GetNameservers(), " "))
+	det.Field("Search", strings.Join(d.GetSearch(), " "))
+	det.Field("Options", strings.Join(d.GetOptions(), " "))
 }
 
-func prettyResources(s *formatter.Details, t *modelv1.TaskTemplate) {
+func prettyResources(d *formatter.Details, t *modelv1.TaskTemplate) {
 	r, l := t.GetReservations(), t.GetLimits()
-	s.Block("Reservations", func(s *formatter.Details) {
-		s.Field("CPU", cpus(r.GetNanoCpus()))
-		s.Field("Memory", size(r.GetMemoryBytes()))
-		s.Items("Generic Resources", formatter.GenericAmounts(r.GetGeneric()))
+	d.Block("Reservations", func(det *formatter.Details) {
+		det.Field("CPU", cpus(r.GetNanoCpus()))
+		det.Field("Memory", size(r.GetMemoryBytes()))
+		det.Items("Generic Resources", formatter.GenericAmounts(r.GetGeneric()))
 	})
-	s.Block("Limits", func(s *formatter.Details) {
-		s.Field("CPU", cpus(l.GetNanoCpus()))
-		s.Field("Memory", size(l.GetMemoryBytes()))
-		s.Field("PIDs", number(l.GetPids()))
-		s.Field("Swap", swap(l.GetSwapBytes()))
+	d.Block("Limits", func(det *formatter.Details) {
+		det.Field("CPU", cpus(l.GetNanoCpus()))
+		det.Field("Memory", size(l.GetMemoryBytes()))
+		det.Field("PIDs", number(l.GetPids()))
+		det.Field("Swap", swap(l.GetSwapBytes()))
 		if l != nil && l.Swappiness != nil {
-			s.Field("Swappiness", strconv.FormatUint(uint64(l.GetSwappiness()), 10))
+			det.Field("Swappiness", strconv.FormatUint(uint64(l.GetSwappiness()), 10))
 		}
 	})
 }

@@ -75,28 +75,28 @@ func newJobStatus(v *controlv1.ServiceView) *jobStatus {
 func runState(r *modelv1.JobRun) string { return enumText(r.GetState().String(), "JOB_RUN_STATE_", "") }
 
 // prettyJob writes the settings and the runs of a job.
-func prettyJob(s *formatter.Details, v *controlv1.ServiceView) {
+func prettyJob(d *formatter.Details, v *controlv1.ServiceView) {
 	svc := v.GetService()
 	if j := svc.GetSpec().GetReplicatedJob(); j != nil {
-		s.Field(" Max Concurrent", strconv.FormatUint(newReplicatedJob(j).MaxConcurrent, 10))
-		s.Field(" Total Completions", strconv.FormatUint(j.GetCompletions(), 10))
+		d.Field(" Max Concurrent", strconv.FormatUint(newReplicatedJob(j).MaxConcurrent, 10))
+		d.Field(" Total Completions", strconv.FormatUint(j.GetCompletions(), 10))
 	}
 	if c := svc.GetSpec().GetSchedule(); c != nil {
-		s.Block("Schedule", func(s *formatter.Details) {
-			s.Field("Times", c.GetCron())
-			s.Field("Time zone", cmp.Or(c.GetTimezone(), "UTC"))
-			s.Field("Overlap", overlap(c))
-			s.Field("Deadline", duration(c.GetDeadline()))
-			s.Field("Keep", number(int64(c.GetKeep())))
-			s.Field("Next run", formatter.NextRun(v))
+		d.Block("Schedule", func(det *formatter.Details) {
+			det.Field("Times", c.GetCron())
+			det.Field("Time zone", cmp.Or(c.GetTimezone(), "UTC"))
+			det.Field("Overlap", overlap(c))
+			det.Field("Deadline", duration(c.GetDeadline()))
+			det.Field("Keep", number(int64(c.GetKeep())))
+			det.Field("Next run", formatter.NextRun(v))
 			if at := svc.GetJob().GetSkippedAt(); at != 0 {
-				s.Field("Last skipped", formatter.ScheduleTime(at, c)+": "+svc.GetJob().GetSkippedReason())
+				det.Field("Last skipped", formatter.ScheduleTime(at, c)+": "+svc.GetJob().GetSkippedReason())
 			}
 		})
 	}
-	s.Block("Runs", func(s *formatter.Details) {
+	d.Block("Runs", func(det *formatter.Details) {
 		for _, r := range slices.Backward(svc.GetJob().GetRuns()) {
-			s.Field(strconv.FormatUint(r.GetNumber(), 10), describeRun(r, svc.GetSpec().GetSchedule()))
+			det.Field(strconv.FormatUint(r.GetNumber(), 10), describeRun(r, svc.GetSpec().GetSchedule()))
 		}
 	})
 }

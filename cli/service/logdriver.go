@@ -33,10 +33,10 @@ func newLogDriver(d *modelv1.LogDriver) *logDriver {
 	return out
 }
 
-func prettyLogDriver(s *formatter.Details, d *modelv1.LogDriver) {
-	s.Field("Name", d.GetName())
-	s.Field("Max Size", size(d.GetMaxSize()))
-	s.Field("Max Files", number(int64(d.GetMaxFiles())))
-	s.Field("Tag", d.GetTag())
-	s.Field("Labels", strings.Join(d.GetLabels(), ", "))
+func prettyLogDriver(det *formatter.Details, d *modelv1.LogDriver) {
+	det.Field("Name", d.GetName())
+	det.Field("Max Size", size(d.GetMaxSize()))
+	det.Field("Max Files", number(int64(d.GetMaxFiles())))
+	det.Field("Tag", d.GetTag())
+	det.Field("Labels", strings.Join(d.GetLabels(), ", "))
 }

@@ -22,11 +22,11 @@ func scale(s *iostreams.Streams) *cli.Command {
 		Flags:     converge.Flags(),
 		Before:    requireService,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			wishes, err := parseScale(c.Args().Slice())
+			targets, err := parseScale(c.Args().Slice())
 			if err != nil {
 				return err
 			}
-			return scaleAll(ctx, c, api, wishes)
+			return scaleAll(ctx, c, api, targets)
 		}),
 	}
 }
@@ -57,10 +57,10 @@ func parseScale(args []string) ([]*scaleTarget, error) {
 }
 
 // scaleAll changes all services first, and then waits for each.
-func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, wishes []*scaleTarget) error {
+func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*scaleTarget) error {
 	byRef := map[string]*scaleTarget{}
 	var taken []string
-	refused := conn.Each(ctx, refs(wishes, byRef), func(ctx context.Context, ref string) error {
+	refused := conn.Each(ctx, refs(targets, byRef), func(ctx context.Context, ref string) error {
 		w := byRef[ref]
 		v, goal, err := apply(ctx, api, ref, func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) (err error) {
 			req.Spec, err = spec.Scale(v.GetService().GetSpec(), w.replicas)
@@ -84,9 +84,9 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, wishes []*sca
 	return refused
 }
 
-func refs(wishes []*scaleTarget, byRef map[string]*scaleTarget) []string {
+func refs(targets []*scaleTarget, byRef map[string]*scaleTarget) []string {
 	var out []string
-	for _, w := range wishes {
+	for _, w := range targets {
 		if byRef[w.ref] == nil {
 			out = append(out, w.ref)
 		}

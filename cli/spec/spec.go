@@ -206,9 +206,9 @@ func (p *parser) addHints(name string, err error) {
 type valueErrors []error
 
 // Error returns all faults in one line.
-func (l valueErrors) Error() string {
+func (e valueErrors) Error() string {
 	var all []string
-	for _, err := range l {
+	for _, err := range e {
 		all = append(all, err.Error())
 	}
 	return strings.Join(all, ", and ")

@@ -65,8 +65,8 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	}
 	services := slices.Clone(d.Services)
 	slices.SortStableFunc(services, func(a, b stackspec.Service) int { return cmp.Compare(d.portsReleased(b), d.portsReleased(a)) })
-	for _, v := range services {
-		a, err := d.service(ctx, v)
+	for _, s := range services {
+		a, err := d.service(ctx, s)
 		if err != nil {
 			return nil, err
 		}
@@ -80,8 +80,8 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 // prunedServices removes the services that the files no longer have.
 func (d *deployment) prunedServices() (actions []action) {
 	left := maps.Clone(d.have.services)
-	for _, v := range d.Services {
-		delete(left, v.Spec.GetName())
+	for _, s := range d.Services {
+		delete(left, s.Spec.GetName())
 	}
 	for _, name := range d.Inactive {
 		delete(left, name)

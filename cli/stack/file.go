@@ -104,62 +104,62 @@ func readData(path string) ([]byte, error) {
 
 // checkObjects adds the faults that the managers would find in each object. An object with other faults is not
 // complete. It removes faults that exist only because a setting is left out, such as that of a service without an image.
-func (x source) checkObjects() {
-	known := slices.Clone(x.Faults)
-	x.Faults = slices.DeleteFunc(x.Faults, func(f stackspec.Fault) bool {
-		return slices.ContainsFunc(x.file.LeftOut, func(path []string) bool { return len(path) >= len(f.Path) && slices.Equal(f.Path, path[:len(f.Path)]) })
+func (s source) checkObjects() {
+	known := slices.Clone(s.Faults)
+	s.Faults = slices.DeleteFunc(s.Faults, func(f stackspec.Fault) bool {
+		return slices.ContainsFunc(s.file.LeftOut, func(path []string) bool { return len(path) >= len(f.Path) && slices.Equal(f.Path, path[:len(f.Path)]) })
 	})
 	addFault := func(at stackspec.Path, err error) {
 		if !slices.ContainsFunc(known, func(f stackspec.Fault) bool { return strings.HasPrefix(f.Path.String()+".", at.String()+".") }) {
-			x.addFault(at, err)
+			s.addFault(at, err)
 		}
 	}
-	for _, n := range x.Networks {
+	for _, n := range s.Networks {
 		if !n.External {
 			addFault(n.Path, control.CheckNetwork(n.Spec))
 		}
 	}
-	for _, f := range x.Files {
+	for _, f := range s.Files {
 		if !f.External {
 			addFault(f.Path, control.CheckFile(f.Kind, f.Spec, f.Data))
 		}
 	}
-	for _, v := range x.Services {
-		_, _, err := control.CheckService(nil, v.Spec, connected(v))
-		addFault(v.Path, err)
-		addFault(v.Path, control.CheckServiceFiles(v.Spec.GetName(), v.Template))
-		addFault(v.Path.With("networks"), control.CheckServiceNetworks(v.Spec.GetName(), v.Networks))
-		if len(v.Networks) > 0 { // otherwise the service has a network that does not exist
-			addFault(v.Path.With("ports"), control.CheckPorts(v.Spec, connected(v)))
+	for _, svc := range s.Services {
+		_, _, err := control.CheckService(nil, svc.Spec, connected(svc))
+		addFault(svc.Path, err)
+		addFault(svc.Path, control.CheckServiceFiles(svc.Spec.GetName(), svc.Template))
+		addFault(svc.Path.With("networks"), control.CheckServiceNetworks(svc.Spec.GetName(), svc.Networks))
+		if len(svc.Networks) > 0 { // otherwise the service has a network that does not exist
+			addFault(svc.Path.With("ports"), control.CheckPorts(svc.Spec, connected(svc)))
 		}
 	}
 }
 
 // checkDoubleNames adds a fault for each network, secret or config that the stack would create a second time.
-func (x source) checkDoubleNames() {
+func (s source) checkDoubleNames() {
 	first := make(map[[2]string]stackspec.Path) // by section and name
 	check := func(at stackspec.Path, name string, external bool) {
 		switch key := [2]string{at[0], name}; {
 		case external:
 		case first[key] != nil:
-			x.Faults = append(x.Faults, stackspec.Fault{Path: at, Text: fmt.Sprintf("%s has the name %s too", first[key], name)})
+			s.Faults = append(s.Faults, stackspec.Fault{Path: at, Text: fmt.Sprintf("%s has the name %s too", first[key], name)})
 		default:
 			first[key] = at
 		}
 	}
-	for _, n := range x.Networks {
+	for _, n := range s.Networks {
 		check(n.Path, n.Spec.GetName(), n.External)
 	}
-	for _, f := range x.Files {
+	for _, f := range s.Files {
 		check(f.Path, f.Spec.GetName(), f.External)
 	}
 }
 
 // connected returns the template of a service as if its networks were known, because the valid settings of a
 // container depend on them.
-func connected(v stackspec.Service) *modelv1.TaskTemplate {
-	t := proto.CloneOf(v.Template)
-	for _, ref := range v.Networks {
+func connected(s stackspec.Service) *modelv1.TaskTemplate {
+	t := proto.CloneOf(s.Template)
+	for _, ref := range s.Networks {
 		if ref.GetRef() != stackspec.HostNetwork {
 			t.Networks = append(t.Networks, &modelv1.NetworkMembership{Aliases: ref.GetAliases()})
 		}
@@ -169,31 +169,31 @@ func connected(v stackspec.Service) *modelv1.TaskTemplate {
 
 // addFault adds an error about the object at a path, if there is one. The error begins with the name of the
 // object, which the path replaces.
-func (x source) addFault(at stackspec.Path, err error) {
+func (s source) addFault(at stackspec.Path, err error) {
 	if err != nil {
 		_, text, found := strings.Cut(err.Error(), ": ")
 		if !found {
 			text = err.Error()
 		}
-		x.Faults = append(x.Faults, stackspec.Fault{Path: at, Text: text})
+		s.Faults = append(s.Faults, stackspec.Fault{Path: at, Text: text})
 	}
 }
 
 // sorted returns faults in the order of their lines.
-func (x source) sorted(faults []stackspec.Fault) []stackspec.Fault {
-	return slices.SortedStableFunc(slices.Values(faults), func(a, b stackspec.Fault) int { return x.file.At(a.Path...).Compare(x.file.At(b.Path...)) })
+func (s source) sorted(faults []stackspec.Fault) []stackspec.Fault {
+	return slices.SortedStableFunc(slices.Values(faults), func(a, b stackspec.Fault) int { return s.file.At(a.Path...).Compare(s.file.At(b.Path...)) })
 }
 
-func (x source) describe(f stackspec.Fault) string {
-	return fmt.Sprintf("%s: %s: %s", x.file.At(f.Path...), f.Path, f.Text)
+func (s source) describe(f stackspec.Fault) string {
+	return fmt.Sprintf("%s: %s: %s", s.file.At(f.Path...), f.Path, f.Text)
 }
 
 // err returns one error for each fault, or nil.
-func (x source) err() error {
+func (s source) err() error {
 	var all []error
 	hint := ""
-	for _, f := range x.sorted(x.Faults) {
-		all = append(all, errors.New(x.describe(f)))
+	for _, f := range s.sorted(s.Faults) {
+		all = append(all, errors.New(s.describe(f)))
 		if f.Ignorable {
 			hint = "to leave out a setting that is not supported: --ignore " + f.Path.String()
 		}

@@ -55,8 +55,8 @@ func (d *deployment) checkNewNetworks(ctx context.Context) error {
 // checkVolumes adds a fault for each service that cannot have a volume as it exists in the swarm.
 func (d *deployment) checkVolumes(ctx context.Context) error {
 	var names []string
-	for _, v := range d.Services {
-		names = append(names, volumes.NamesToCheck(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate())...)
+	for _, s := range d.Services {
+		names = append(names, volumes.NamesToCheck(s.Spec, s.Template, d.have.services[s.Spec.GetName()].GetTemplate())...)
 	}
 	if len(names) == 0 {
 		return nil
@@ -65,9 +65,9 @@ func (d *deployment) checkVolumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, v := range d.Services {
-		if err := volumes.CheckMounts(v.Spec, v.Template, d.have.services[v.Spec.GetName()].GetTemplate(), found); err != nil {
-			d.addRefusal(v.Path.With("volumes"), err)
+	for _, s := range d.Services {
+		if err := volumes.CheckMounts(s.Spec, s.Template, d.have.services[s.Spec.GetName()].GetTemplate(), found); err != nil {
+			d.addRefusal(s.Path.With("volumes"), err)
 		}
 	}
 	return nil
@@ -75,7 +75,7 @@ func (d *deployment) checkVolumes(ctx context.Context) error {
 
 // checkNewPins adds a fault for each service that would pin a volume for which several nodes have data.
 func (d *deployment) checkNewPins(ctx context.Context) error {
-	pinning := slices.DeleteFunc(slices.Clone(d.Services), func(v stackspec.Service) bool { return !volumes.MayPin(d.change(v)) })
+	pinning := slices.DeleteFunc(slices.Clone(d.Services), func(s stackspec.Service) bool { return !volumes.MayPin(d.change(s)) })
 	if len(pinning) == 0 {
 		return nil
 	}
@@ -87,28 +87,28 @@ func (d *deployment) checkNewPins(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, v := range pinning {
-		old, next := d.change(v)
+	for _, s := range pinning {
+		old, next := d.change(s)
 		if err := volumes.CheckNewPins(old, next, services, found, silent); err != nil {
-			d.fault(v.Path.With("volumes"), fmt.Errorf("%w; %s", err, rpc.HintOf(err)))
+			d.fault(s.Path.With("volumes"), fmt.Errorf("%w; %s", err, rpc.HintOf(err)))
 		}
 	}
 	return nil
 }
 
 // change returns a service as it is, or nil, and as the files describe it.
-func (d *deployment) change(v stackspec.Service) (old, next *controlv1.ServiceView) {
-	old, spec := d.have.services[v.Spec.GetName()], proto.CloneOf(v.Spec)
-	if v.DefaultReplicas {
+func (d *deployment) change(s stackspec.Service) (old, next *controlv1.ServiceView) {
+	old, spec := d.have.services[s.Spec.GetName()], proto.CloneOf(s.Spec)
+	if s.DefaultReplicas {
 		keepReplicas(spec, old.GetService().GetSpec())
 	}
-	return old, &controlv1.ServiceView{Service: &modelv1.Service{Id: old.GetService().GetId(), Spec: spec}, Template: v.Template}
+	return old, &controlv1.ServiceView{Service: &modelv1.Service{Id: old.GetService().GetId(), Spec: spec}, Template: s.Template}
 }
 
 // addRefusal adds the error with which the managers would refuse the object at a path, with its hint.
-func (x source) addRefusal(at stackspec.Path, err error) {
-	x.addFault(at, err)
+func (s source) addRefusal(at stackspec.Path, err error) {
+	s.addFault(at, err)
 	if hint := rpc.HintOf(err); hint != "" {
-		x.Faults[len(x.Faults)-1].Text += "; " + hint
+		s.Faults[len(s.Faults)-1].Text += "; " + hint
 	}
 }

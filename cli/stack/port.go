@@ -41,12 +41,12 @@ func publishedPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate, do func(por
 }
 
 // checkPorts adds a fault for each port that another service publishes: one of the stack, or one of those in taken.
-func (x source) checkPorts(taken map[port][]publisher) {
-	for _, v := range x.Services {
-		publishedPorts(v.Spec, v.Template, func(p port, by publisher) {
+func (s source) checkPorts(taken map[port][]publisher) {
+	for _, svc := range s.Services {
+		publishedPorts(svc.Spec, svc.Template, func(p port, by publisher) {
 			i := slices.IndexFunc(taken[p], func(other publisher) bool { return other.service != by.service && (!other.host || !by.host) })
 			if i >= 0 {
-				x.Faults = append(x.Faults, stackspec.Fault{Path: v.Path.With("ports"), Text: fmt.Sprintf("port %s is already published by service %s", p, taken[p][i].service)})
+				s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path.With("ports"), Text: fmt.Sprintf("port %s is already published by service %s", p, taken[p][i].service)})
 			}
 			taken[p] = append(taken[p], by)
 		})
@@ -56,8 +56,8 @@ func (x source) checkPorts(taken map[port][]publisher) {
 // checkPortsInUse adds a fault for each port that a service outside of the stack publishes, or that the swarm itself uses.
 func (d *deployment) checkPortsInUse(ctx context.Context) error {
 	count := 0
-	for _, v := range d.Services {
-		publishedPorts(v.Spec, v.Template, func(port, publisher) { count++ })
+	for _, s := range d.Services {
+		publishedPorts(s.Spec, s.Template, func(port, publisher) { count++ })
 	}
 	if count == 0 {
 		return nil
@@ -77,11 +77,11 @@ func (d *deployment) checkPortsInUse(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, v := range d.Services {
-		for _, p := range d.newPorts(v) {
+	for _, s := range d.Services {
+		for _, p := range d.newPorts(s) {
 			use := control.PortUse(&modelv1.PublishedPort{Published: p.number, Protocol: p.protocol}, cluster.GetCluster().GetSpec().GetNetworks(), cluster.GetManagerAddresses())
 			if use != "" {
-				d.Faults = append(d.Faults, stackspec.Fault{Path: v.Path.With("ports"), Text: fmt.Sprintf("port %s: %s", p, use)})
+				d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With("ports"), Text: fmt.Sprintf("port %s: %s", p, use)})
 			}
 		}
 	}
@@ -89,11 +89,11 @@ func (d *deployment) checkPortsInUse(ctx context.Context) error {
 }
 
 // newPorts returns the ports that a service does not publish yet. The managers do not check the others again.
-func (d *deployment) newPorts(v stackspec.Service) (all []port) {
-	old := d.have.services[v.Spec.GetName()]
+func (d *deployment) newPorts(s stackspec.Service) (all []port) {
+	old := d.have.services[s.Spec.GetName()]
 	have := make(map[port]bool)
 	publishedPorts(old.GetService().GetSpec(), old.GetTemplate(), func(p port, _ publisher) { have[p] = true })
-	publishedPorts(v.Spec, v.Template, func(p port, _ publisher) {
+	publishedPorts(s.Spec, s.Template, func(p port, _ publisher) {
 		if !have[p] {
 			all = append(all, p)
 		}
@@ -109,10 +109,10 @@ func (d *deployment) replaces(v *controlv1.ServiceView) bool {
 }
 
 // portsReleased returns how many of its present ports a service gives up.
-func (d *deployment) portsReleased(v stackspec.Service) int {
-	old := d.have.services[v.Spec.GetName()]
+func (d *deployment) portsReleased(s stackspec.Service) int {
+	old := d.have.services[s.Spec.GetName()]
 	left := make(map[port]bool)
 	publishedPorts(old.GetService().GetSpec(), old.GetTemplate(), func(p port, _ publisher) { left[p] = true })
-	publishedPorts(v.Spec, v.Template, func(p port, _ publisher) { delete(left, p) })
+	publishedPorts(s.Spec, s.Template, func(p port, _ publisher) { delete(left, p) })
 	return len(left)
 }

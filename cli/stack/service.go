@@ -31,18 +31,18 @@ const (
 )
 
 // service returns the action that creates or updates a service, or none if nothing changes.
-func (d *deployment) service(ctx context.Context, v stackspec.Service) (action, error) {
-	name := v.Spec.GetName()
+func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, error) {
+	name := s.Spec.GetName()
 	old := d.have.services[name]
-	auth, err := d.pinImage(ctx, v, old)
+	auth, err := d.pinImage(ctx, s, old)
 	if err != nil {
 		return action{}, err
 	}
 	if old == nil {
-		all := settingsOf(v.Spec).with(settingsOf(v.Template), refSettings(v.Networks))
-		return action{step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, v, auth) }}, "+", "service " + name, compare(nil, all)}, nil
+		all := settingsOf(s.Spec).with(settingsOf(s.Template), refSettings(s.Networks))
+		return action{step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, auth) }}, "+", "service " + name, compare(nil, all)}, nil
 	}
-	u, err := d.newUpdate(old, v)
+	u, err := d.newUpdate(old, s)
 	if err != nil {
 		return action{}, err
 	}
@@ -50,7 +50,7 @@ func (d *deployment) service(ctx context.Context, v stackspec.Service) (action, 
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal})
 		return action{}, nil
 	}
-	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, v, old, auth) }}, differences: u.differences}
+	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, old, auth) }}, differences: u.differences}
 	if len(u.differences) > 0 {
 		a.text, a.sign, a.object = "Updating service "+name, "~", "service "+name
 	}
@@ -60,8 +60,8 @@ func (d *deployment) service(ctx context.Context, v stackspec.Service) (action, 
 // pinImage replaces the image of a service by the one that it should run, with its digest, and returns the
 // credentials for its registry. An image that the service has already keeps its digest if it cannot be resolved, or
 // should not be.
-func (d *deployment) pinImage(ctx context.Context, v stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
-	typed, stored := v.Spec.GetLabels()[stackspec.ImageLabel], old.GetTemplate().GetContainer().GetImage()
+func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
+	typed, stored := s.Spec.GetLabels()[stackspec.ImageLabel], old.GetTemplate().GetContainer().GetImage()
 	same := tagOf(stored) == tagOf(typed) // the label with the typed image stays after a rollback and "service update --image"
 	if d.c.Bool("with-registry-auth") {
 		if auth, err = d.images.Credentials(ctx, typed, "so nodes pull its images without credentials"); err != nil {
@@ -80,7 +80,7 @@ func (d *deployment) pinImage(ctx context.Context, v stackspec.Service, old *con
 	if same && !strings.Contains(image, "@") {
 		image = stored
 	}
-	v.Template.Container.Image = image
+	s.Template.Container.Image = image
 	return auth, nil
 }
 
@@ -93,22 +93,22 @@ func tagOf(image string) string {
 	return repository + ":" + tag
 }
 
-func (d *deployment) createService(ctx context.Context, v stackspec.Service, auth *modelv1.RegistryAuth) error {
+func (d *deployment) createService(ctx context.Context, s stackspec.Service, auth *modelv1.RegistryAuth) error {
 	resp, err := send(ctx, d.api, controlv1.ControlClient.CreateService,
-		&controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: v.Spec, Template: v.Template, Networks: v.Networks, RegistryAuth: auth})
+		&controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth})
 	if err != nil {
 		return err
 	}
 	d.streams().Warnings(resp.GetWarnings())
-	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: v.Spec.GetName()})
+	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName()})
 	return nil
 }
 
 // updateService updates the service that old shows. After a conflicting change it reads the service again and
 // retries.
-func (d *deployment) updateService(ctx context.Context, v stackspec.Service, old *controlv1.ServiceView, auth *modelv1.RegistryAuth) error {
+func (d *deployment) updateService(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView, auth *modelv1.RegistryAuth) error {
 	for try := 1; ; try++ {
-		u, err := d.newUpdate(old, v)
+		u, err := d.newUpdate(old, s)
 		if err != nil {
 			return err
 		}
@@ -117,7 +117,7 @@ func (d *deployment) updateService(ctx context.Context, v stackspec.Service, old
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version = resp.GetVersion()
-			d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: v.Spec.GetName(), Goal: u.goal})
+			d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: s.Spec.GetName(), Goal: u.goal})
 			return nil
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
@@ -144,26 +144,26 @@ type update struct {
 // newUpdate compares a service with what it should be. Settings that stack files do not have stay as they are. The
 // request contains only the parts that differ, because the managers would also replace all tasks for another order of two
 // capabilities. An update that is paused continues.
-func (d *deployment) newUpdate(old *controlv1.ServiceView, v stackspec.Service) (u update, err error) {
+func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) (u update, err error) {
 	was, wasTemplate := old.GetService().GetSpec(), old.GetTemplate()
-	wanted := proto.CloneOf(v.Spec)
+	wanted := proto.CloneOf(s.Spec)
 	wanted.Exclusive = was.GetExclusive()
-	if v.DefaultReplicas {
+	if s.DefaultReplicas {
 		keepReplicas(wanted, was)
 	}
-	spec, template, err := control.CheckService(was, wanted, connected(v))
+	spec, template, err := control.CheckService(was, wanted, connected(s))
 	if err != nil {
 		return u, err
 	}
 	spec.Schedule, template.Force, template.Networks = was.GetSchedule(), wasTemplate.GetForce(), wasTemplate.GetNetworks()
 	request := &controlv1.UpdateServiceRequest{RequestId: conn.RequestID(), Ref: formatter.ID(old.GetService().GetId()),
 		Version: old.GetService().GetMeta().GetVersion(), Spec: spec, Template: template}
-	networks, wantedNetworks := d.networksOf(old), refSettings(v.Networks)
+	networks, wantedNetworks := d.networksOf(old), refSettings(s.Networks)
 	if !maps.Equal(networks, wantedNetworks) {
 		for _, m := range wasTemplate.GetNetworks() {
 			request.NetworksRm = append(request.NetworksRm, formatter.ID(m.GetNetwork()))
 		}
-		request.NetworksAdd = v.Networks
+		request.NetworksAdd = s.Networks
 	}
 	completeSpec, completeTemplate := was, wasTemplate
 	if a, b, err := control.CheckService(was, was, wasTemplate); err == nil { // fills in what an older version has not stored

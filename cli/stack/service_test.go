@@ -27,10 +27,10 @@ func wanted() stackspec.Service {
 	}
 }
 
-// stored returns v as the managers return it after its creation.
-func stored(t *testing.T, v stackspec.Service) *controlv1.ServiceView {
+// stored returns s as the managers return it after its creation.
+func stored(t *testing.T, s stackspec.Service) *controlv1.ServiceView {
 	t.Helper()
-	spec, template, err := control.CheckService(nil, v.Spec, connected(v))
+	spec, template, err := control.CheckService(nil, s.Spec, connected(s))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,12 +43,12 @@ func stored(t *testing.T, v stackspec.Service) *controlv1.ServiceView {
 
 func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 	t.Parallel()
-	password := func(v stackspec.Service) {
-		v.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data",
+	password := func(s stackspec.Service) {
+		s.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data",
 			VolumeOptions: map[string]string{"type": "cifs", "device": "//files/data", "o": "username=a,password=hunter2"}}}
 	}
-	forbid := func(v stackspec.Service) { v.Template.Container.NoNewPrivileges = true }
-	defaults := func(n uint32) func(stackspec.Service) { return func(v stackspec.Service) { v.Template.Defaults = n } }
+	forbid := func(s stackspec.Service) { s.Template.Container.NoNewPrivileges = true }
+	defaults := func(n uint32) func(stackspec.Service) { return func(s stackspec.Service) { s.Template.Defaults = n } }
 	for name, tt := range map[string]struct {
 		old, new func(stackspec.Service)
 		paused   bool
@@ -58,28 +58,28 @@ func TestAnUpdateContainsOnlyWhatDiffers(t *testing.T) {
 		waits          bool // for the end of an update
 	}{
 		"nothing":  {},
-		"replicas": {new: func(v stackspec.Service) { v.Spec.GetReplicated().Replicas = 0 }, want: "~ deploy.replicas: 2 -> 0", spec: true},
-		"order":    {new: func(v stackspec.Service) { v.Template.Container.CapAdd = []string{"SYS_TIME", "NET_ADMIN"} }},
-		"environment": {new: func(v stackspec.Service) { v.Template.Container.Env = []string{"KEY=hunter3"} },
+		"replicas": {new: func(s stackspec.Service) { s.Spec.GetReplicated().Replicas = 0 }, want: "~ deploy.replicas: 2 -> 0", spec: true},
+		"order":    {new: func(s stackspec.Service) { s.Template.Container.CapAdd = []string{"SYS_TIME", "NET_ADMIN"} }},
+		"environment": {new: func(s stackspec.Service) { s.Template.Container.Env = []string{"KEY=hunter3"} },
 			want: "~ environment.KEY", template: true, waits: true},
 		"empty variable removed from the image": {
-			old:  func(v stackspec.Service) { v.Template.Container.Env = []string{"KEY="} },
-			new:  func(v stackspec.Service) { v.Template.Container.Env = []string{"KEY"} },
+			old:  func(s stackspec.Service) { s.Template.Container.Env = []string{"KEY="} },
+			new:  func(s stackspec.Service) { s.Template.Container.Env = []string{"KEY"} },
 			want: "~ environment.KEY", template: true, waits: true},
 		"empty values removed": {
-			old: func(v stackspec.Service) {
-				v.Spec.Labels["empty"], v.Template.Container.Env = "", []string{"EMPTY=", "KEY=hunter2"}
+			old: func(s stackspec.Service) {
+				s.Spec.Labels["empty"], s.Template.Container.Env = "", []string{"EMPTY=", "KEY=hunter2"}
 			},
 			want: "- deploy.labels.empty: \n- environment.EMPTY", spec: true, template: true, waits: true},
 		"order of name servers": {
-			old:  func(v stackspec.Service) { v.Template.Container.Dns = &modelv1.DNSConfig{Search: []string{"a", "b"}} },
-			new:  func(v stackspec.Service) { v.Template.Container.Dns = &modelv1.DNSConfig{Search: []string{"b", "a"}} },
+			old:  func(s stackspec.Service) { s.Template.Container.Dns = &modelv1.DNSConfig{Search: []string{"a", "b"}} },
+			new:  func(s stackspec.Service) { s.Template.Container.Dns = &modelv1.DNSConfig{Search: []string{"b", "a"}} },
 			want: `~ dns.search: ["a" "b"] -> ["b" "a"]`, template: true, waits: true},
-		"mode of a secret": {new: func(v stackspec.Service) {
-			v.Template.Secrets = []*modelv1.FileReference{{Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o440))}}
+		"mode of a secret": {new: func(s stackspec.Service) {
+			s.Template.Secrets = []*modelv1.FileReference{{Name: "key", Target: "/run/secrets/key", Mode: new(uint32(0o440))}}
 		}, want: "+ secrets.key:/run/secrets/key: mode=0440, name=key, target=/run/secrets/key", template: true, waits: true},
 		"no new privileges, which the defaults forbid": {old: defaults(1), new: forbid},
-		"no new privileges with another change": {old: defaults(1), new: func(v stackspec.Service) { forbid(v); v.Template.Container.Tty = true },
+		"no new privileges with another change": {old: defaults(1), new: func(s stackspec.Service) { forbid(s); s.Template.Container.Tty = true },
 			want: "+ security_opt.no-new-privileges: true\n+ tty: true", template: true, waits: true},
 		"no new privileges":    {old: defaults(2), new: forbid, want: "+ security_opt.no-new-privileges: true", template: true, waits: true},
 		"new privileges again": {old: forbid, want: "- security_opt.no-new-privileges: true", template: true, waits: true},
@@ -127,10 +127,10 @@ func TestAnImageWithoutAnAnswerFromItsRegistry(t *testing.T) {
 		"docker.io/library/nginx:1" + digest:      "nginx",                                   // by hand, or after a rollback
 		"":                                        "nginx",
 	} {
-		v := wanted()
-		old := &controlv1.ServiceView{Service: &modelv1.Service{Spec: v.Spec}, Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: image}}}
-		if _, err := d.pinImage(t.Context(), v, old); err != nil || v.Template.GetContainer().GetImage() != want {
-			t.Errorf("a service with the image %q gets %q, %v; want %s", image, v.Template.GetContainer().GetImage(), err, want)
+		s := wanted()
+		old := &controlv1.ServiceView{Service: &modelv1.Service{Spec: s.Spec}, Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: image}}}
+		if _, err := d.pinImage(t.Context(), s, old); err != nil || s.Template.GetContainer().GetImage() != want {
+			t.Errorf("a service with the image %q gets %q, %v; want %s", image, s.Template.GetContainer().GetImage(), err, want)
 		}
 	}
 }

@@ -100,13 +100,13 @@ func (d *deployment) checkState(ctx context.Context) error {
 		}
 	}
 	var created []string
-	for _, v := range d.Services {
-		if old := d.have.services[v.Spec.GetName()]; old != nil {
-			_, _, err := control.CheckService(old.GetService().GetSpec(), v.Spec, connected(v))
-			d.fault(v.Path, err)
-			d.fault(v.Path.With("volumes"), checkPins(old.GetTemplate(), v.Template))
+	for _, s := range d.Services {
+		if old := d.have.services[s.Spec.GetName()]; old != nil {
+			_, _, err := control.CheckService(old.GetService().GetSpec(), s.Spec, connected(s))
+			d.fault(s.Path, err)
+			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
 		} else {
-			created = append(created, v.Spec.GetName())
+			created = append(created, s.Spec.GetName())
 		}
 	}
 	if err := d.checkNames(ctx, created); err != nil {
@@ -143,9 +143,9 @@ func (d *deployment) checkNames(ctx context.Context, names []string) error {
 	}
 	found, err := listServices(ctx, d.api, &controlv1.Filter{Names: names})
 	others := byName(found, nameOf)
-	for _, v := range d.Services {
-		if name := v.Spec.GetName(); d.have.services[name] == nil && others[name] != nil {
-			d.fault(v.Path, fmt.Errorf("service %s exists, and is not in stack %s", name, d.Name))
+	for _, s := range d.Services {
+		if name := s.Spec.GetName(); d.have.services[name] == nil && others[name] != nil {
+			d.fault(s.Path, fmt.Errorf("service %s exists, and is not in stack %s", name, d.Name))
 		}
 	}
 	return err

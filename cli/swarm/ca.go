@@ -217,19 +217,19 @@ func pkcs8(block *pem.Block) ([]byte, error) {
 }
 
 // run sends the request and follows the rotation to its end.
-func (o *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, limit time.Duration) error {
-	v, joined, err := o.order(ctx, api, limit)
+func (c *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, limit time.Duration) error {
+	v, joined, err := c.order(ctx, api, limit)
 	if err != nil {
 		return err
 	}
-	r := &keys.Rotation{API: api, Abort: o.abort != nil, JSON: o.json, Quiet: o.quiet}
-	if o.rotate == nil && o.abort == nil {
+	r := &keys.Rotation{API: api, Abort: c.abort != nil, JSON: c.json, Quiet: c.quiet}
+	if c.rotate == nil && c.abort == nil {
 		return r.Show(v)
 	}
-	if joined && !o.json {
+	if joined && !c.json {
 		api.Streams().Info("a root rotation, requested by %s, is already in progress; following it", v.GetRotation().GetBy())
 	}
-	if o.detach {
+	if c.detach {
 		return r.Detach(v)
 	}
 	api.Background("ctl swarm ca")
@@ -237,15 +237,15 @@ func (o *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, lim
 }
 
 // order sends the request. limit is its timeout.
-func (o *caCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (v *controlv1.RootView, joined bool, err error) {
+func (c *caCommand) order(ctx context.Context, api *conn.Conn, limit time.Duration) (v *controlv1.RootView, joined bool, err error) {
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
 	switch {
-	case o.abort != nil:
-		resp, err := conn.Change(ctx, api, controlv1.ControlClient.AbortRootRotation, o.abort)
+	case c.abort != nil:
+		resp, err := conn.Change(ctx, api, controlv1.ControlClient.AbortRootRotation, c.abort)
 		return resp.GetRoot(), false, err
-	case o.rotate != nil:
-		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RotateRoot, o.rotate)
+	case c.rotate != nil:
+		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RotateRoot, c.rotate)
 		return resp.GetRoot(), resp.GetJoined(), err
 	}
 	resp, err := conn.Read(ctx, api, controlv1.ControlClient.GetRoot, &controlv1.GetRootRequest{})

@@ -85,32 +85,32 @@ func inspect(s *iostreams.Streams) *cli.Command {
 }
 
 func pretty(o object) *formatter.Details {
-	s := &formatter.Details{}
-	s.Field("ID", o.ID)
-	s.Field("Description", o.Description)
-	s.Field("Role", o.Role)
-	s.Field("Status", o.Status)
-	s.Field("Created by", o.CreatedBy)
+	d := &formatter.Details{}
+	d.Field("ID", o.ID)
+	d.Field("Description", o.Description)
+	d.Field("Role", o.Role)
+	d.Field("Status", o.Status)
+	d.Field("Created by", o.CreatedBy)
 	if o.ExpiresAt != nil {
-		s.Field("Expires", o.ExpiresAt.Format(time.RFC3339))
+		d.Field("Expires", o.ExpiresAt.Format(time.RFC3339))
 	}
-	s.Field("End reason", o.EndReason)
-	s.Field("Host name", o.Name)
-	s.Items("From", o.From)
-	s.Items("Labels", formatter.Labels(o.Labels))
+	d.Field("End reason", o.EndReason)
+	d.Field("Host name", o.Name)
+	d.Items("From", o.From)
+	d.Items("Labels", formatter.Labels(o.Labels))
 	if o.GoneAfter != 0 {
-		s.Field("Gone after", o.GoneAfter.String())
+		d.Field("Gone after", o.GoneAfter.String())
 	}
-	s.Field("Uses", fmt.Sprintf("%d of %d", len(o.UsedBy), o.Uses))
+	d.Field("Uses", fmt.Sprintf("%d of %d", len(o.UsedBy), o.Uses))
 	for _, u := range o.UsedBy {
-		s.Block("Used by "+u.Hostname, func(s *formatter.Details) {
-			s.Field("Node", u.Node)
-			s.Field("From", u.From)
-			s.Field("At", u.At.Format(time.RFC3339))
-			s.Field("Key", u.Key)
-			s.Field("Verdict", u.Verdict)
-			s.Field("Decided by", u.DecidedBy)
+		d.Block("Used by "+u.Hostname, func(det *formatter.Details) {
+			det.Field("Node", u.Node)
+			det.Field("From", u.From)
+			det.Field("At", u.At.Format(time.RFC3339))
+			det.Field("Key", u.Key)
+			det.Field("Verdict", u.Verdict)
+			det.Field("Decided by", u.DecidedBy)
 		})
 	}
-	return s
+	return d
 }

@@ -61,17 +61,17 @@ func inspect(s *iostreams.Streams) *cli.Command {
 }
 
 func pretty(o object) *formatter.Details {
-	s := &formatter.Details{}
-	s.Field("ID", o.ID)
-	s.Field("Name", o.Name)
-	s.Field("Role", o.Role)
-	s.Field("Created by", o.CreatedBy)
-	s.Block("Certificate", func(s *formatter.Details) {
-		s.Field("Lifetime", o.TTL.String())
-		s.Field("Serial", o.Certificate.Serial)
+	d := &formatter.Details{}
+	d.Field("ID", o.ID)
+	d.Field("Name", o.Name)
+	d.Field("Role", o.Role)
+	d.Field("Created by", o.CreatedBy)
+	d.Block("Certificate", func(det *formatter.Details) {
+		det.Field("Lifetime", o.TTL.String())
+		det.Field("Serial", o.Certificate.Serial)
 		if o.Certificate.NotAfter != nil {
-			s.Field("Expires", o.Certificate.NotAfter.Format(time.RFC3339))
+			det.Field("Expires", o.Certificate.NotAfter.Format(time.RFC3339))
 		}
 	})
-	return s
+	return d
 }

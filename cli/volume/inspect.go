@@ -60,15 +60,15 @@ func getAll(ctx context.Context, api *conn.Conn, refs []string) (views []conn.Re
 }
 
 func pretty(view *controlv1.VolumeView) *formatter.Details {
-	v, s := view.GetVolume(), &formatter.Details{}
-	s.Field("Name", v.GetName())
-	s.Field("Node", view.GetNodeName())
-	s.Field("Pinned", strconv.FormatBool(view.GetPinned()))
-	s.Items("Services", view.GetServices())
-	s.Field("Mountpoint", v.GetPath())
-	s.Field("Fault", view.GetFault())
-	s.Items("Options", formatter.Labels(v.GetOptions()))
-	s.Items("Labels", formatter.Labels(v.GetLabels()))
-	s.Field("Created at", formatter.FormatTime(v.GetCreatedAt()))
-	return s
+	v, d := view.GetVolume(), &formatter.Details{}
+	d.Field("Name", v.GetName())
+	d.Field("Node", view.GetNodeName())
+	d.Field("Pinned", strconv.FormatBool(view.GetPinned()))
+	d.Items("Services", view.GetServices())
+	d.Field("Mountpoint", v.GetPath())
+	d.Field("Fault", view.GetFault())
+	d.Items("Options", formatter.Labels(v.GetOptions()))
+	d.Items("Labels", formatter.Labels(v.GetLabels()))
+	d.Field("Created at", formatter.FormatTime(v.GetCreatedAt()))
+	return d
 }

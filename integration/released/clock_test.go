@@ -15,34 +15,34 @@ type stoppedClock struct {
 	at time.Time
 }
 
-func (m stoppedClock) ListNodes(ctx context.Context, q *controlv1.ListNodesRequest) (*controlv1.ListNodesResponse, error) {
-	resp, err := m.Server.ListNodes(ctx, q)
+func (c stoppedClock) ListNodes(ctx context.Context, q *controlv1.ListNodesRequest) (*controlv1.ListNodesResponse, error) {
+	resp, err := c.Server.ListNodes(ctx, q)
 	if err == nil {
-		resp.Clock = m.at.UnixNano()
+		resp.Clock = c.at.UnixNano()
 	}
 	return resp, err
 }
 
-func (m stoppedClock) GetNode(ctx context.Context, q *controlv1.GetNodeRequest) (*controlv1.GetNodeResponse, error) {
-	resp, err := m.Server.GetNode(ctx, q)
+func (c stoppedClock) GetNode(ctx context.Context, q *controlv1.GetNodeRequest) (*controlv1.GetNodeResponse, error) {
+	resp, err := c.Server.GetNode(ctx, q)
 	if err == nil {
-		resp.Clock = m.at.UnixNano()
+		resp.Clock = c.at.UnixNano()
 	}
 	return resp, err
 }
 
-func (m stoppedClock) ListTokens(ctx context.Context, q *controlv1.ListTokensRequest) (*controlv1.ListTokensResponse, error) {
-	resp, err := m.Server.ListTokens(ctx, q)
+func (c stoppedClock) ListTokens(ctx context.Context, q *controlv1.ListTokensRequest) (*controlv1.ListTokensResponse, error) {
+	resp, err := c.Server.ListTokens(ctx, q)
 	if err == nil {
-		resp.Now = m.at.UnixNano()
+		resp.Now = c.at.UnixNano()
 	}
 	return resp, err
 }
 
-func (m stoppedClock) GetToken(ctx context.Context, q *controlv1.GetTokenRequest) (*controlv1.GetTokenResponse, error) {
-	resp, err := m.Server.GetToken(ctx, q)
+func (c stoppedClock) GetToken(ctx context.Context, q *controlv1.GetTokenRequest) (*controlv1.GetTokenResponse, error) {
+	resp, err := c.Server.GetToken(ctx, q)
 	if err == nil {
-		resp.Now = m.at.UnixNano()
+		resp.Now = c.at.UnixNano()
 	}
 	return resp, err
 }

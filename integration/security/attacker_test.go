@@ -124,12 +124,12 @@ func (a authority) forge(t *testing.T, p ca.Profile) attacker {
 	if p.Lifetime == 0 {
 		p.Lifetime = ca.WorkerLifetime
 	}
-	return a.sign(t, func(is *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error) {
-		record, err := is.Prepare(p, pub, time.Now())
+	return a.sign(t, func(i *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error) {
+		record, err := i.Prepare(p, pub, time.Now())
 		if err != nil {
 			return nil, err
 		}
-		return is.Sign(p.Cluster, p.Node, record, csr)
+		return i.Sign(p.Cluster, p.Node, record, csr)
 	})
 }
 
@@ -137,19 +137,19 @@ func (a authority) forge(t *testing.T, p ca.Profile) attacker {
 func (a authority) forgeUser(t *testing.T, p ca.UserProfile) attacker {
 	t.Helper()
 	p.Lifetime = ca.MinLifetime
-	return a.sign(t, func(is *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error) {
-		record, err := is.PrepareUser(p, pub, time.Now())
+	return a.sign(t, func(i *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error) {
+		record, err := i.PrepareUser(p, pub, time.Now())
 		if err != nil {
 			return nil, err
 		}
-		return is.SignUser(p, record, csr)
+		return i.SignUser(p, record, csr)
 	})
 }
 
 // sign lets issueLeaf sign a leaf for a new key, and returns an attacker with both.
-func (a authority) sign(t *testing.T, issueLeaf func(is *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error)) attacker {
+func (a authority) sign(t *testing.T, issueLeaf func(i *issue.Issuer, pub ca.PublicKey, csr []byte) ([][]byte, error)) attacker {
 	t.Helper()
-	is, err := issue.New([][]byte{a.der}, a.key)
+	issuer, err := issue.New([][]byte{a.der}, a.key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func (a authority) sign(t *testing.T, issueLeaf func(is *issue.Issuer, pub ca.Pu
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := issueLeaf(is, pub, csr)
+	chain, err := issueLeaf(issuer, pub, csr)
 	if err != nil {
 		t.Fatal(err)
 	}

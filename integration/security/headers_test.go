@@ -265,7 +265,7 @@ func (s *swarm) awaitingApproval(t *testing.T) attacker {
 // expired returns the attacker with an expired certificate for the same key and generation.
 func (s *swarm) expired(t *testing.T, a attacker, who ca.Identity) attacker {
 	t.Helper()
-	is, err := issue.New([][]byte{s.root.der}, s.root.key)
+	i, err := issue.New([][]byte{s.root.der}, s.root.key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,9 +275,9 @@ func (s *swarm) expired(t *testing.T, a attacker, who ca.Identity) attacker {
 		t.Fatal(err)
 	}
 	p := ca.Profile{Cluster: who.Cluster, Node: who.Node, Role: who.Role, Generation: who.Generation, Lifetime: ca.MinLifetime}
-	record, err := is.Prepare(p, pub, time.Now().Add(-2*time.Hour))
+	record, err := i.Prepare(p, pub, time.Now().Add(-2*time.Hour))
 	if err == nil {
-		a.chain, err = is.Sign(p.Cluster, p.Node, record, csr)
+		a.chain, err = i.Sign(p.Cluster, p.Node, record, csr)
 	}
 	if err != nil {
 		t.Fatalf("sign an expired certificate: %v", err)

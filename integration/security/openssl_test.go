@@ -125,14 +125,14 @@ type clientOutput struct {
 	once     bool
 }
 
-func (s *clientOutput) Write(p []byte) (int, error) {
-	s.buf.Write(p)
+func (o *clientOutput) Write(p []byte) (int, error) {
+	o.buf.Write(p)
 	// SETTINGS: type 4, no flags, stream 0.
-	if !s.once && bytes.Contains(s.buf.Bytes(), []byte{4, 0, 0, 0, 0, 0}) {
-		s.once = true
-		close(s.accepted)
+	if !o.once && bytes.Contains(o.buf.Bytes(), []byte{4, 0, 0, 0, 0, 0}) {
+		o.once = true
+		close(o.accepted)
 	}
 	return len(p), nil
 }
 
-func (s *clientOutput) text() string { return s.buf.String() }
+func (o *clientOutput) text() string { return o.buf.String() }

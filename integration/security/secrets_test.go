@@ -51,9 +51,9 @@ type form struct {
 	bytes []byte
 }
 
-func (l secretSet) search() *search {
+func (ss secretSet) search() *search {
 	s := &search{further: map[[4]byte][]form{}}
-	for what, secret := range l {
+	for what, secret := range ss {
 		for _, f := range forms(secret) {
 			s.begins[binary.LittleEndian.Uint16(f)] = true
 			s.further[[4]byte(f)] = append(s.further[[4]byte(f)], form{what, f})
@@ -79,7 +79,7 @@ func (s *search) in(data []byte) (found []string) {
 }
 
 // addKey adds a private key as PKCS#8, as PEM and as the bare number.
-func (l secretSet) addKey(t *testing.T, what string, pkcs8 []byte) {
+func (ss secretSet) addKey(t *testing.T, what string, pkcs8 []byte) {
 	t.Helper()
 	parsed, err := x509.ParsePKCS8PrivateKey(pkcs8)
 	if err != nil {
@@ -94,57 +94,57 @@ func (l secretSet) addKey(t *testing.T, what string, pkcs8 []byte) {
 		t.Fatal(err)
 	}
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: pkcs8})
-	l[what+" in PKCS#8"], l[what+", the number"], l[what+" in PEM"] = pkcs8, number, bytes.Split(text, []byte("\n"))[1]
+	ss[what+" in PKCS#8"], ss[what+", the number"], ss[what+" in PEM"] = pkcs8, number, bytes.Split(text, []byte("\n"))[1]
 }
 
-func (l secretSet) addToken(t *testing.T, what, text string) {
+func (ss secretSet) addToken(t *testing.T, what, text string) {
 	t.Helper()
 	token, err := ca.ParseToken(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l[what] = token.Secret.Reveal()
-	l[what+" as text"] = []byte(id.ID(token.Secret.Reveal()).String())
+	ss[what] = token.Secret.Reveal()
+	ss[what+" as text"] = []byte(id.ID(token.Secret.Reveal()).String())
 }
 
 // managerSecrets returns the secrets that only managers may know.
 func (s *swarm) managerSecrets(t *testing.T) secretSet {
 	t.Helper()
-	l := secretSet{}
-	l.addKey(t, "the root's key", s.root.key.Reveal())
-	l.addKey(t, "the previous root's key", s.former.key.Reveal())
+	ss := secretSet{}
+	ss.addKey(t, "the root's key", s.root.key.Reveal())
+	ss.addKey(t, "the previous root's key", s.former.key.Reveal())
 	unlock, err := sealed.ParseUnlockKey(s.unlock)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l["the unlock key"], l["the unlock key as text"] = unlock.Reveal(), s.unlock.Reveal()
+	ss["the unlock key"], ss["the unlock key as text"] = unlock.Reveal(), s.unlock.Reveal()
 	resp, err := s.managers[0].control().GetJoinToken(within(t, soon), &controlv1.GetJoinTokenRequest{Role: asManager})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.addToken(t, "the managers' join token", resp.GetToken())
+	ss.addToken(t, "the managers' join token", resp.GetToken())
 	keys, _ := s.managers[0].copyKeys(t)
 	ring, err := keys.LoadRing()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range ring.GetKeys() {
-		l[fmt.Sprintf("data key %d", k.GetId())] = k.GetKey()
+		ss[fmt.Sprintf("data key %d", k.GetId())] = k.GetKey()
 	}
-	return l
+	return ss
 }
 
 // allSecrets returns every kind of secret that a test can create in a swarm.
 func (s *swarm) allSecrets(t *testing.T) secretSet {
 	t.Helper()
-	l := s.managerSecrets(t)
+	ss := s.managerSecrets(t)
 	worker, err := s.managers[0].control().GetJoinToken(within(t, soon), &controlv1.GetJoinTokenRequest{Role: asWorker})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.addToken(t, "the workers' join token", worker.GetToken())
+	ss.addToken(t, "the workers' join token", worker.GetToken())
 	made, _ := s.token(t, &controlv1.CreateTokenRequest{})
-	l.addToken(t, "a created join token", made)
+	ss.addToken(t, "a created join token", made)
 	if _, err := enroll(t, anonymous("127.0.0.21").conn(t, s.managers[1]), made, csrOf(t, newKey(t))); err != nil {
 		t.Fatal(err)
 	}
@@ -154,9 +154,9 @@ func (s *swarm) allSecrets(t *testing.T) secretSet {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.addKey(t, "the key of "+h.name, pkcs8)
+		ss.addKey(t, "the key of "+h.name, pkcs8)
 	}
-	l["a service's environment"], l["a registry's password"] = []byte("a-word-in-the-environment"), []byte("a-word-for-the-registry")
+	ss["a service's environment"], ss["a registry's password"] = []byte("a-word-in-the-environment"), []byte("a-word-for-the-registry")
 	req := &controlv1.CreateServiceRequest{
 		RequestId: requestID(), Spec: &modelv1.ServiceSpec{Name: "keeper", Mode: &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}},
 		Template:     &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "registry.example.com/app", Env: []string{"WORD=a-word-in-the-environment"}}},
@@ -179,7 +179,7 @@ func (s *swarm) allSecrets(t *testing.T) secretSet {
 			t.Fatal(err)
 		}
 	}
-	return l
+	return ss
 }
 
 // writtenFiles returns every file that the daemons wrote, with its contents.

@@ -52,8 +52,8 @@ func TestMain(m *testing.M) {
 type testRunner struct{ m *testing.M }
 
 // Run runs the tests and then ends the swarm.
-func (s testRunner) Run() int {
-	code := s.m.Run()
+func (r testRunner) Run() int {
+	code := r.m.Run()
 	if err := theSwarm.shutDown(); err != nil {
 		fmt.Fprintln(os.Stderr, "stop the swarm:", err)
 		code = max(code, 1)

@@ -121,9 +121,9 @@ func TestExpiredToken(t *testing.T) {
 	}
 
 	// No file and no command's output contains the secret.
-	l := secretSet{}
-	l.addToken(t, "the token", text)
-	looked := l.search()
+	ss := secretSet{}
+	ss.addToken(t, "the token", text)
+	looked := ss.search()
 	if found := looked.in([]byte(text)); len(found) == 0 {
 		t.Fatal("the search does not find the token in its own text")
 	}
@@ -195,10 +195,10 @@ func TestAuditRecordsExpiredToken(t *testing.T) {
 	if !strings.HasPrefix(trail, "anyone 127.0.0.1 ") {
 		t.Errorf("the audit record is %q, want the caller and its address", trail)
 	}
-	l := secretSet{}
-	l.addToken(t, "the token", text)
+	ss := secretSet{}
+	ss.addToken(t, "the token", text)
 	all, err := alone.ctl("audit", "ls", "--format", "json")
-	if found := l.search().in([]byte(all)); err != nil || len(found) > 0 {
+	if found := ss.search().in([]byte(all)); err != nil || len(found) > 0 {
 		t.Errorf("the audit trail contains %v: %v", found, err)
 	}
 }

@@ -125,52 +125,52 @@ type container struct {
 // NewExclusive returns the simulation for a seed, with three managers. They have so few faults that many leaders live until
 // the leases of lost hosts have ended.
 func NewExclusive(seed uint64) *ExclusiveWorld {
-	x := &ExclusiveWorld{
+	w := &ExclusiveWorld{
 		World: New(seed, Options{
 			Members: 3, Steps: 3000, Loss: 0.02, Repeat: 0.02, Delay: 2, Crash: 0.0005, Stall: 0.0005, Partition: 0.001, Pause: 0.0005, SnapshotEvery: 200,
 		}),
 		rng: rand.New(rand.NewPCG(seed, 18)), leaders: map[*member]*leader{}, fences: map[uint64]fence{},
 	}
 	for n := range 4 {
-		x.hosts = append(x.hosts, &host{id: id.ID{0: 3, 15: byte(n)}, containers: map[id.ID]*container{}})
+		w.hosts = append(w.hosts, &host{id: id.ID{0: 3, 15: byte(n)}, containers: map[id.ID]*container{}})
 	}
-	return x
+	return w
 }
 
 // Run runs the steps with faults, and then some without. It returns the first violated invariant.
-func (x *ExclusiveWorld) Run() error {
-	for x.now < x.opt.Steps && x.err == nil {
-		x.fault()
-		x.exclusiveFault()
-		x.stepAll()
+func (w *ExclusiveWorld) Run() error {
+	for w.now < w.opt.Steps && w.err == nil {
+		w.fault()
+		w.exclusiveFault()
+		w.stepAll()
 	}
-	x.heal()
-	for _, h := range x.hosts {
+	w.heal()
+	for _, h := range w.hosts {
 		if !h.removed {
 			h.isolatedTo, h.deafTo, h.muteTo, h.noAgentTo, h.stoppedTo = 0, 0, 0, 0, 0
 		}
 	}
 	for range 1500 {
-		if x.err != nil || x.running() == slots {
-			return x.err
+		if w.err != nil || w.running() == slots {
+			return w.err
 		}
-		x.stepAll()
+		w.stepAll()
 	}
-	x.fail("%d of %d slots run 1500 steps after the last fault:%s", x.running(), slots, x.describe())
-	return x.err
+	w.fail("%d of %d slots run 1500 steps after the last fault:%s", w.running(), slots, w.describe())
+	return w.err
 }
 
-func (x *ExclusiveWorld) stepAll() {
-	x.step()
-	x.deliverSent()
-	for _, m := range x.members {
-		x.lead(m)
+func (w *ExclusiveWorld) stepAll() {
+	w.step()
+	w.deliverSent()
+	for _, m := range w.members {
+		w.lead(m)
 	}
-	for _, h := range x.hosts {
-		x.stepHost(h)
+	for _, h := range w.hosts {
+		w.stepHost(h)
 	}
-	if x.doubled() {
-		x.fail("%w", errTwoContainers)
+	if w.doubled() {
+		w.fail("%w", errTwoContainers)
 	}
 }
 
@@ -178,18 +178,18 @@ func (x *ExclusiveWorld) stepAll() {
 var errTwoContainers = errors.New("two containers of a slot run")
 
 // sendLater calls run when a message arrives, unless it is lost.
-func (x *ExclusiveWorld) sendLater(run func()) {
-	if x.rng.IntN(50) > 0 {
-		x.sent = append(x.sent, delivery{x.now + x.rng.IntN(4), run})
+func (w *ExclusiveWorld) sendLater(run func()) {
+	if w.rng.IntN(50) > 0 {
+		w.sent = append(w.sent, delivery{w.now + w.rng.IntN(4), run})
 	}
 }
 
-func (x *ExclusiveWorld) deliverSent() {
-	due := x.sent
-	x.sent = nil
+func (w *ExclusiveWorld) deliverSent() {
+	due := w.sent
+	w.sent = nil
 	for _, d := range due {
-		if d.due > x.now {
-			x.sent = append(x.sent, d)
+		if d.due > w.now {
+			w.sent = append(w.sent, d)
 			continue
 		}
 		d.run()
@@ -197,12 +197,12 @@ func (x *ExclusiveWorld) deliverSent() {
 }
 
 // executes reports whether the processes of the host run.
-func (x *ExclusiveWorld) executes(h *host) bool { return x.now >= h.stoppedTo }
+func (w *ExclusiveWorld) executes(h *host) bool { return w.now >= h.stoppedTo }
 
-func (x *ExclusiveWorld) running() (n int) {
-	for _, h := range x.hosts {
+func (w *ExclusiveWorld) running() (n int) {
+	for _, h := range w.hosts {
 		for _, c := range h.containers {
-			if !c.exited && x.executes(h) {
+			if !c.exited && w.executes(h) {
 				n++
 			}
 		}
@@ -211,11 +211,11 @@ func (x *ExclusiveWorld) running() (n int) {
 }
 
 // doubled reports whether two containers of a slot run.
-func (x *ExclusiveWorld) doubled() bool {
+func (w *ExclusiveWorld) doubled() bool {
 	seen := map[uint64]bool{}
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		for _, c := range h.containers {
-			if c.exited || !x.executes(h) {
+			if c.exited || !w.executes(h) {
 				continue
 			}
 			if seen[c.slot] {
@@ -228,41 +228,41 @@ func (x *ExclusiveWorld) doubled() bool {
 }
 
 // stepHost lets the guards and the agent of a host do their work.
-func (x *ExclusiveWorld) stepHost(h *host) {
-	if !x.executes(h) {
+func (w *ExclusiveWorld) stepHost(h *host) {
+	if !w.executes(h) {
 		return
 	}
 	for _, task := range slices.SortedFunc(maps.Keys(h.containers), id.Compare) { // the order of a map is random
 		c := h.containers[task]
 		// Some programs end with the stop signal. The kernel needs some time to kill the others.
-		if x.now >= c.stop && x.rng.IntN(5) == 0 || x.now >= c.kill+x.rng.IntN(3) {
+		if w.now >= c.stop && w.rng.IntN(5) == 0 || w.now >= c.kill+w.rng.IntN(3) {
 			c.exited = true
 		}
 	}
-	if h.restartAt != 0 && x.now >= h.restartAt {
-		h.stopAgent(x.now + h.restartSteps)
+	if h.restartAt != 0 && w.now >= h.restartAt {
+		h.stopAgent(w.now + h.restartSteps)
 	}
-	if x.now < h.noAgentTo {
+	if w.now < h.noAgentTo {
 		return
 	}
-	if s := &h.session; s.core == nil || s.core != s.manager.core || x.now-h.confirmed > 80 && x.rng.IntN(20) == 0 {
-		x.connect(h)
+	if s := &h.session; s.core == nil || s.core != s.manager.core || w.now-h.confirmed > 80 && w.rng.IntN(20) == 0 {
+		w.connect(h)
 	}
 	if h.session.open() {
-		if x.now-h.beat >= 4 {
-			h.beat = x.now
-			x.heartbeat(h, x.now)
+		if w.now-h.beat >= 4 {
+			h.beat = w.now
+			w.heartbeat(h, w.now)
 		}
-		x.readAssignments(h)
+		w.readAssignments(h)
 	}
-	x.runTasks(h)
+	w.runTasks(h)
 }
 
 // connect requests a session with another manager.
-func (x *ExclusiveWorld) connect(h *host) {
+func (w *ExclusiveWorld) connect(h *host) {
 	h.session = session{}
-	m := x.members[x.rng.IntN(len(x.members))]
-	if x.now < max(h.isolatedTo, h.muteTo) || !m.alive() {
+	m := w.members[w.rng.IntN(len(w.members))]
+	if w.now < max(h.isolatedTo, h.muteTo) || !m.alive() {
 		return
 	}
 	h.session = session{manager: m, core: m.core, read: consensus.NewRead()}
@@ -286,34 +286,34 @@ func (s *session) open() bool {
 	return s.core != nil && s.read == nil && s.manager.applier.Index() >= s.index
 }
 
-func (x *ExclusiveWorld) heartbeat(h *host, at int) {
-	x.toLeader(h, func(m *member, age int) { x.count(m, h, at, age) })
+func (w *ExclusiveWorld) heartbeat(h *host, at int) {
+	w.toLeader(h, func(m *member, age int) { w.count(m, h, at, age) })
 }
 
 // toLeader sends a message to the manager of the host, which forwards it to the leader that it knows. There, handle gets
 // the time since it arrived at the first one.
-func (x *ExclusiveWorld) toLeader(h *host, handle func(m *member, age int)) {
+func (w *ExclusiveWorld) toLeader(h *host, handle func(m *member, age int)) {
 	m := h.session.manager
-	if m == nil || x.now < max(h.isolatedTo, h.muteTo) {
+	if m == nil || w.now < max(h.isolatedTo, h.muteTo) {
 		return
 	}
-	x.sendLater(func() {
-		arrived := x.now
-		x.whenRunning(m, func() {
-			if to := x.member(m.core.Status().Leader); to != nil && (to == m || !x.isCut(m.id, to.id)) {
-				age := x.now - arrived
-				x.sendLater(func() { x.whenRunning(to, func() { handle(to, age) }) })
+	w.sendLater(func() {
+		arrived := w.now
+		w.whenRunning(m, func() {
+			if to := w.member(m.core.Status().Leader); to != nil && (to == m || !w.isCut(m.id, to.id)) {
+				age := w.now - arrived
+				w.sendLater(func() { w.whenRunning(to, func() { handle(to, age) }) })
 			}
 		})
 	})
 }
 
 // whenRunning calls run when the process of a member runs, unless it has crashed until then.
-func (x *ExclusiveWorld) whenRunning(m *member, run func()) {
+func (w *ExclusiveWorld) whenRunning(m *member, run func()) {
 	switch {
 	case !m.alive():
 	case m.paused():
-		x.sent = append(x.sent, delivery{m.pausedTo, func() { x.whenRunning(m, run) }})
+		w.sent = append(w.sent, delivery{m.pausedTo, func() { w.whenRunning(m, run) }})
 	default:
 		run()
 	}
@@ -321,8 +321,8 @@ func (x *ExclusiveWorld) whenRunning(m *member, run func()) {
 
 // confirm gives a host the lease of a confirmed heartbeat, as guard.Manager.Renew does. A former agent may have sent the
 // heartbeat.
-func (x *ExclusiveWorld) confirm(h *host, at int, stop, kill time.Duration, ended uint64) {
-	if x.now < max(h.isolatedTo, h.deafTo, h.noAgentTo, h.stoppedTo) || at < h.noAgentTo || !h.session.hasApplied {
+func (w *ExclusiveWorld) confirm(h *host, at int, stop, kill time.Duration, ended uint64) {
+	if w.now < max(h.isolatedTo, h.deafTo, h.noAgentTo, h.stoppedTo) || at < h.noAgentTo || !h.session.hasApplied {
 		return
 	}
 	h.confirmed, h.ended = max(h.confirmed, at), max(h.ended, ended)
@@ -333,16 +333,16 @@ func (x *ExclusiveWorld) confirm(h *host, at int, stop, kill time.Duration, ende
 		switch {
 		case c.fence <= h.ended:
 			c.exited = true
-		case x.now < c.stop && c.stop < h.stop && h.assigned[task].Task != nil:
+		case w.now < c.stop && c.stop < h.stop && h.assigned[task].Task != nil:
 			c.stop, c.kill = h.stop, h.kill
 		}
 	}
 }
 
 // readAssignments reads the tasks of the host from the replica of its manager, unless that is behind.
-func (x *ExclusiveWorld) readAssignments(h *host) {
+func (w *ExclusiveWorld) readAssignments(h *host) {
 	m := h.session.manager
-	if x.now < max(h.isolatedTo, h.deafTo) || m.paused() {
+	if w.now < max(h.isolatedTo, h.deafTo) || m.paused() {
 		return
 	}
 	snap := m.machine.Snapshot()
@@ -359,53 +359,53 @@ func (x *ExclusiveWorld) readAssignments(h *host) {
 
 // runTasks starts and stops containers, and reports their ends. It starts no task that has ended, also without a journal:
 // the managers want such a task to be stopped.
-func (x *ExclusiveWorld) runTasks(h *host) {
+func (w *ExclusiveWorld) runTasks(h *host) {
 	for _, task := range slices.SortedFunc(maps.Keys(h.assigned), id.Compare) {
 		t, c := h.assigned[task], h.containers[task]
 		switch {
 		case t.Terminal():
 		case c == nil && t.desired <= taskstate.Running:
-			if x.now < h.stop && t.CreatedIndex > h.ended {
-				x.start(h, t.Task)
+			if w.now < h.stop && t.CreatedIndex > h.ended {
+				w.start(h, t.Task)
 			}
 		case c == nil || c.exited:
-			x.report(h, t.Task, taskstate.Failed)
+			w.report(h, t.Task, taskstate.Failed)
 		case t.desired > taskstate.Running:
 			c.exited = true
 		case t.Observed < taskstate.Running:
-			x.report(h, t.Task, taskstate.Running)
+			w.report(h, t.Task, taskstate.Running)
 		}
 	}
 }
 
-func (x *ExclusiveWorld) start(h *host, t *store.Task) {
-	last := x.fences[t.Slot]
+func (w *ExclusiveWorld) start(h *host, t *store.Task) {
+	last := w.fences[t.Slot]
 	if again := t.ID == last.task; t.CreatedIndex < last.token || t.CreatedIndex == last.token && !again { // again: after a lost journal
-		x.fail("slot %d gets a container with the fencing token %d after one with %d", t.Slot, t.CreatedIndex, last.token)
+		w.fail("slot %d gets a container with the fencing token %d after one with %d", t.Slot, t.CreatedIndex, last.token)
 	}
-	x.fences[t.Slot] = fence{t.CreatedIndex, t.ID}
-	x.Started++
+	w.fences[t.Slot] = fence{t.CreatedIndex, t.ID}
+	w.Started++
 	h.containers[t.ID] = &container{slot: t.Slot, fence: t.CreatedIndex, stop: h.stop, kill: h.kill}
 }
 
 // report reports a task's state to the leader. The agent repeats it until its manager has the state.
-func (x *ExclusiveWorld) report(h *host, t *store.Task, state taskstate.State) {
-	if x.now < max(h.isolatedTo, h.muteTo) || x.rng.IntN(10) > 0 {
+func (w *ExclusiveWorld) report(h *host, t *store.Task, state taskstate.State) {
+	if w.now < max(h.isolatedTo, h.muteTo) || w.rng.IntN(10) > 0 {
 		return
 	}
-	x.sendLater(func() {
-		if l := x.World.leader(); l != nil && !l.paused() {
-			x.proposeUnits(l, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Report{
+	w.sendLater(func() {
+		if m := w.World.leader(); m != nil && !m.paused() {
+			w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Report{
 				Report: &logv1.Report{Task: t.ID.Bytes(), Node: h.id.Bytes(), Status: &modelv1.TaskStatus{State: state}}}}}}}})
 		}
 	})
 }
 
 // proposeUnits proposes a transaction and returns the proposal.
-func (x *ExclusiveWorld) proposeUnits(m *member, tx *logv1.Transaction) *consensus.Proposal {
+func (w *ExclusiveWorld) proposeUnits(m *member, tx *logv1.Transaction) *consensus.Proposal {
 	data, err := proto.Marshal(tx)
 	if err != nil {
-		x.fail("encode a transaction: %v", err)
+		w.fail("encode a transaction: %v", err)
 	}
 	p := consensus.NewProposal(data)
 	m.core.Propose(p)
@@ -413,9 +413,9 @@ func (x *ExclusiveWorld) proposeUnits(m *member, tx *logv1.Transaction) *consens
 }
 
 // newTaskID returns the id of a new task.
-func (x *ExclusiveWorld) newTaskID() (out id.ID) {
-	x.nextID++
+func (w *ExclusiveWorld) newTaskID() (out id.ID) {
+	w.nextID++
 	out[0] = 4
-	binary.BigEndian.PutUint64(out[8:], x.nextID)
+	binary.BigEndian.PutUint64(out[8:], w.nextID)
 	return out
 }

@@ -29,16 +29,16 @@ const (
 var ExclusiveFaults = []Fault{LeaderPaused, CutOneWay, JournalLost, SettingsLowered, RestartedTogether, BackupRestored}
 
 // exclusiveFault injects a random fault that concerns the hosts or the leader.
-func (x *ExclusiveWorld) exclusiveFault() {
-	x.takeBackup()
-	if x.restoreAt != 0 && x.now >= x.restoreAt {
-		x.restore()
+func (w *ExclusiveWorld) exclusiveFault() {
+	w.takeBackup()
+	if w.restoreAt != 0 && w.now >= w.restoreAt {
+		w.restore()
 	}
-	if x.rng.Float64() > 0.01 {
+	if w.rng.Float64() > 0.01 {
 		return
 	}
-	h, until := x.hosts[x.rng.IntN(len(x.hosts))], x.now+1+x.rng.IntN(400)
-	switch x.rng.IntN(14) {
+	h, until := w.hosts[w.rng.IntN(len(w.hosts))], w.now+1+w.rng.IntN(400)
+	switch w.rng.IntN(14) {
 	case 0:
 		h.isolatedTo = until
 	case 1:
@@ -54,37 +54,37 @@ func (x *ExclusiveWorld) exclusiveFault() {
 			c.exited = true // the program fails
 		}
 	case 6, 7:
-		x.pauseLeader()
+		w.pauseLeader()
 	case 8:
-		x.Faults[CutOneWay]++
-		x.cutOneWay(x.rng, 20+x.rng.IntN(150))
+		w.Faults[CutOneWay]++
+		w.cutOneWay(w.rng, 20+w.rng.IntN(150))
 	case 9:
-		x.reboot(h, until)
+		w.reboot(h, until)
 	case 10:
-		x.restartTogether()
+		w.restartTogether()
 	case 11, 12:
-		x.announceRestart(h, 1+x.rng.IntN(1200))
+		w.announceRestart(h, 1+w.rng.IntN(1200))
 	case 13:
-		if x.rng.IntN(2) == 0 {
-			x.loseManagers()
+		if w.rng.IntN(2) == 0 {
+			w.loseManagers()
 		}
 	}
 }
 
 // pauseLeader pauses the leader, and separates it from the other managers until some time after that. When it continues, it
 // still counts the heartbeats of its hosts, although the next leader may already start successors.
-func (x *ExclusiveWorld) pauseLeader() {
-	l := x.leader()
+func (w *ExclusiveWorld) pauseLeader() {
+	l := w.leader()
 	if l == nil {
 		return
 	}
-	x.Faults[LeaderPaused]++
-	l.pausedTo = x.now + 40 + x.rng.IntN(120)
-	x.healAt = l.pausedTo + 100
-	clear(x.cut)
-	for _, m := range x.members {
+	w.Faults[LeaderPaused]++
+	l.pausedTo = w.now + 40 + w.rng.IntN(120)
+	w.healAt = l.pausedTo + 100
+	clear(w.cut)
+	for _, m := range w.members {
 		if m != l {
-			x.cut[pair(l.id, m.id)] = true
+			w.cut[pair(l.id, m.id)] = true
 		}
 	}
 }
@@ -100,29 +100,29 @@ func (h *host) stopAgent(until int) {
 }
 
 // reboot restarts a host, sometimes with an empty journal.
-func (x *ExclusiveWorld) reboot(h *host, until int) {
+func (w *ExclusiveWorld) reboot(h *host, until int) {
 	h.stopAgent(until)
 	h.stoppedTo = until
 	for _, c := range h.containers {
 		c.exited = true
 	}
-	if x.rng.IntN(2) == 0 {
-		x.Faults[JournalLost]++
+	if w.rng.IntN(2) == 0 {
+		w.Faults[JournalLost]++
 		clear(h.containers)
 		h.history, h.index, h.assigned = "", 0, nil
 	}
 }
 
 // restartTogether restarts the leader and the agent of a host with a container at the same time.
-func (x *ExclusiveWorld) restartTogether() {
-	l := x.leader()
-	for _, h := range x.hosts {
-		if l == nil || !x.executes(h) || !h.hasContainer() {
+func (w *ExclusiveWorld) restartTogether() {
+	m := w.leader()
+	for _, h := range w.hosts {
+		if m == nil || !w.executes(h) || !h.hasContainer() {
 			continue
 		}
-		x.Faults[RestartedTogether]++
-		l.crash(1 + x.rng.IntN(40))
-		h.stopAgent(x.now + 1 + x.rng.IntN(100))
+		w.Faults[RestartedTogether]++
+		m.crash(1 + w.rng.IntN(40))
+		h.stopAgent(w.now + 1 + w.rng.IntN(100))
 		return
 	}
 }
@@ -137,16 +137,16 @@ func (h *host) hasContainer() bool {
 }
 
 // takeBackup sometimes replaces the backup by the state of the leader.
-func (x *ExclusiveWorld) takeBackup() {
-	l := x.leader()
-	if x.now%250 != 0 || l == nil || !l.core.Status().LeaderReady || l.machine.Snapshot().Service(exclusiveService) == nil || x.rng.IntN(3) == 0 {
+func (w *ExclusiveWorld) takeBackup() {
+	m := w.leader()
+	if w.now%250 != 0 || m == nil || !m.core.Status().LeaderReady || m.machine.Snapshot().Service(exclusiveService) == nil || w.rng.IntN(3) == 0 {
 		return
 	}
 	var state bytes.Buffer
-	if err := l.machine.Snapshot().Encode(&state); err != nil {
-		x.fail("back up: %v", err)
+	if err := m.machine.Snapshot().Encode(&state); err != nil {
+		w.fail("back up: %v", err)
 	}
-	x.backup = state.Bytes()
+	w.backup = state.Bytes()
 }
 
 // restoreTime is the number of steps before the end of the faults in which no managers are lost: until then, a backup is
@@ -155,46 +155,46 @@ const restoreTime = 600
 
 // loseManagers loses all managers for good. If leases were longer than in the backup, the operator first waits for their
 // end, as the guide demands.
-func (x *ExclusiveWorld) loseManagers() {
-	if x.backup == nil || x.restoreAt != 0 || x.now > x.opt.Steps-restoreTime {
+func (w *ExclusiveWorld) loseManagers() {
+	if w.backup == nil || w.restoreAt != 0 || w.now > w.opt.Steps-restoreTime {
 		return
 	}
 	var longest time.Duration
-	for _, m := range x.members {
+	for _, m := range w.members {
 		longest = max(longest, exclusive.Wait(m.machine.Snapshot().Cluster(), nil))
 		m.core, m.downTo = nil, math.MaxInt
 	}
-	x.restoreAt = x.now + 1 + x.rng.IntN(100)
-	if longest > exclusive.Wait(x.readBackup().Snapshot().Cluster(), nil) {
-		x.restoreAt += int(longest / stepTime)
+	w.restoreAt = w.now + 1 + w.rng.IntN(100)
+	if longest > exclusive.Wait(w.readBackup().Snapshot().Cluster(), nil) {
+		w.restoreAt += int(longest / stepTime)
 	}
 }
 
-func (x *ExclusiveWorld) readBackup() *store.Store {
+func (w *ExclusiveWorld) readBackup() *store.Store {
 	s := store.New()
-	if err := s.Restore(bytes.NewReader(x.backup)); err != nil {
-		x.fail("read the backup: %v", err)
+	if err := s.Restore(bytes.NewReader(w.backup)); err != nil {
+		w.fail("read the backup: %v", err)
 	}
 	return s
 }
 
 // restore starts a new history with the state of the backup, as manager.Restore does. The other managers have joined.
-func (x *ExclusiveWorld) restore() {
-	x.restoreAt = 0
-	x.Faults[BackupRestored]++
-	x.nextID++
-	binary.BigEndian.PutUint64(x.history[8:], x.nextID)
-	s := x.readBackup()
+func (w *ExclusiveWorld) restore() {
+	w.restoreAt = 0
+	w.Faults[BackupRestored]++
+	w.nextID++
+	binary.BigEndian.PutUint64(w.history[8:], w.nextID)
+	s := w.readBackup()
 	c := proto.CloneOf(s.Snapshot().Cluster())
-	c.History = x.history.Bytes()
+	c.History = w.history.Bytes()
 	tx, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: c}}}}}})
-	index := consensus.FirstIndex(s.Snapshot().Index(), time.Unix(0, x.clock))
-	if err = errors.Join(append(s.Apply(index, x.clock, [][]byte{tx}), err)...); err != nil {
-		x.fail("restore: %v", err)
+	index := consensus.FirstIndex(s.Snapshot().Index(), time.Unix(0, w.clock))
+	if err = errors.Join(append(s.Apply(index, w.clock, [][]byte{tx}), err)...); err != nil {
+		w.fail("restore: %v", err)
 	}
 	var state bytes.Buffer
 	if err := s.Snapshot().Encode(&state); err != nil {
-		x.fail("restore: %v", err)
+		w.fail("restore: %v", err)
 	}
-	x.replaceMembers(index, state.Bytes())
+	w.replaceMembers(index, state.Bytes())
 }

@@ -34,91 +34,91 @@ type leader struct {
 }
 
 // lead does one step of the work of a leader, if m is one.
-func (x *ExclusiveWorld) lead(m *member) {
+func (w *ExclusiveWorld) lead(m *member) {
 	if !m.alive() || m.paused() {
 		return
 	}
 	st := m.core.Status()
-	l := x.leaders[m]
+	l := w.leaders[m]
 	if !st.LeaderReady {
-		delete(x.leaders, m)
+		delete(w.leaders, m)
 		return
 	}
 	snap := m.machine.Snapshot()
-	if !x.create(m, snap) {
+	if !w.create(m, snap) {
 		return
 	}
 	if l == nil || l.term != st.Term {
-		l = &leader{term: st.Term, leases: exclusive.New(leaseSteps*stepTime, snap.Cluster(), snap.Nodes()), cluster: snap.Cluster(), heard: map[id.ID]int{}, nextTick: x.now + x.rng.IntN(leaseSteps)}
-		x.leaders[m] = l
+		l = &leader{term: st.Term, leases: exclusive.New(leaseSteps*stepTime, snap.Cluster(), snap.Nodes()), cluster: snap.Cluster(), heard: map[id.ID]int{}, nextTick: w.now + w.rng.IntN(leaseSteps)}
+		w.leaders[m] = l
 	}
 	if c := snap.Cluster(); c != l.cluster {
 		l.cluster = c
-		if !x.WithoutRemovedLeases {
+		if !w.WithoutRemovedLeases {
 			l.leases.Retain(func(node id.ID) bool { return snap.Node(node) != nil })
 		}
 		l.leases.SetCluster(c)
 	}
-	x.confirmCounted(m, l)
-	if x.now >= l.nextTick { // a late tick counts as one, and the next one is on time
-		l.nextTick += leaseSteps * (1 + (x.now-l.nextTick)/leaseSteps)
+	w.confirmCounted(m, l)
+	if w.now >= l.nextTick { // a late tick counts as one, and the next one is on time
+		l.nextTick += leaseSteps * (1 + (w.now-l.nextTick)/leaseSteps)
 		l.leases.Tick()
-		x.forgetRestarts(m, l)
-		x.endLeases(m, l, snap)
+		w.forgetRestarts(m, l)
+		w.endLeases(m, l, snap)
 	}
-	x.planService(m, l, snap)
-	if x.giveRestartLeases(m, l); !m.alive() {
+	w.planService(m, l, snap)
+	if w.giveRestartLeases(m, l); !m.alive() {
 		return
 	}
-	if x.faulty() && x.rng.IntN(2000) == 0 {
-		x.changeSettings(m, snap)
+	if w.faulty() && w.rng.IntN(2000) == 0 {
+		w.changeSettings(m, snap)
 	}
-	if x.RemovesHosts {
-		x.addHosts(m, snap)
-		if x.faulty() && x.rng.IntN(200) == 0 {
-			x.removeHost(m, snap)
+	if w.RemovesHosts {
+		w.addHosts(m, snap)
+		if w.faulty() && w.rng.IntN(200) == 0 {
+			w.removeHost(m, snap)
 		}
 	}
 }
 
 // create creates the cluster, the hosts and the service. It returns false until they exist.
-func (x *ExclusiveWorld) create(m *member, snap *store.Snapshot) bool {
+func (w *ExclusiveWorld) create(m *member, snap *store.Snapshot) bool {
 	if snap.Service(exclusiveService) != nil {
 		return true
 	}
-	if x.created && x.rng.IntN(50) > 0 { // repeated if the first one was lost
+	if w.created && w.rng.IntN(50) > 0 { // repeated if the first one was lost
 		return false
 	}
-	x.created = true
+	w.created = true
 	ops := []*logv1.Operation{
-		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: exclusiveCluster.Bytes(), FeatureLevel: 2, Spec: exclusiveSettings(6*time.Second, 500*time.Millisecond), History: x.history.Bytes()}}},
+		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: exclusiveCluster.Bytes(), FeatureLevel: 2, Spec: exclusiveSettings(6*time.Second, 500*time.Millisecond), History: w.history.Bytes()}}},
 		{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: exclusiveService.Bytes(), Current: 1, Target: 1, LastRevision: 1, Spec: &modelv1.ServiceSpec{
 			Name: "db", Exclusive: true, Restart: &modelv1.RestartPolicy{}, Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: slots}}}}}},
 	}
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: h.id.Bytes()}}})
 	}
-	x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}})
+	w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}})
 	return false
 }
 
 // count counts a heartbeat that a host has sent at step at.
-func (x *ExclusiveWorld) count(m *member, h *host, at, age int) {
-	l := x.leaders[m]
+func (w *ExclusiveWorld) count(m *member, h *host, at, age int) {
+	l := w.leaders[m]
 	if l == nil {
 		return
 	}
 	if m.machine.Snapshot().Node(h.id) == nil {
 		return
 	}
-	l.heard[h.id] = x.now - age
+	l.heard[h.id] = w.now - age
 	ended := m.machine.Snapshot().LeaseEnded(h.id)
 	lease, ok := l.leases.Renew(h.id, time.Duration(age)*stepTime, ended)
 	if !ok {
 		return
 	}
-	confirm := func() { x.sendLater(func() { x.confirm(h, at, lease.Stop, lease.Kill, ended) }) }
-	if x.WithoutQuorum {
+	confirm := func() { w.sendLater(func() { w.confirm(h, at, lease.Stop, lease.Kill, ended) }) }
+	if w.WithoutQuorum {
 		confirm()
 		return
 	}
@@ -126,7 +126,7 @@ func (x *ExclusiveWorld) count(m *member, h *host, at, age int) {
 }
 
 // confirmCounted confirms heartbeats after a quorum has acknowledged the leader in the same term.
-func (x *ExclusiveWorld) confirmCounted(m *member, l *leader) {
+func (w *ExclusiveWorld) confirmCounted(m *member, l *leader) {
 	if l.read == nil && len(l.counted) > 0 {
 		l.read, l.reading, l.counted = consensus.NewRead(), l.counted, nil
 		m.core.ReadIndex(l.read)
@@ -147,12 +147,12 @@ func (x *ExclusiveWorld) confirmCounted(m *member, l *leader) {
 }
 
 // endLeases records the leases that have ended, as dispatch.aggregator.endLeases does.
-func (x *ExclusiveWorld) endLeases(m *member, l *leader, snap *store.Snapshot) {
+func (w *ExclusiveWorld) endLeases(m *member, l *leader, snap *store.Snapshot) {
 	switch ended, err := result(&l.ends); {
 	case !ended:
 		return
 	case err != nil: // package dispatch then starts with new leases
-		delete(x.leaders, m)
+		delete(w.leaders, m)
 		return
 	}
 	var ops []*logv1.Operation
@@ -161,7 +161,7 @@ func (x *ExclusiveWorld) endLeases(m *member, l *leader, snap *store.Snapshot) {
 	}
 	for t := range snap.TasksByService(exclusiveService) {
 		if snap.MayRun(t) && l.leases.End(t.Node, snap.LeaseEnded(t.Node)) {
-			x.Released++
+			w.Released++
 			end(&logv1.LeaseEnded{Node: t.Node.Bytes()})
 		}
 	}
@@ -170,7 +170,7 @@ func (x *ExclusiveWorld) endLeases(m *member, l *leader, snap *store.Snapshot) {
 		end(&logv1.LeaseEnded{ClusterVersion: v})
 	}
 	if len(ops) > 0 {
-		l.ends = x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}})
+		l.ends = w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}})
 	}
 }
 
@@ -190,8 +190,8 @@ func result(p **consensus.Proposal) (done bool, err error) {
 
 // planService proposes the plan of the service. Sometimes it also creates a task that the planner does not want, because
 // the store must refuse a second container whatever the planner does.
-func (x *ExclusiveWorld) planService(m *member, l *leader, snap *store.Snapshot) {
-	if done, _ := result(&l.plan); !done || x.now%4 != 0 { // a plan can conflict
+func (w *ExclusiveWorld) planService(m *member, l *leader, snap *store.Snapshot) {
+	if done, _ := result(&l.plan); !done || w.now%4 != 0 { // a plan can conflict
 		return
 	}
 	s := orchestrate.Situation{Service: snap.Service(exclusiveService), Nodes: map[id.ID]orchestrate.Node{}, Now: snap.Now()}
@@ -202,12 +202,12 @@ func (x *ExclusiveWorld) planService(m *member, l *leader, snap *store.Snapshot)
 		})
 	}
 	var ready []id.ID
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		if snap.Node(h.id) == nil {
 			continue
 		}
 		n := orchestrate.Node{ID: h.id, Name: "host", State: modelv1.NodeState_NODE_STATE_DOWN, Availability: modelv1.Availability_AVAILABILITY_ACTIVE}
-		if at, heard := l.heard[h.id]; heard && x.now-at < 20 {
+		if at, heard := l.heard[h.id]; heard && w.now-at < 20 {
 			n.State = modelv1.NodeState_NODE_STATE_READY
 			ready = append(ready, h.id)
 		}
@@ -217,24 +217,24 @@ func (x *ExclusiveWorld) planService(m *member, l *leader, snap *store.Snapshot)
 		return
 	}
 	plans := orchestrate.Plan(s).Slots
-	if x.rng.IntN(10) == 0 {
-		plans = append(plans, orchestrate.SlotPlan{Slot: uint64(1 + x.rng.IntN(slots)), Create: 1})
+	if w.rng.IntN(10) == 0 {
+		plans = append(plans, orchestrate.SlotPlan{Slot: uint64(1 + w.rng.IntN(slots)), Create: 1})
 	}
-	if moves := x.moves(snap, plans, ready); len(moves) > 0 {
-		l.plan = x.proposeUnits(m, &logv1.Transaction{Moves: moves})
+	if moves := w.moves(snap, plans, ready); len(moves) > 0 {
+		l.plan = w.proposeUnits(m, &logv1.Transaction{Moves: moves})
 	}
 }
 
 // moves converts plans into those of the log. Each new task gets a random node.
-func (x *ExclusiveWorld) moves(snap *store.Snapshot, plans []orchestrate.SlotPlan, ready []id.ID) (moves []*logv1.ServicePlan) {
+func (w *ExclusiveWorld) moves(snap *store.Snapshot, plans []orchestrate.SlotPlan, ready []id.ID) (moves []*logv1.ServicePlan) {
 	for _, p := range plans {
-		node := ready[x.rng.IntN(len(ready))]
+		node := ready[w.rng.IntN(len(ready))]
 		move := &logv1.SlotPlan{}
 		for _, u := range p.Updates {
 			move.Choices = append(move.Choices, &logv1.TaskUpdate{Task: u.Task.Bytes(), Version: snap.Task(u.Task).DecidedIndex, Desired: u.Desired})
 		}
 		if p.Create != 0 {
-			move.Make = &logv1.TaskCreate{Task: x.newTaskID().Bytes(), Revision: p.Create, Slot: p.Slot, Node: 1}
+			move.Make = &logv1.TaskCreate{Task: w.newTaskID().Bytes(), Revision: p.Create, Slot: p.Slot, Node: 1}
 		}
 		moves = append(moves, &logv1.ServicePlan{
 			Service: exclusiveService.Bytes(), Version: snap.Service(exclusiveService).GetMeta().GetVersion(), Moves: []*logv1.SlotPlan{move},
@@ -245,13 +245,13 @@ func (x *ExclusiveWorld) moves(snap *store.Snapshot, plans []orchestrate.SlotPla
 }
 
 // changeSettings changes the length of the leases.
-func (x *ExclusiveWorld) changeSettings(m *member, snap *store.Snapshot) {
+func (w *ExclusiveWorld) changeSettings(m *member, snap *store.Snapshot) {
 	c := proto.CloneOf(snap.Cluster())
-	c.Spec = exclusiveSettings(time.Duration(4+x.rng.IntN(5))*time.Second, time.Duration(1+x.rng.IntN(4))*500*time.Millisecond)
+	c.Spec = exclusiveSettings(time.Duration(4+w.rng.IntN(5))*time.Second, time.Duration(1+w.rng.IntN(4))*500*time.Millisecond)
 	if exclusive.LeaseOf(c.GetSpec()).Kill < exclusive.LeaseOf(snap.Cluster().GetSpec()).Kill {
-		x.Faults[SettingsLowered]++
+		w.Faults[SettingsLowered]++
 	}
-	x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{
+	w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{
 		Expects:    []*logv1.Expect{{Kind: store.KindCluster, Key: c.GetId(), Version: snap.Cluster().GetMeta().GetVersion()}},
 		Operations: []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: c}}},
 	}}})

@@ -20,18 +20,18 @@ const maxHosts = 12
 
 // removeHost removes a host with a container as "ctl node rm --compromised" does. The container runs until its guard ends it. Another
 // host joins in its place. Often the next removal follows soon.
-func (x *ExclusiveWorld) removeHost(m *member, snap *store.Snapshot) {
-	h := x.hosts[x.rng.IntN(len(x.hosts))]
-	if h.removed || !h.hasContainer() || snap.Node(h.id) == nil || len(x.hosts) == maxHosts {
+func (w *ExclusiveWorld) removeHost(m *member, snap *store.Snapshot) {
+	h := w.hosts[w.rng.IntN(len(w.hosts))]
+	if h.removed || !h.hasContainer() || snap.Node(h.id) == nil || len(w.hosts) == maxHosts {
 		return
 	}
-	x.Faults[HostRemoved]++
+	w.Faults[HostRemoved]++
 	h.removed = true
 	h.stopAgent(math.MaxInt)
-	x.hosts = append(x.hosts, &host{id: id.ID{0: 3, 14: 1, 15: byte(len(x.hosts))}, containers: map[id.ID]*container{}})
+	w.hosts = append(w.hosts, &host{id: id.ID{0: 3, 14: 1, 15: byte(len(w.hosts))}, containers: map[id.ID]*container{}})
 	c := proto.CloneOf(snap.Cluster())
 	c.Condemnation = &modelv1.Condemnation{Nodes: []*modelv1.Condemned{{Node: h.id.Bytes(), Remove: true}}}
-	x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{
+	w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{
 		Expects: []*logv1.Expect{{Kind: store.KindCluster, Key: c.GetId(), Version: snap.Cluster().GetMeta().GetVersion()}},
 		Operations: []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: c}},
 			{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindNode, Key: h.id.Bytes()}}}},
@@ -39,10 +39,10 @@ func (x *ExclusiveWorld) removeHost(m *member, snap *store.Snapshot) {
 }
 
 // addHosts adds the records of hosts that have joined. A restored state can lack them.
-func (x *ExclusiveWorld) addHosts(m *member, snap *store.Snapshot) {
-	for _, h := range x.hosts {
-		if !h.removed && snap.Node(h.id) == nil && x.rng.IntN(20) == 0 {
-			x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: h.id.Bytes()}}}}}}})
+func (w *ExclusiveWorld) addHosts(m *member, snap *store.Snapshot) {
+	for _, h := range w.hosts {
+		if !h.removed && snap.Node(h.id) == nil && w.rng.IntN(20) == 0 {
+			w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: h.id.Bytes()}}}}}}})
 		}
 	}
 }

@@ -22,14 +22,14 @@ type restartLease struct {
 
 // announceRestart announces a restart of the agent of a host, as dispatch.sessions.announceStop does. The agent then
 // stops for a number of steps.
-func (x *ExclusiveWorld) announceRestart(h *host, steps int) {
-	if x.now < h.noAgentTo || h.restartAt != 0 {
+func (w *ExclusiveWorld) announceRestart(h *host, steps int) {
+	if w.now < h.noAgentTo || h.restartAt != 0 {
 		return
 	}
-	at := x.now
+	at := w.now
 	h.restartAt, h.restartSteps = at+announcementSteps, steps
-	x.toLeader(h, func(m *member, age int) {
-		l := x.leaders[m]
+	w.toLeader(h, func(m *member, age int) {
+		l := w.leaders[m]
 		if l == nil {
 			return
 		}
@@ -40,29 +40,29 @@ func (x *ExclusiveWorld) announceRestart(h *host, steps int) {
 			return
 		}
 		r := &restartLease{host: h.id, length: lease.Kill, give: func() {
-			x.sendLater(func() {
-				if x.confirm(h, at, lease.Stop, lease.Kill, ended); h.restartAt != 0 {
-					h.restartAt = x.now
+			w.sendLater(func() {
+				if w.confirm(h, at, lease.Stop, lease.Kill, ended); h.restartAt != 0 {
+					h.restartAt = w.now
 				}
 			})
 		}}
-		if !x.WithoutRestartRecord {
-			r.commit = x.recordRestart(m, h.id, max(lease.Kill, time.Duration(snap.Node(h.id).GetStatus().GetRestartLease())))
+		if !w.WithoutRestartRecord {
+			r.commit = w.recordRestart(m, h.id, max(lease.Kill, time.Duration(snap.Node(h.id).GetStatus().GetRestartLease())))
 		}
 		l.restarts = append(l.restarts, r)
 	})
 }
 
-func (x *ExclusiveWorld) recordRestart(m *member, node id.ID, length time.Duration) *consensus.Proposal {
+func (w *ExclusiveWorld) recordRestart(m *member, node id.ID, length time.Duration) *consensus.Proposal {
 	status := &modelv1.NodeStatus{RestartLease: int64(length)}
-	return x.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{
+	return w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{
 		{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Status: status}}},
 	}}}})
 }
 
 // giveRestartLeases gives the hosts the leases that are committed, as dispatch.aggregator.acknowledge does. Often the
 // leader fails right after that.
-func (x *ExclusiveWorld) giveRestartLeases(m *member, l *leader) {
+func (w *ExclusiveWorld) giveRestartLeases(m *member, l *leader) {
 	waiting := l.restarts
 	l.restarts = nil
 	for _, r := range waiting {
@@ -70,12 +70,12 @@ func (x *ExclusiveWorld) giveRestartLeases(m *member, l *leader) {
 		switch recorded := time.Duration(m.machine.Snapshot().Node(r.host).GetStatus().GetRestartLease()); {
 		case !done:
 			l.restarts = append(l.restarts, r)
-		case err == nil && (recorded >= r.length || x.WithoutRestartRecord):
+		case err == nil && (recorded >= r.length || w.WithoutRestartRecord):
 			r.give()
-			x.Restarts++
-			if x.faulty() && x.rng.IntN(2) == 0 {
-				x.Faults[RestartedTogether]++
-				m.crash(1 + x.rng.IntN(40))
+			w.Restarts++
+			if w.faulty() && w.rng.IntN(2) == 0 {
+				w.Faults[RestartedTogether]++
+				m.crash(1 + w.rng.IntN(40))
 				return
 			}
 		}
@@ -83,8 +83,8 @@ func (x *ExclusiveWorld) giveRestartLeases(m *member, l *leader) {
 }
 
 // forgetRestarts deletes the records of the leases that have ended.
-func (x *ExclusiveWorld) forgetRestarts(m *member, l *leader) {
+func (w *ExclusiveWorld) forgetRestarts(m *member, l *leader) {
 	for _, node := range l.leases.EndedRestarts() {
-		x.recordRestart(m, node, 0)
+		w.recordRestart(m, node, 0)
 	}
 }

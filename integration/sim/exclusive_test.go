@@ -17,12 +17,12 @@ func TestAnExclusiveSlotNeverRunsTwice(t *testing.T) {
 		if *seedFlag != 0 {
 			seed = *seedFlag
 		}
-		x := NewExclusive(seed)
-		if err := x.Run(); err != nil {
+		w := NewExclusive(seed)
+		if err := w.Run(); err != nil {
 			t.Errorf("seed %d: %v\nreplay: go test ./integration/sim -run %s -seed %d", seed, err, t.Name(), seed)
 		}
-		started, released, restarts = started+x.Started, released+x.Released, restarts+x.Restarts
-		for f, n := range x.Faults {
+		started, released, restarts = started+w.Started, released+w.Released, restarts+w.Restarts
+		for f, n := range w.Faults {
 			happened[f] += n
 		}
 		if *seedFlag != 0 {
@@ -45,12 +45,12 @@ func TestAnExclusiveSlotNeverRunsTwiceWhenHostsAreRemoved(t *testing.T) {
 	t.Parallel()
 	removed := 0
 	for seed := uint64(1); seed <= 20 && !t.Failed(); seed++ {
-		x := NewExclusive(seed)
-		removesHosts(x)
-		if err := x.Run(); err != nil {
+		w := NewExclusive(seed)
+		removesHosts(w)
+		if err := w.Run(); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
 		}
-		removed += x.Faults[HostRemoved]
+		removed += w.Faults[HostRemoved]
 	}
 	if removed == 0 {
 		t.Error("no host with a container was removed")
@@ -59,7 +59,7 @@ func TestAnExclusiveSlotNeverRunsTwiceWhenHostsAreRemoved(t *testing.T) {
 
 func nothing(*ExclusiveWorld) {}
 
-func removesHosts(x *ExclusiveWorld) { x.RemovesHosts = true }
+func removesHosts(w *ExclusiveWorld) { w.RemovesHosts = true }
 
 var findFlag = flag.Bool("find-seed", false, "find new seeds for TestASafeguardPreventsTwoContainers")
 
@@ -74,18 +74,18 @@ func TestASafeguardPreventsTwoContainers(t *testing.T) {
 		remove func(*ExclusiveWorld)
 	}{
 		// A deposed leader counts heartbeats while the next one starts successors.
-		{"a quorum confirms the leader", 232, nothing, func(x *ExclusiveWorld) { x.WithoutQuorum = true }},
-		{"the next leader knows the leases for restarts", 17, nothing, func(x *ExclusiveWorld) { x.WithoutRestartRecord = true }},
+		{"a quorum confirms the leader", 232, nothing, func(w *ExclusiveWorld) { w.WithoutQuorum = true }},
+		{"the next leader knows the leases for restarts", 17, nothing, func(w *ExclusiveWorld) { w.WithoutRestartRecord = true }},
 		// A second host is removed while the leader waits for the leases of the first one.
-		{"the leases of each removed host count", 35, removesHosts, func(x *ExclusiveWorld) { x.WithoutRemovedLeases = true }},
+		{"the leases of each removed host count", 35, removesHosts, func(w *ExclusiveWorld) { w.WithoutRemovedLeases = true }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			run := func(seed uint64, with func(*ExclusiveWorld)) error {
-				x := NewExclusive(seed)
-				tt.setUp(x)
-				with(x)
-				return x.Run()
+				w := NewExclusive(seed)
+				tt.setUp(w)
+				with(w)
+				return w.Run()
 			}
 			for *findFlag && !errors.Is(run(tt.seed, tt.remove), errTwoContainers) {
 				tt.seed++

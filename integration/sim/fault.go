@@ -160,15 +160,15 @@ func (w *World) change() {
 	w.propose(l, ch)
 }
 
-// propose makes the leader l propose a membership change.
-func (w *World) propose(l *member, ch consensus.Change) {
+// propose makes the leader m propose a membership change.
+func (w *World) propose(m *member, ch consensus.Change) {
 	w.nextTx++
 	nonce := binary.BigEndian.AppendUint64([]byte("nonce---"), w.nextTx)
 	tx, err := proto.Marshal(&logv1.Transaction{})
 	if err != nil {
 		w.fail("encode a change: %v", err)
 	}
-	l.core.ProposeChange(ch, nonce, consensus.NewProposal(tx), w.clock)
+	m.core.ProposeChange(ch, nonce, consensus.NewProposal(tx), w.clock)
 }
 
 // heal ends all faults.

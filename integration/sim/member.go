@@ -25,30 +25,30 @@ type diskContent struct {
 }
 
 // save makes the content of an append durable.
-func (p *diskContent) save(hs *raftpb.HardState, snap *raftpb.Snapshot, ents []*raftpb.Entry) {
-	p.remember()
+func (c *diskContent) save(hs *raftpb.HardState, snap *raftpb.Snapshot, ents []*raftpb.Entry) {
+	c.remember()
 	if snap != nil {
-		p.snap, p.ents = snap, nil
+		c.snap, c.ents = snap, nil
 	}
 	if len(ents) > 0 {
 		first := ents[0].GetIndex()
-		at := slices.IndexFunc(p.ents, func(e *raftpb.Entry) bool { return e.GetIndex() >= first })
+		at := slices.IndexFunc(c.ents, func(e *raftpb.Entry) bool { return e.GetIndex() >= first })
 		if at < 0 {
-			at = len(p.ents)
+			at = len(c.ents)
 		}
-		p.ents = append(p.ents[:at:at], ents...)
+		c.ents = append(c.ents[:at:at], ents...)
 	}
 	if hs != nil {
-		p.hs = hs
+		c.hs = hs
 	}
 }
 
 // begin makes a snapshot at an index the content of an empty disk.
-func (p *diskContent) begin(w *World, voters []uint64, index uint64, state []byte) {
+func (c *diskContent) begin(w *World, voters []uint64, index uint64, state []byte) {
 	man := &logv1.Manifest{Format: consensus.ManifestFormat, File: "first", Cluster: w.cluster.Bytes(), History: w.history.Bytes()}
-	p.files["first"] = state
-	p.snap = snapshot(man, 1, index, &raftpb.ConfState{Voters: voters, AutoLeave: new(false)})
-	p.hs = &raftpb.HardState{Term: new(uint64(1)), Vote: new(uint64(0)), Commit: new(index)}
+	c.files["first"] = state
+	c.snap = snapshot(man, 1, index, &raftpb.ConfState{Voters: voters, AutoLeave: new(false)})
+	c.hs = &raftpb.HardState{Term: new(uint64(1)), Vote: new(uint64(0)), Commit: new(index)}
 }
 
 // item is one task of the apply side.

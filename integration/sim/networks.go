@@ -76,97 +76,97 @@ const networkStep = time.Second
 
 // NewNetworks returns the simulation for a seed, with three managers.
 func NewNetworks(seed uint64) *NetworkWorld {
-	x := &NetworkWorld{
+	w := &NetworkWorld{
 		World: New(seed, Options{
 			Members: 3, Steps: 1500, Loss: 0.02, Repeat: 0.02, Delay: 2, Crash: 0.002, Stall: 0.001, Partition: 0.004, Pause: 0.004, SnapshotEvery: 100,
 		}),
 		rng: rand.New(rand.NewPCG(seed, 19)), plans: map[*member]plannedRound{}, owners: map[netip.Addr]id.ID{}, Reached: map[Situation]int{},
 	}
 	for n := range networkHosts {
-		x.hosts = append(x.hosts, &networkHost{id: id.ID{0: 3, 15: byte(n + 1)}, containers: map[id.ID][]store.Attachment{}, failed: map[id.ID]bool{}})
+		w.hosts = append(w.hosts, &networkHost{id: id.ID{0: 3, 15: byte(n + 1)}, containers: map[id.ID][]store.Attachment{}, failed: map[id.ID]bool{}})
 	}
-	return x
+	return w
 }
 
 // Run runs the steps with faults, and then some without. It returns the first violated invariant.
-func (x *NetworkWorld) Run(ctx context.Context) error {
-	for x.now < x.opt.Steps && x.err == nil {
-		x.fault()
-		switch x.rng.IntN(600) {
+func (w *NetworkWorld) Run(ctx context.Context) error {
+	for w.now < w.opt.Steps && w.err == nil {
+		w.fault()
+		switch w.rng.IntN(600) {
 		case 0, 1, 2, 3:
-			x.backUp()
+			w.backUp()
 		case 4, 5:
-			x.restore()
+			w.restore()
 		}
-		x.stepAll(ctx)
+		w.stepAll(ctx)
 	}
-	x.heal()
+	w.heal()
 	for range 1000 {
-		if x.err != nil || x.served() {
-			return x.err
+		if w.err != nil || w.served() {
+			return w.err
 		}
-		x.stepAll(ctx)
+		w.stepAll(ctx)
 	}
-	x.fail("not all tasks run 1000 steps after the last fault:%s%s", x.describe(), x.describeTasks())
-	return x.err
+	w.fail("not all tasks run 1000 steps after the last fault:%s%s", w.describe(), w.describeTasks())
+	return w.err
 }
 
-func (x *NetworkWorld) stepAll(ctx context.Context) {
-	x.clock += int64(networkStep)
-	x.step()
-	for _, m := range x.members {
-		x.lead(ctx, m)
+func (w *NetworkWorld) stepAll(ctx context.Context) {
+	w.clock += int64(networkStep)
+	w.step()
+	for _, m := range w.members {
+		w.lead(ctx, m)
 	}
-	for _, h := range x.hosts {
-		x.stepHost(h)
+	for _, h := range w.hosts {
+		w.stepHost(h)
 	}
-	x.check()
+	w.check()
 }
 
 // lead does the work of a leader, if m is one.
-func (x *NetworkWorld) lead(ctx context.Context, m *member) {
-	if !m.alive() || m.paused() || !m.core.Status().LeaderReady || x.rng.IntN(3) > 0 {
+func (w *NetworkWorld) lead(ctx context.Context, m *member) {
+	if !m.alive() || m.paused() || !m.core.Status().LeaderReady || w.rng.IntN(3) > 0 {
 		return
 	}
 	snap := m.machine.Snapshot()
 	if snap.Cluster() == nil {
-		x.create(m)
+		w.create(m)
 		return
 	}
-	x.observeHosts(m, snap)
-	if x.faulty() {
-		x.request(ctx, m, snap)
+	w.observeHosts(m, snap)
+	if w.faulty() {
+		w.request(ctx, m, snap)
 	}
-	x.keepNetworks(ctx, m)
-	if x.rng.IntN(8) == 0 {
-		x.submitOperations(m) // time passes for the planner only with an entry
+	w.keepNetworks(ctx, m)
+	if w.rng.IntN(8) == 0 {
+		w.submitOperations(m) // time passes for the planner only with an entry
 	}
-	x.plan(ctx, m)
+	w.plan(ctx, m)
 }
 
 // create creates the cluster and the hosts. Its pool has eight ranges, so networks compete for them.
-func (x *NetworkWorld) create(m *member) {
+func (w *NetworkWorld) create(m *member) {
 	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
-		Id: x.cluster.Bytes(), History: x.history.Bytes(), FeatureLevel: 2, Spec: &modelv1.ClusterSpec{Lease: int64(networkLease), Networks: &modelv1.NetworkSettings{
+		Id: w.cluster.Bytes(), History: w.history.Bytes(), FeatureLevel: 2, Spec: &modelv1.ClusterSpec{Lease: int64(networkLease), Networks: &modelv1.NetworkSettings{
 			Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF, AddressPools: []string{"10.0.0.0/21"}, SubnetLength: 28,
 		}},
 	}}}}
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 			Id: h.id.Bytes(), Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Role: modelv1.Role_ROLE_WORKER,
 			Spec:        &modelv1.NodeSpec{Role: modelv1.Role_ROLE_WORKER, Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
 			Description: &modelv1.NodeDescription{Hostname: "host-" + h.id.Short(), FeatureLevel: 2}, Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 		}}})
 	}
-	x.submitOperations(m, ops...)
+	w.submitOperations(m, ops...)
 }
 
 // plan lets the reconcile loop plan once, as the one of a new leader does, unless the last plan is still on its way.
-func (x *NetworkWorld) plan(ctx context.Context, m *member) {
-	if p := x.plans[m]; p.last != nil && x.now < p.until {
+func (w *NetworkWorld) plan(ctx context.Context, m *member) {
+	if p := w.plans[m]; p.last != nil && w.now < p.until {
 		select {
 		case <-p.last.Done():
-			delete(x.plans, m)
+			delete(w.plans, m)
 		default:
 			return
 		}
@@ -175,12 +175,12 @@ func (x *NetworkWorld) plan(ctx context.Context, m *member) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	db := m.machine.Store
-	loop := reconcile.New(reconcile.Config{DB: store.NewDB(db, &c), Store: db, Log: x.log, OnRound: func(int, int, time.Duration) { stop() }})
+	loop := reconcile.New(reconcile.Config{DB: store.NewDB(db, &c), Store: db, Log: w.log, OnRound: func(int, int, time.Duration) { stop() }})
 	if err := loop.Run(ctx); err != nil {
-		x.fail("plan: %v", err)
+		w.fail("plan: %v", err)
 	}
-	if last := x.submit(m, &c); last != nil {
-		x.plans[m] = plannedRound{last, x.now + 30}
+	if last := w.submit(m, &c); last != nil {
+		w.plans[m] = plannedRound{last, w.now + 30}
 	}
 }
 
@@ -202,7 +202,7 @@ func (c *captured) Propose(_ context.Context, tx []byte) (uint64, error) {
 }
 
 // submit proposes the transactions to the group of m. It returns the last proposal, or nil.
-func (x *NetworkWorld) submit(m *member, c *captured) (last *consensus.Proposal) {
+func (w *NetworkWorld) submit(m *member, c *captured) (last *consensus.Proposal) {
 	for _, tx := range c.txs {
 		last = consensus.NewProposal(tx)
 		m.core.Propose(last)
@@ -210,17 +210,17 @@ func (x *NetworkWorld) submit(m *member, c *captured) (last *consensus.Proposal)
 	return last
 }
 
-func (x *NetworkWorld) submitOperations(m *member, ops ...*logv1.Operation) {
+func (w *NetworkWorld) submitOperations(m *member, ops ...*logv1.Operation) {
 	data, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}})
 	if err != nil {
-		x.fail("encode a transaction: %v", err)
+		w.fail("encode a transaction: %v", err)
 	}
-	x.submit(m, &captured{txs: [][]byte{data}})
+	w.submit(m, &captured{txs: [][]byte{data}})
 }
 
 // newest returns the newest state of the managers.
-func (x *NetworkWorld) newest() (snap *store.Snapshot) {
-	for _, m := range x.members {
+func (w *NetworkWorld) newest() (snap *store.Snapshot) {
+	for _, m := range w.members {
 		if s := m.machine.Snapshot(); snap == nil || s.Index() > snap.Index() {
 			snap = s
 		}
@@ -229,54 +229,54 @@ func (x *NetworkWorld) newest() (snap *store.Snapshot) {
 }
 
 // backUp adds the state of a manager to the backups.
-func (x *NetworkWorld) backUp() {
-	snap := x.newest()
+func (w *NetworkWorld) backUp() {
+	snap := w.newest()
 	if snap.Cluster() == nil {
 		return
 	}
 	var b bytes.Buffer
 	if err := snap.Encode(&b); err != nil {
-		x.fail("back up: %v", err)
+		w.fail("back up: %v", err)
 	}
-	x.backups = append(x.backups, b.Bytes())
+	w.backups = append(w.backups, b.Bytes())
 }
 
 // restore replaces all managers by new ones, which start from one of the last backups. This gives the cluster a new history,
 // as manager.Restore does.
-func (x *NetworkWorld) restore() {
-	if len(x.backups) == 0 {
+func (w *NetworkWorld) restore() {
+	if len(w.backups) == 0 {
 		return
 	}
-	x.Reached[Restored]++
+	w.Reached[Restored]++
 	state := store.New()
-	backup := x.backups[len(x.backups)-1-x.rng.IntN(min(8, len(x.backups)))]
+	backup := w.backups[len(w.backups)-1-w.rng.IntN(min(8, len(w.backups)))]
 	if err := state.Restore(bytes.NewReader(backup)); err != nil {
-		x.fail("restore: %v", err)
+		w.fail("restore: %v", err)
 		return
 	}
-	x.nextID++
-	binary.BigEndian.PutUint64(x.history[8:], x.nextID)
+	w.nextID++
+	binary.BigEndian.PutUint64(w.history[8:], w.nextID)
 	snap := state.Snapshot()
 	cluster := proto.CloneOf(snap.Cluster())
-	cluster.History = x.history.Bytes()
+	cluster.History = w.history.Bytes()
 	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: cluster}}}
 	for n := range snap.Nodes() {
 		if n.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN {
-			ops = append(ops, seen(n, modelv1.NodeState_NODE_STATE_UNKNOWN, x.clock, nil))
+			ops = append(ops, seen(n, modelv1.NodeState_NODE_STATE_UNKNOWN, w.clock, nil))
 		}
 	}
-	x.restored = consensus.FirstIndex(snap.Index(), time.Unix(0, x.clock))
-	if err := state.ApplyProto(x.restored, x.clock, []*logv1.Transaction{{Units: []*logv1.Unit{{Operations: ops}}}})[0]; err != nil {
-		x.fail("restore: %v", err)
+	w.restored = consensus.FirstIndex(snap.Index(), time.Unix(0, w.clock))
+	if err := state.ApplyProto(w.restored, w.clock, []*logv1.Transaction{{Units: []*logv1.Unit{{Operations: ops}}}})[0]; err != nil {
+		w.fail("restore: %v", err)
 	}
 	var file bytes.Buffer
 	if err := state.Snapshot().Encode(&file); err != nil {
-		x.fail("restore: %v", err)
+		w.fail("restore: %v", err)
 	}
-	x.replaceMembers(x.restored, file.Bytes())
-	clear(x.plans)
-	for _, h := range x.hosts {
-		h.gone, h.lostTo = false, x.now+x.rng.IntN(80)
+	w.replaceMembers(w.restored, file.Bytes())
+	clear(w.plans)
+	for _, h := range w.hosts {
+		h.gone, h.lostTo = false, w.now+w.rng.IntN(80)
 	}
-	x.busyTo = x.now + 60
+	w.busyTo = w.now + 60
 }

@@ -52,19 +52,19 @@ func seen(n *modelv1.Node, state modelv1.NodeState, lostSince int64, history []b
 }
 
 // observeHosts records which hosts are in contact, as package dispatch does.
-func (x *NetworkWorld) observeHosts(m *member, snap *store.Snapshot) {
-	for _, h := range x.hosts {
+func (w *NetworkWorld) observeHosts(m *member, snap *store.Snapshot) {
+	for _, h := range w.hosts {
 		n := snap.Node(h.id)
 		have, since := n.GetStatus().GetState(), n.GetStatus().GetLostSince()
 		reported := bytes.Equal(h.history, n.GetDescription().GetHistory())
 		switch {
-		case x.now >= h.lostTo && (have != modelv1.NodeState_NODE_STATE_READY || !reported):
-			x.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_READY, 0, h.history))
-		case x.now >= h.lostTo:
+		case w.now >= h.lostTo && (have != modelv1.NodeState_NODE_STATE_READY || !reported):
+			w.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_READY, 0, h.history))
+		case w.now >= h.lostTo:
 		case have == modelv1.NodeState_NODE_STATE_READY:
-			x.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_UNKNOWN, x.clock, nil))
-		case have == modelv1.NodeState_NODE_STATE_UNKNOWN && x.clock-since >= int64(networkLease):
-			x.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_DOWN, since, nil))
+			w.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_UNKNOWN, w.clock, nil))
+		case have == modelv1.NodeState_NODE_STATE_UNKNOWN && w.clock-since >= int64(networkLease):
+			w.submitOperations(m, seen(n, modelv1.NodeState_NODE_STATE_DOWN, since, nil))
 		}
 		if have == modelv1.NodeState_NODE_STATE_DOWN {
 			h.gone, h.replaced = true, true
@@ -73,19 +73,19 @@ func (x *NetworkWorld) observeHosts(m *member, snap *store.Snapshot) {
 }
 
 // stepHost applies the assignments that the leader has for a host. Managers without contact to it send none.
-func (x *NetworkWorld) stepHost(h *networkHost) {
-	if x.now < h.lostTo {
+func (w *NetworkWorld) stepHost(h *networkHost) {
+	if w.now < h.lostTo {
 		return
 	}
-	if x.faulty() && x.rng.IntN(150) == 0 {
-		h.lostTo = x.now + x.rng.IntN([]int{60, 60, 600}[x.rng.IntN(3)]) // a long loss is longer than the lease
+	if w.faulty() && w.rng.IntN(150) == 0 {
+		h.lostTo = w.now + w.rng.IntN([]int{60, 60, 600}[w.rng.IntN(3)]) // a long loss is longer than the lease
 		return
 	}
-	l := x.leader()
-	if l == nil || l.paused() || !l.core.Status().LeaderReady || x.rng.IntN(3) > 0 {
+	m := w.leader()
+	if m == nil || m.paused() || !m.core.Status().LeaderReady || w.rng.IntN(3) > 0 {
 		return
 	}
-	snap := l.machine.Snapshot()
+	snap := m.machine.Snapshot()
 	history := snap.Cluster().GetHistory()
 	if len(history) == 0 || bytes.Equal(history, h.history) && snap.Index() < h.index {
 		return
@@ -97,42 +97,42 @@ func (x *NetworkWorld) stepHost(h *networkHost) {
 		}
 	}
 	for t := range snap.TasksByNode(h.id) {
-		if h.containers[t.ID] == nil && x.faulty() && x.rng.IntN(8) == 0 { // so that updates are rolled back
+		if h.containers[t.ID] == nil && w.faulty() && w.rng.IntN(8) == 0 { // so that updates are rolled back
 			h.failed[t.ID] = true
 		}
 		switch {
 		case t.Terminal():
 		case t.Desired > taskstate.Running:
 			delete(h.containers, t.ID)
-			x.report(h, t, taskstate.Shutdown)
+			w.report(h, t, taskstate.Shutdown)
 		case h.failed[t.ID]:
-			x.report(h, t, taskstate.Failed)
+			w.report(h, t, taskstate.Failed)
 		case snap.OnlyContinues(t) && h.containers[t.ID] == nil:
-			x.report(h, t, taskstate.Orphaned)
+			w.report(h, t, taskstate.Orphaned)
 		default:
 			h.containers[t.ID] = t.Attachments
 			if t.Observed < taskstate.Running {
-				x.report(h, t, taskstate.Running)
+				w.report(h, t, taskstate.Running)
 			}
 		}
 	}
 }
 
 // report reports a task's state to the leader. The agent repeats it until a manager has the state.
-func (x *NetworkWorld) report(h *networkHost, t *store.Task, state taskstate.State) {
-	if l := x.leader(); l != nil && !l.paused() && x.rng.IntN(3) == 0 {
-		x.submitOperations(l, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+func (w *NetworkWorld) report(h *networkHost, t *store.Task, state taskstate.State) {
+	if m := w.leader(); m != nil && !m.paused() && w.rng.IntN(3) == 0 {
+		w.submitOperations(m, &logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 			Task: t.ID.Bytes(), Node: h.id.Bytes(), Status: &modelv1.TaskStatus{State: state},
 		}}})
 	}
 }
 
 // served reports whether all tasks of all services run, except those that wait for a port of a host.
-func (x *NetworkWorld) served() bool {
-	snap := x.newest()
-	for v := range snap.Services() {
-		service, _ := id.FromBytes(v.GetId()) // the store accepts only valid ids
-		missing := v.GetSpec().GetReplicated().GetReplicas()
+func (w *NetworkWorld) served() bool {
+	snap := w.newest()
+	for svc := range snap.Services() {
+		service, _ := id.FromBytes(svc.GetId()) // the store accepts only valid ids
+		missing := svc.GetSpec().GetReplicated().GetReplicas()
 		for t := range snap.TasksByService(service) {
 			switch {
 			case t.Terminal(), t.Node.IsZero() && t.Desired > taskstate.Running:
@@ -142,7 +142,7 @@ func (x *NetworkWorld) served() bool {
 				missing--
 			}
 		}
-		if v.GetRemoving() || missing != 0 {
+		if svc.GetRemoving() || missing != 0 {
 			return false
 		}
 	}
@@ -150,10 +150,10 @@ func (x *NetworkWorld) served() bool {
 }
 
 // describeTasks returns the services and tasks of the newest state.
-func (x *NetworkWorld) describeTasks() (out string) {
-	snap := x.newest()
-	for v := range snap.Services() {
-		out += fmt.Sprintf("\n  service %s: %d replicas, removing %v, update %v", v.GetSpec().GetName(), v.GetSpec().GetReplicated().GetReplicas(), v.GetRemoving(), v.GetUpdate().GetState())
+func (w *NetworkWorld) describeTasks() (out string) {
+	snap := w.newest()
+	for svc := range snap.Services() {
+		out += fmt.Sprintf("\n  service %s: %d replicas, removing %v, update %v", svc.GetSpec().GetName(), svc.GetSpec().GetReplicated().GetReplicas(), svc.GetRemoving(), svc.GetUpdate().GetState())
 	}
 	for t := range snap.Tasks() {
 		if !t.Terminal() {
@@ -164,41 +164,41 @@ func (x *NetworkWorld) describeTasks() (out string) {
 }
 
 // check checks the invariants for the newest state.
-func (x *NetworkWorld) check() {
-	snap := x.newest()
-	if snap.Index() == x.checked || snap.Cluster() == nil {
+func (w *NetworkWorld) check() {
+	snap := w.newest()
+	if snap.Index() == w.checked || snap.Cluster() == nil {
 		return
 	}
-	x.checked = snap.Index()
-	x.count(snap)
-	x.checkRanges(snap)
-	x.checkPorts(snap)
-	x.checkAddresses(snap)
+	w.checked = snap.Index()
+	w.count(snap)
+	w.checkRanges(snap)
+	w.checkPorts(snap)
+	w.checkAddresses(snap)
 }
 
 // count counts the situations in a state.
-func (x *NetworkWorld) count(snap *store.Snapshot) {
+func (w *NetworkWorld) count(snap *store.Snapshot) {
 	for n := range snap.Networks() {
 		if len(n.GetSpec().GetSubnets()) == 0 && len(n.GetSubnets()) > 1 {
-			x.Reached[Grown]++
+			w.Reached[Grown]++
 		}
 	}
-	for v := range snap.Services() {
-		if v.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED {
-			x.Reached[RolledBack]++
+	for svc := range snap.Services() {
+		if svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED {
+			w.Reached[RolledBack]++
 		}
 	}
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		for task := range h.containers {
 			if t := snap.Task(task); t != nil && snap.Node(t.Node).GetStatus().GetLostSince() != 0 && snap.Service(t.Service).GetRemoving() {
-				x.Reached[Abandoned]++
+				w.Reached[Abandoned]++
 			}
 		}
 	}
 }
 
 // checkRanges checks that no two networks have subnets in one range of 256 addresses.
-func (x *NetworkWorld) checkRanges(snap *store.Snapshot) {
+func (w *NetworkWorld) checkRanges(snap *store.Snapshot) {
 	networks := map[netip.Prefix]id.ID{}
 	for n := range snap.Networks() {
 		owner, _ := id.FromBytes(n.GetId()) // the store accepts only valid ids
@@ -206,7 +206,7 @@ func (x *NetworkWorld) checkRanges(snap *store.Snapshot) {
 			subnet := netip.MustParsePrefix(text)
 			for block := netip.PrefixFrom(subnet.Addr(), 24).Masked(); subnet.Overlaps(block); block = netip.PrefixFrom(next(block), 24) {
 				if other, taken := networks[block]; taken && other != owner {
-					x.fail("networks %s and %s have addresses in %s", owner, other, block)
+					w.fail("networks %s and %s have addresses in %s", owner, other, block)
 				}
 				networks[block] = owner
 			}
@@ -224,43 +224,43 @@ func next(block netip.Prefix) netip.Addr {
 }
 
 // checkPorts checks that no two services publish one port, unless both do so only on the hosts of their tasks.
-func (x *NetworkWorld) checkPorts(snap *store.Snapshot) {
+func (w *NetworkWorld) checkPorts(snap *store.Snapshot) {
 	everyNode := map[string]string{}
-	for v := range snap.Services() {
-		for _, p := range v.GetSpec().GetPorts() {
-			if v.GetRemoving() {
+	for svc := range snap.Services() {
+		for _, p := range svc.GetSpec().GetPorts() {
+			if svc.GetRemoving() {
 				continue
 			}
 			if other, taken := everyNode[store.PortKey(p)]; taken {
-				x.fail("the services %s and %s publish port %s", v.GetSpec().GetName(), other, store.PortKey(p))
+				w.fail("the services %s and %s publish port %s", svc.GetSpec().GetName(), other, store.PortKey(p))
 			}
-			everyNode[store.PortKey(p)] = v.GetSpec().GetName()
+			everyNode[store.PortKey(p)] = svc.GetSpec().GetName()
 		}
 	}
-	for v := range snap.Services() {
-		service, _ := id.FromBytes(v.GetId())
-		for _, p := range snap.Revision(service, v.GetTarget()).GetTemplate().GetHostPorts() {
+	for svc := range snap.Services() {
+		service, _ := id.FromBytes(svc.GetId())
+		for _, p := range snap.Revision(service, svc.GetTarget()).GetTemplate().GetHostPorts() {
 			// A service that was rolled back can publish a port in both ways.
-			if other, taken := everyNode[store.PortKey(p)]; taken && other != v.GetSpec().GetName() && !v.GetRemoving() {
-				x.fail("service %s publishes port %s on the hosts of its tasks, and service %s on every node", v.GetSpec().GetName(), store.PortKey(p), other)
+			if other, taken := everyNode[store.PortKey(p)]; taken && other != svc.GetSpec().GetName() && !svc.GetRemoving() {
+				w.fail("service %s publishes port %s on the hosts of its tasks, and service %s on every node", svc.GetSpec().GetName(), store.PortKey(p), other)
 			}
 		}
 	}
 }
 
 // checkAddresses checks that no two tasks or services have one address, and that no new one has that of a container.
-func (x *NetworkWorld) checkAddresses(snap *store.Snapshot) {
+func (w *NetworkWorld) checkAddresses(snap *store.Snapshot) {
 	holders, isNew := map[netip.Addr]id.ID{}, map[netip.Addr]bool{}
 	hold := func(owner id.ID, all []store.Attachment, created uint64) {
 		for _, a := range all {
 			if other, taken := holders[a.Addr()]; taken {
-				x.fail("%s and %s have the address %s", owner, other, a.Addr())
+				w.fail("%s and %s have the address %s", owner, other, a.Addr())
 			}
-			holders[a.Addr()], isNew[a.Addr()] = owner, created > x.restored
-			if last, used := x.owners[a.Addr()]; used && last != owner {
-				x.Reached[Reused]++
+			holders[a.Addr()], isNew[a.Addr()] = owner, created > w.restored
+			if last, used := w.owners[a.Addr()]; used && last != owner {
+				w.Reached[Reused]++
 			}
-			x.owners[a.Addr()] = owner
+			w.owners[a.Addr()] = owner
 		}
 	}
 	for t := range snap.Tasks() {
@@ -268,25 +268,25 @@ func (x *NetworkWorld) checkAddresses(snap *store.Snapshot) {
 			hold(t.ID, t.Attachments, t.CreatedIndex)
 		}
 		if strings.Contains(t.Reason, "since the swarm was restored") {
-			x.Reached[Waited]++
+			w.Reached[Waited]++
 		}
 	}
-	for v := range snap.Services() {
-		service, _ := id.FromBytes(v.GetId())
-		hold(service, store.AttachmentsFromProto(v.GetVirtualAddresses()), v.GetMeta().GetCreatedIndex())
+	for svc := range snap.Services() {
+		service, _ := id.FromBytes(svc.GetId())
+		hold(service, store.AttachmentsFromProto(svc.GetVirtualAddresses()), svc.GetMeta().GetCreatedIndex())
 	}
 	used := map[netip.Addr]id.ID{}
-	for _, h := range x.hosts {
+	for _, h := range w.hosts {
 		for _, task := range slices.SortedFunc(maps.Keys(h.containers), id.Compare) {
 			for _, a := range h.containers[task] {
 				if other, taken := used[a.Addr()]; taken && !h.replaced {
-					x.fail("the containers of tasks %s and %s have the address %s", task, other, a.Addr())
+					w.fail("the containers of tasks %s and %s have the address %s", task, other, a.Addr())
 				}
 				if !h.replaced {
 					used[a.Addr()] = task
 				}
 				if owner := holders[a.Addr()]; isNew[a.Addr()] && owner != task && !h.gone {
-					x.fail("%s got the address %s, which the container of task %s has, %v after the restore", owner, a.Addr(), task, time.Duration(x.clock-snap.Cluster().GetHistoryAt()))
+					w.fail("%s got the address %s, which the container of task %s has, %v after the restore", owner, a.Addr(), task, time.Duration(w.clock-snap.Cluster().GetHistoryAt()))
 				}
 			}
 		}

@@ -20,99 +20,99 @@ import (
 )
 
 // keepNetworks does what a leader repeats: it deletes removed networks, and gives crowded ones another subnet.
-func (x *NetworkWorld) keepNetworks(ctx context.Context, m *member) {
-	if x.rng.IntN(4) > 0 {
+func (w *NetworkWorld) keepNetworks(ctx context.Context, m *member) {
+	if w.rng.IntN(4) > 0 {
 		return
 	}
 	var c captured
 	db := store.NewDB(m.machine.Store, &c)
 	_, _ = networks.Step(ctx, db), control.GrowNetworks(ctx, db) // both return errCaptured after a proposal
-	x.submit(m, &c)
+	w.submit(m, &c)
 }
 
 // request sends a random request for a network or service to a manager. It can be refused.
-func (x *NetworkWorld) request(ctx context.Context, m *member, snap *store.Snapshot) {
-	if x.now > x.busyTo && x.rng.IntN(4) > 0 {
+func (w *NetworkWorld) request(ctx context.Context, m *member, snap *store.Snapshot) {
+	if w.now > w.busyTo && w.rng.IntN(4) > 0 {
 		return
 	}
 	var c captured
 	api, err := control.New(control.Config{
-		Self: x.hosts[0].id, DB: store.NewDB(m.machine.Store, &c), Events: &events.Buffer{},
+		Self: w.hosts[0].id, DB: store.NewDB(m.machine.Store, &c), Events: &events.Buffer{},
 		// These requests do not use the others.
 		Group: struct{ control.Group }{}, Users: struct{ control.UserCA }{}, Roots: struct{ control.RootRotator }{},
 		Managers:       func(*store.Snapshot) *cav1.ManagerList { return nil },
 		SignCheckpoint: func(*modelv1.RootCA, audit.Purpose, *audit.Seal) error { return nil },
 	})
 	if err != nil {
-		x.fail("start the API: %v", err)
+		w.fail("start the API: %v", err)
 		return
 	}
-	ctx = rpc.WithCaller(ctx, rpc.Caller{Kind: rpc.User, User: "uid:0", SocketNode: x.hosts[0].id})
-	network, service := fmt.Sprint("net", x.rng.IntN(4)), fmt.Sprint("service", x.rng.IntN(3))
-	switch x.rng.IntN(10) {
+	ctx = rpc.WithCaller(ctx, rpc.Caller{Kind: rpc.User, User: "uid:0", SocketNode: w.hosts[0].id})
+	network, service := fmt.Sprint("net", w.rng.IntN(4)), fmt.Sprint("service", w.rng.IntN(3))
+	switch w.rng.IntN(10) {
 	case 0, 1, 2:
 		spec := &modelv1.NetworkSpec{Name: network}
-		if x.rng.IntN(4) == 0 {
-			spec.Subnets = []string{[]string{"10.0.1.0/24", "10.0.2.0/23", "10.0.3.16/28"}[x.rng.IntN(3)]}
+		if w.rng.IntN(4) == 0 {
+			spec.Subnets = []string{[]string{"10.0.1.0/24", "10.0.2.0/23", "10.0.3.16/28"}[w.rng.IntN(3)]}
 		}
-		_, err = api.CreateNetwork(ctx, &controlv1.CreateNetworkRequest{RequestId: x.requestID(), Spec: spec})
+		_, err = api.CreateNetwork(ctx, &controlv1.CreateNetworkRequest{RequestId: w.requestID(), Spec: spec})
 	case 3:
-		_, err = api.RemoveNetwork(ctx, &controlv1.RemoveNetworkRequest{RequestId: x.requestID(), Ref: network})
+		_, err = api.RemoveNetwork(ctx, &controlv1.RemoveNetworkRequest{RequestId: w.requestID(), Ref: network})
 	case 4, 5, 6:
-		_, err = api.CreateService(ctx, x.newService(service, network))
+		_, err = api.CreateService(ctx, w.newService(service, network))
 	case 7:
-		_, err = api.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: x.requestID(), Ref: service})
+		_, err = api.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: w.requestID(), Ref: service})
 	default:
-		if update := x.serviceUpdate(snap, service); update != nil {
+		if update := w.serviceUpdate(snap, service); update != nil {
 			_, err = api.UpdateService(ctx, update)
 		}
 	}
 	_ = err // a refusal, or errCaptured
-	x.submit(m, &c)
+	w.submit(m, &c)
 }
 
 // requestID returns the id of a new request. The World checks that each one is in only one entry.
-func (x *NetworkWorld) requestID() []byte {
-	x.nextTx++
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, x.nextTx), 0)
+func (w *NetworkWorld) requestID() []byte {
+	w.nextTx++
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, w.nextTx), 0)
 }
 
 // ports returns a random port for every node, or one for the hosts of the tasks.
-func (x *NetworkWorld) ports() (everyNode, host []*modelv1.PublishedPort) {
-	p := []*modelv1.PublishedPort{{Published: 8080 + x.rng.Uint32N(3), Target: 80, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_TCP}}
-	if x.rng.IntN(4) == 0 {
+func (w *NetworkWorld) ports() (everyNode, host []*modelv1.PublishedPort) {
+	p := []*modelv1.PublishedPort{{Published: 8080 + w.rng.Uint32N(3), Target: 80, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_TCP}}
+	if w.rng.IntN(4) == 0 {
 		return nil, p
 	}
 	return p, nil
 }
 
-func (x *NetworkWorld) newService(name, network string) *controlv1.CreateServiceRequest {
-	everyNode, host := x.ports()
+func (w *NetworkWorld) newService(name, network string) *controlv1.CreateServiceRequest {
+	everyNode, host := w.ports()
 	return &controlv1.CreateServiceRequest{
-		RequestId: x.requestID(), Networks: []*controlv1.NetworkRef{{Ref: network}},
+		RequestId: w.requestID(), Networks: []*controlv1.NetworkRef{{Ref: network}},
 		Spec: &modelv1.ServiceSpec{Name: name, Ports: everyNode, Mode: &modelv1.ServiceSpec_Replicated{
-			Replicated: &modelv1.Replicated{Replicas: 1 + x.rng.Uint64N(3)}}, Update: &modelv1.UpdateConfig{FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK}},
+			Replicated: &modelv1.Replicated{Replicas: 1 + w.rng.Uint64N(3)}}, Update: &modelv1.UpdateConfig{FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK}},
 		Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine"}, HostPorts: host},
 	}
 }
 
 // serviceUpdate returns a request for other ports, another number of tasks, new tasks or the previous ones. It is nil if there is
 // no such service.
-func (x *NetworkWorld) serviceUpdate(snap *store.Snapshot, name string) *controlv1.UpdateServiceRequest {
-	v := snap.ServiceByName(name)
-	if v == nil {
+func (w *NetworkWorld) serviceUpdate(snap *store.Snapshot, name string) *controlv1.UpdateServiceRequest {
+	svc := snap.ServiceByName(name)
+	if svc == nil {
 		return nil
 	}
-	service, _ := id.FromBytes(v.GetId()) // the store accepts only valid ids
+	service, _ := id.FromBytes(svc.GetId()) // the store accepts only valid ids
 	req := &controlv1.UpdateServiceRequest{
-		RequestId: x.requestID(), Ref: name, Version: v.GetMeta().GetVersion(),
-		Spec: proto.CloneOf(v.GetSpec()), Template: proto.CloneOf(snap.Revision(service, v.GetTarget()).GetTemplate()),
+		RequestId: w.requestID(), Ref: name, Version: svc.GetMeta().GetVersion(),
+		Spec: proto.CloneOf(svc.GetSpec()), Template: proto.CloneOf(snap.Revision(service, svc.GetTarget()).GetTemplate()),
 	}
-	switch x.rng.IntN(4) {
+	switch w.rng.IntN(4) {
 	case 0:
-		req.Spec.Ports, req.Template.HostPorts = x.ports()
+		req.Spec.Ports, req.Template.HostPorts = w.ports()
 	case 1:
-		req.Spec.GetReplicated().Replicas = 1 + x.rng.Uint64N(3)
+		req.Spec.GetReplicated().Replicas = 1 + w.rng.Uint64N(3)
 	case 2:
 		req.Template.Force++
 	case 3:

@@ -14,11 +14,11 @@ func TestNoSubnetAddressOrPortIsGivenTwice(t *testing.T) {
 	run := func(seed uint64) {
 		cryptotest.SetGlobalRandom(t, seed) // for the ids
 		synctest.Test(t, func(t *testing.T) {
-			x := NewNetworks(seed)
-			if err := x.Run(t.Context()); err != nil {
+			w := NewNetworks(seed)
+			if err := w.Run(t.Context()); err != nil {
 				t.Errorf("seed %d: %v\nreplay: go test ./integration/sim -run %s -seed %d", seed, err, t.Name(), seed)
 			}
-			for what, n := range x.Reached {
+			for what, n := range w.Reached {
 				reached[what] += n
 			}
 		})

@@ -101,21 +101,21 @@ type lostLog struct {
 const lostWrites = 60
 
 // remember keeps the current content, for a disk that loses its last writes.
-func (p *diskContent) remember() {
-	old := *p
+func (c *diskContent) remember() {
+	old := *c
 	old.before = nil
-	p.before = append(p.before, old)
-	if len(p.before) > lostWrites {
-		p.before = p.before[1:]
+	c.before = append(c.before, old)
+	if len(c.before) > lostWrites {
+		c.before = c.before[1:]
 	}
 }
 
 // last returns the index at which the log on the disk ends.
-func (p *diskContent) last() uint64 {
-	if n := len(p.ents); n > 0 {
-		return p.ents[n-1].GetIndex()
+func (c *diskContent) last() uint64 {
+	if n := len(c.ents); n > 0 {
+		return c.ents[n-1].GetIndex()
 	}
-	return p.snap.GetMetadata().GetIndex()
+	return c.snap.GetMetadata().GetIndex()
 }
 
 // writeMark writes the high-water mark once a second, as consensus.Runner does.

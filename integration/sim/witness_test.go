@@ -35,8 +35,8 @@ func (w *World) until(t *testing.T, what string, ok func() bool) int {
 
 // manager returns the leader if it is a manager that is ready.
 func (w *World) manager() *member {
-	if l := w.leader(); l != nil && l.core.Status().LeaderReady {
-		return l
+	if m := w.leader(); m != nil && m.core.Status().LeaderReady {
+		return m
 	}
 	return nil
 }
@@ -59,8 +59,8 @@ func (w *World) recovery(t *testing.T) (steps int, witnessLed bool) {
 	t.Helper()
 	acked := w.acked
 	steps = w.until(t, "manager that leads and accepts writes", func() bool {
-		l := w.leader()
-		witnessLed = witnessLed || l != nil && l.witness
+		m := w.leader()
+		witnessLed = witnessLed || m != nil && m.witness
 		return w.manager() != nil && w.acked > acked
 	})
 	return steps, witnessLed

@@ -323,8 +323,8 @@ func secretsInBackup(t *testing.T, data []byte) map[string][]byte {
 	out := map[string][]byte{
 		"the root's key": k.GetRoot().GetKey(), "the worker token's secret": k.GetWorkerToken(), "the manager token's secret": k.GetManagerToken(), "the stored unlock key": k.GetUnlockKey(),
 	}
-	for v := range snap.Tokens() {
-		out["the hash of a created token"] = v.GetSecretHash()
+	for token := range snap.Tokens() {
+		out["the hash of a created token"] = token.GetSecretHash()
 	}
 	for what, secret := range out {
 		if len(secret) < 16 {

@@ -32,9 +32,9 @@ func TestLaggingManagerCatchesUpDuringWrites(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *cluster) {
 				ms := c.managers(3, &modelv1.ClusterSpec{SnapshotInterval: 40})
 				ms[0].ready(3)
-				x := &catchUpRun{c: c, ms: ms, rng: rand.New(rand.NewPCG(seed, 1))}
+				r := &catchUpRun{c: c, ms: ms, rng: rand.New(rand.NewPCG(seed, 1))}
 				for range behindRounds {
-					x.round()
+					r.round()
 				}
 			})
 		})
@@ -48,21 +48,21 @@ type catchUpRun struct {
 	rng *rand.Rand
 }
 
-func (x *catchUpRun) logf(format string, args ...any) {
-	x.c.t.Logf("t=%v BEHIND %s", time.Since(x.c.log.began), fmt.Sprintf(format, args...))
+func (c *catchUpRun) logf(format string, args ...any) {
+	c.c.t.Logf("t=%v BEHIND %s", time.Since(c.c.log.began), fmt.Sprintf(format, args...))
 }
 
 // upTo returns a random duration of up to d.
-func (x *catchUpRun) upTo(d time.Duration) time.Duration {
-	return time.Duration(x.rng.Int64N(int64(d)))
+func (c *catchUpRun) upTo(d time.Duration) time.Duration {
+	return time.Duration(c.rng.Int64N(int64(d)))
 }
 
 // round makes one manager miss writes and come back.
-func (x *catchUpRun) round() {
-	late := x.ms[x.rng.IntN(len(x.ms))]
-	w := &writes{of: x.ms[0], acked: map[string]int{}}
+func (c *catchUpRun) round() {
+	late := c.ms[c.rng.IntN(len(c.ms))]
+	w := &writes{of: c.ms[0], acked: map[string]int{}}
 	var all sync.WaitGroup
-	for _, m := range x.ms {
+	for _, m := range c.ms {
 		if m != late {
 			all.Go(func() { w.write(m) })
 		}
@@ -70,43 +70,43 @@ func (x *catchUpRun) round() {
 	defer all.Wait()
 	defer w.stopped.Store(true)
 	began := time.Now()
-	back, killed := x.disconnect(late)
+	back, killed := c.disconnect(late)
 	time.Sleep(leaderKeepsLogFor) // the leader keeps the log for a member that responded recently
 	more := w.count() + 60
-	x.c.until(30*time.Second, "enough writes to require a snapshot", func() bool { return w.count() > more })
+	c.c.until(30*time.Second, "enough writes to require a snapshot", func() bool { return w.count() > more })
 	back()
-	for range x.rng.IntN(3) {
-		time.Sleep(x.upTo(600 * time.Millisecond))
-		if x.rng.IntN(2) == 0 {
-			x.logf("%s is killed again", late.name)
+	for range c.rng.IntN(3) {
+		time.Sleep(c.upTo(600 * time.Millisecond))
+		if c.rng.IntN(2) == 0 {
+			c.logf("%s is killed again", late.name)
 			late.kill()
 			late.start()
 			continue
 		}
-		other := x.ms[x.rng.IntN(len(x.ms))]
-		x.logf("%s receives nothing from %s for a while", late.name, other.name)
-		x.c.net.hold(other.addr, late.addr, true)
-		time.Sleep(x.upTo(2 * time.Second))
-		x.c.net.hold(other.addr, late.addr, false)
+		other := c.ms[c.rng.IntN(len(c.ms))]
+		c.logf("%s receives nothing from %s for a while", late.name, other.name)
+		c.c.net.hold(other.addr, late.addr, true)
+		time.Sleep(c.upTo(2 * time.Second))
+		c.c.net.hold(other.addr, late.addr, false)
 	}
-	x.c.until(20*time.Second, late.name+" with every acknowledged write", func() bool { return w.visibleThrough(late) })
+	c.c.until(20*time.Second, late.name+" with every acknowledged write", func() bool { return w.visibleThrough(late) })
 	// Only a killed host must need a snapshot. Messages to a host that was only
 	// unreachable arrive when it is reachable again.
-	if killed && !slices.ContainsFunc(x.c.log.since(began, "snapshot from the leader installed"), func(r record) bool { return r.host == late.name }) {
-		x.c.t.Errorf("%s received no snapshot, want one", late.name)
+	if killed && !slices.ContainsFunc(c.c.log.since(began, "snapshot from the leader installed"), func(r record) bool { return r.host == late.name }) {
+		c.c.t.Errorf("%s received no snapshot, want one", late.name)
 	}
 }
 
 // disconnect stops or isolates a manager. It returns a function that reverses this.
-func (x *catchUpRun) disconnect(late *host) (back func(), killed bool) {
-	if x.rng.IntN(2) == 0 {
-		x.logf("%s is killed", late.name)
+func (c *catchUpRun) disconnect(late *host) (back func(), killed bool) {
+	if c.rng.IntN(2) == 0 {
+		c.logf("%s is killed", late.name)
 		late.kill()
 		return late.start, true
 	}
-	x.logf("%s is isolated", late.name)
-	x.c.net.isolate(late.addr, true)
-	return func() { x.c.net.isolate(late.addr, false) }, false
+	c.logf("%s is isolated", late.name)
+	c.c.net.isolate(late.addr, true)
+	return func() { c.c.net.isolate(late.addr, false) }, false
 }
 
 // writes records the writes of several writers to one record.

@@ -77,7 +77,7 @@ func TestAnExternalCASigns(t *testing.T) {
 		ms := c.managers(3, &modelv1.ClusterSpec{CertExpiry: int64(30 * time.Minute)})
 		all := append(slices.Clone(ms), c.workers(1, ms[0])...)
 		ms[0].ready(4)
-		v := ms[0].watchEveryNode("every", 4)
+		w := ms[0].watchEveryNode("every", 4)
 		root := cfssltest.NewRoot(t, "outside")
 		one, two := c.cfssl(root, "10.0.1.1"), c.cfssl(root, "10.0.1.2")
 		ms[1].mustRotate(&controlv1.RotateRootRequest{Certificate: root.DER, External: []*modelv1.ExternalCA{one.At, two.At}}, all)
@@ -121,7 +121,7 @@ func TestAnExternalCASigns(t *testing.T) {
 		time.Sleep(30 * time.Minute)
 		ms[0].ready(7)
 		c.checkOnlyRoot(root.DER, all...)
-		if gaps := v.finish(); len(gaps) > 0 {
+		if gaps := w.finish(); len(gaps) > 0 {
 			t.Errorf("nodes were reported as unreachable: %v", gaps)
 		}
 		c.checkNodeRecords(ms[0], all[3:]...)

@@ -25,34 +25,34 @@ type interrupter struct {
 	killed []*host
 }
 
-func (x *interrupter) observe(r record) {
-	h := x.c.hosts[slices.IndexFunc(x.c.hosts, func(h *host) bool { return h.name == r.host })]
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	at := slices.IndexFunc(x.steps, func(part string) bool { return strings.Contains(cmp.Or(r.attrs["step"], r.message), part) })
+func (i *interrupter) observe(r record) {
+	h := i.c.hosts[slices.IndexFunc(i.c.hosts, func(h *host) bool { return h.name == r.host })]
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	at := slices.IndexFunc(i.steps, func(part string) bool { return strings.Contains(cmp.Or(r.attrs["step"], r.message), part) })
 	if at < 0 {
 		return
 	}
-	x.steps = slices.Delete(x.steps, at, at+1)
-	if !slices.Contains(x.killed, h) {
-		x.killed = append(x.killed, h)
+	i.steps = slices.Delete(i.steps, at, at+1)
+	if !slices.Contains(i.killed, h) {
+		i.killed = append(i.killed, h)
 		h.stack.kill()
 		h.stop()
 	}
 }
 
 // restart starts the killed daemons, after the others have had time for an election. It reports whether there were any.
-func (x *interrupter) restart() bool {
-	x.mu.Lock()
-	killed := slices.Clone(x.killed)
-	x.mu.Unlock()
+func (i *interrupter) restart() bool {
+	i.mu.Lock()
+	killed := slices.Clone(i.killed)
+	i.mu.Unlock()
 	for _, h := range killed {
 		time.Sleep(3 * time.Second)
 		h.kill()
 		h.await()
-		x.mu.Lock()
-		x.killed = slices.DeleteFunc(x.killed, func(other *host) bool { return other == h })
-		x.mu.Unlock()
+		i.mu.Lock()
+		i.killed = slices.DeleteFunc(i.killed, func(other *host) bool { return other == h })
+		i.mu.Unlock()
 		h.start()
 	}
 	return len(killed) > 0
@@ -60,17 +60,17 @@ func (x *interrupter) restart() bool {
 
 // checkBackupOf checks that a backup of the last state of a manager could be restored. A manager that is starting or was
 // killed again gives none.
-func (x *interrupter) checkBackupOf(m *host) {
+func (i *interrupter) checkBackupOf(m *host) {
 	data, err := m.backup(true)
 	if err != nil {
 		return
 	}
 	im, err := backup.Read(bytes.NewReader(data))
 	if err != nil {
-		x.c.t.Fatal(err)
+		i.c.t.Fatal(err)
 	}
 	for _, fault := range im.Check(time.Now()) {
-		x.c.t.Errorf("a restore of a backup between two steps would be refused: %s", fault)
+		i.c.t.Errorf("a restore of a backup between two steps would be refused: %s", fault)
 	}
 }
 
@@ -150,28 +150,28 @@ func TestChangesOfKeysAndMembersEndIfTheLeaderIsLostAfterEachStep(t *testing.T) 
 					change.prepare(ms, ws)
 				}
 				time.Sleep(5 * time.Second) // the steps of the joins end
-				x := &interrupter{c: c, steps: slices.Clone(change.steps)}
-				c.log.observe(x.observe)
-				x.run(change, ms, ws)
+				i := &interrupter{c: c, steps: slices.Clone(change.steps)}
+				c.log.observe(i.observe)
+				i.run(change, ms, ws)
 				c.log.observe(nil)
-				x.restart()
+				i.restart()
 				ms[0].write("after", time.Minute)
 				ms[0].checkBackup(change.name)
-				x.checkSteps()
+				i.checkSteps()
 			})
 		})
 	}
 }
 
 // run sends the request until it succeeds, and waits for the end of the change.
-func (x *interrupter) run(change longChange, ms, ws []*host) {
+func (i *interrupter) run(change longChange, ms, ws []*host) {
 	request, accepted := requestID(), false
-	x.c.until(5*time.Minute, "the end of the change", func() bool {
-		if time.Sleep(500 * time.Millisecond); x.restart() {
-			x.checkBackupOf(ms[0])
+	i.c.until(5*time.Minute, "the end of the change", func() bool {
+		if time.Sleep(500 * time.Millisecond); i.restart() {
+			i.checkBackupOf(ms[0])
 		}
 		if !accepted {
-			ctx, stop := x.c.within(10 * time.Second)
+			ctx, stop := i.c.within(10 * time.Second)
 			defer stop()
 			accepted = change.request(ctx, request, ms, ws) == nil
 		}
@@ -179,10 +179,10 @@ func (x *interrupter) run(change longChange, ms, ws []*host) {
 	})
 }
 
-func (x *interrupter) checkSteps() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if len(x.steps) > 0 {
-		x.c.t.Errorf("no leader has logged the steps %q", x.steps)
+func (i *interrupter) checkSteps() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if len(i.steps) > 0 {
+		i.c.t.Errorf("no leader has logged the steps %q", i.steps)
 	}
 }

@@ -34,37 +34,37 @@ func newLogRecorder(t *testing.T) *logRecorder {
 	if testing.Verbose() {
 		level = slog.LevelDebug
 	}
-	j := &logRecorder{began: time.Now()}
-	j.out = slog.NewTextHandler(t.Output(), &slog.HandlerOptions{
+	l := &logRecorder{began: time.Now()}
+	l.out = slog.NewTextHandler(t.Output(), &slog.HandlerOptions{
 		Level: level,
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey {
-				return slog.Duration("t", a.Value.Time().Sub(j.began))
+				return slog.Duration("t", a.Value.Time().Sub(l.began))
 			}
 			return a
 		},
 	})
-	return j
+	return l
 }
 
 // loggerOf returns the logger of a host.
-func (j *logRecorder) loggerOf(host string) *slog.Logger {
-	return slog.New(writer{j, host, j.out.WithAttrs([]slog.Attr{slog.String("host", host)})})
+func (l *logRecorder) loggerOf(host string) *slog.Logger {
+	return slog.New(writer{l, host, l.out.WithAttrs([]slog.Attr{slog.String("host", host)})})
 }
 
 // observe sets the observer. Nil removes it.
-func (j *logRecorder) observe(f func(record)) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.observer = f
+func (l *logRecorder) observe(f func(record)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.observer = f
 }
 
 // since returns the records with the given text since a time.
-func (j *logRecorder) since(at time.Time, text string) []record {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+func (l *logRecorder) since(at time.Time, text string) []record {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	var found []record
-	for _, r := range j.records {
+	for _, r := range l.records {
 		if r.message == text && !r.at.Before(at) {
 			found = append(found, r)
 		}
@@ -73,10 +73,10 @@ func (j *logRecorder) since(at time.Time, text string) []record {
 }
 
 // warnings returns the warnings and errors since a time.
-func (j *logRecorder) warnings(at time.Time) (found []record) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, r := range j.records {
+func (l *logRecorder) warnings(at time.Time) (found []record) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.records {
 		if r.level >= slog.LevelWarn && !r.at.Before(at) {
 			found = append(found, r)
 		}
@@ -85,12 +85,12 @@ func (j *logRecorder) warnings(at time.Time) (found []record) {
 }
 
 // sessionOf returns the address of the manager that a host's agent is connected to.
-func (j *logRecorder) sessionOf(h *host) string { return j.sessionAt(h, time.Now()) }
+func (l *logRecorder) sessionOf(h *host) string { return l.sessionAt(h, time.Now()) }
 
 // sessionAt returns the same address as of an earlier time.
-func (j *logRecorder) sessionAt(h *host, at time.Time) string {
+func (l *logRecorder) sessionAt(h *host, at time.Time) string {
 	address := ""
-	for _, r := range j.since(j.began, "session opened") {
+	for _, r := range l.since(l.began, "session opened") {
 		if r.host == h.name && !r.at.After(at) {
 			address = r.attrs["address"]
 		}

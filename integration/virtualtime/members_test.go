@@ -27,19 +27,19 @@ func TestMembersConvergeAfterARandomHistory(t *testing.T) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *cluster) {
 				c.workers(3, c.managers(2, &modelv1.ClusterSpec{SnapshotInterval: 100})[0])
-				x := &memberHistory{c: c, rng: rand.New(rand.NewPCG(seed, 7))}
-				x.manager().ready(len(c.hosts))
+				mh := &memberHistory{c: c, rng: rand.New(rand.NewPCG(seed, 7))}
+				mh.manager().ready(len(c.hosts))
 				for step := range memberSteps {
-					x.change()
-					time.Sleep(time.Duration(x.rng.IntN(4000)) * time.Millisecond)
-					x.loseOrStart()
-					x.write(fmt.Sprintf("s%d", step))
+					mh.change()
+					time.Sleep(time.Duration(mh.rng.IntN(4000)) * time.Millisecond)
+					mh.loseOrStart()
+					mh.write(fmt.Sprintf("s%d", step))
 				}
-				if x.lost != nil {
-					x.loseOrStart()
+				if mh.lost != nil {
+					mh.loseOrStart()
 				}
 				time.Sleep(time.Minute)
-				x.check()
+				mh.check()
 			})
 		})
 	}
@@ -61,10 +61,10 @@ func TestThreeManagersVoteWithinThreeSeconds(t *testing.T) {
 }
 
 // manager returns a manager that answers.
-func (x *memberHistory) manager() (m *host) {
-	x.c.until(lease, "a manager that answers", func() bool {
-		for _, m = range x.c.hosts {
-			if m != x.lost && m.nodesIfManager() != nil {
+func (mh *memberHistory) manager() (m *host) {
+	mh.c.until(lease, "a manager that answers", func() bool {
+		for _, m = range mh.c.hosts {
+			if m != mh.lost && m.nodesIfManager() != nil {
 				return true
 			}
 		}
@@ -74,45 +74,45 @@ func (x *memberHistory) manager() (m *host) {
 }
 
 // write creates a service. Each attempt chooses a manager, because the last one may have been demoted.
-func (x *memberHistory) write(name string) {
-	x.c.until(30*time.Second, "a write of "+name, func() bool {
-		_, err := x.manager().create(time.Second, replicated(name, 0))
+func (mh *memberHistory) write(name string) {
+	mh.c.until(30*time.Second, "a write of "+name, func() bool {
+		_, err := mh.manager().create(time.Second, replicated(name, 0))
 		return err == nil || errdefs.IsAlreadyExists(err)
 	})
 }
 
 // change requests a change, which the managers may refuse.
-func (x *memberHistory) change() {
-	h := x.c.hosts[x.rng.IntN(len(x.c.hosts))]
+func (mh *memberHistory) change() {
+	h := mh.c.hosts[mh.rng.IntN(len(mh.c.hosts))]
 	req := &controlv1.UpdateNodeRequest{RequestId: requestID(), Ref: h.name}
-	switch x.rng.IntN(6) {
+	switch mh.rng.IntN(6) {
 	case 0, 1:
 		req.Role = new(asManager)
 	case 2:
 		req.Role = new(asWorker)
 	case 3, 4:
-		req.Witness, req.ReplaceWitness = new(true), x.rng.IntN(2) == 0
+		req.Witness, req.ReplaceWitness = new(true), mh.rng.IntN(2) == 0
 	default:
 		req.Witness = new(false)
 	}
-	ctx, stop := x.c.within(10 * time.Second)
+	ctx, stop := mh.c.within(10 * time.Second)
 	defer stop()
-	_, err := x.manager().control().UpdateNode(ctx, req)
-	x.c.t.Logf("%v: %v", req, err)
+	_, err := mh.manager().control().UpdateNode(ctx, req)
+	mh.c.t.Logf("%v: %v", req, err)
 }
 
 // loseOrStart starts the lost host. Without one, it may kill a host if the other voters are a quorum.
-func (x *memberHistory) loseOrStart() {
-	if x.lost != nil {
-		x.lost.start()
-		x.lost = nil
-		time.Sleep(time.Duration(x.rng.IntN(20000)) * time.Millisecond)
+func (mh *memberHistory) loseOrStart() {
+	if mh.lost != nil {
+		mh.lost.start()
+		mh.lost = nil
+		time.Sleep(time.Duration(mh.rng.IntN(20000)) * time.Millisecond)
 		return
 	}
-	h, wanted := x.c.hosts[x.rng.IntN(len(x.c.hosts))], x.rng.IntN(2) == 0
-	if g := x.group(); wanted && g.unreachable == 0 && g.managers+g.votingWitnesses >= 3 {
-		x.c.t.Logf("kill %s", h.name)
-		x.lost = h
+	h, wanted := mh.c.hosts[mh.rng.IntN(len(mh.c.hosts))], mh.rng.IntN(2) == 0
+	if g := mh.group(); wanted && g.unreachable == 0 && g.managers+g.votingWitnesses >= 3 {
+		mh.c.t.Logf("kill %s", h.name)
+		mh.lost = h
 		h.kill()
 	}
 }
@@ -120,8 +120,8 @@ func (x *memberHistory) loseOrStart() {
 // memberCounts counts the members of the raft group. managers are only those that vote.
 type memberCounts struct{ managers, witnesses, votingWitnesses, learners, unreachable int }
 
-func (x *memberHistory) group() (g memberCounts) {
-	for _, n := range x.manager().nodesIfManager() {
+func (mh *memberHistory) group() (g memberCounts) {
+	for _, n := range mh.manager().nodesIfManager() {
 		m := n.GetManager()
 		switch {
 		case m == nil:
@@ -142,14 +142,14 @@ func (x *memberHistory) group() (g memberCounts) {
 	return g
 }
 
-func (x *memberHistory) check() {
-	ctx, stop := x.c.within(10 * time.Second)
+func (mh *memberHistory) check() {
+	ctx, stop := mh.c.within(10 * time.Second)
 	defer stop()
-	if got, err := x.manager().control().ListServices(ctx, &controlv1.ListServicesRequest{}); err != nil || len(got.GetServices()) != memberSteps {
-		x.c.t.Errorf("%d services, error %v; want %d", len(got.GetServices()), err, memberSteps)
+	if got, err := mh.manager().control().ListServices(ctx, &controlv1.ListServicesRequest{}); err != nil || len(got.GetServices()) != memberSteps {
+		mh.c.t.Errorf("%d services, error %v; want %d", len(got.GetServices()), err, memberSteps)
 	}
-	g := x.group()
+	g := mh.group()
 	if g.unreachable+g.learners > 0 || g.witnesses > 1 || g.witnesses == 1 && (g.votingWitnesses == 1) != (g.managers%2 == 0) {
-		x.c.t.Errorf("members: %+v; want all reachable, no learner, and at most one witness, which votes beside an even number of managers", g)
+		mh.c.t.Errorf("members: %+v; want all reachable, no learner, and at most one witness, which votes beside an even number of managers", g)
 	}
 }

@@ -82,43 +82,43 @@ func (h *host) watchEveryNode(name string, nodes int) *nodeWatch {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := &nodeWatch{c: h.c, stop: stop, done: make(chan struct{})}
+	w := &nodeWatch{c: h.c, stop: stop, done: make(chan struct{})}
 	go func() {
-		defer close(v.done)
+		defer close(w.done)
 		for {
 			m, err := stream.Recv()
 			if err != nil {
 				return
 			}
-			v.recordGaps(m)
+			w.recordGaps(m)
 		}
 	}()
-	return v
+	return w
 }
 
-func (v *nodeWatch) recordGaps(m *controlv1.WatchServiceResponse) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.changes++
+func (w *nodeWatch) recordGaps(m *controlv1.WatchServiceResponse) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changes++
 	for _, task := range m.GetTasks() {
 		if task.GetUnknownSince() != 0 {
-			v.gaps = append(v.gaps, task.GetNodeName()+" at "+time.Since(v.c.log.began).String())
+			w.gaps = append(w.gaps, task.GetNodeName()+" at "+time.Since(w.c.log.began).String())
 		}
 	}
 }
 
 // finish ends the watch and returns the gaps it recorded. It fails if there were no
 // observations.
-func (v *nodeWatch) finish() []string {
-	v.c.t.Helper()
-	v.stop()
-	<-v.done
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.changes < 2 {
-		v.c.t.Errorf("the watch received %d updates, want at least 2", v.changes)
+func (w *nodeWatch) finish() []string {
+	w.c.t.Helper()
+	w.stop()
+	<-w.done
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.changes < 2 {
+		w.c.t.Errorf("the watch received %d updates, want at least 2", w.changes)
 	}
-	return v.gaps
+	return w.gaps
 }
 
 // identityOf returns the identity in the certificate on a host's disk.
@@ -134,8 +134,8 @@ func identityOf(t *testing.T, h *host) ca.Identity {
 
 // sessionsOf counts the sessions that a host opened after a time. A session from exactly
 // that time existed before.
-func (j *logRecorder) sessionsOf(h *host, since time.Time) int {
-	return len(slices.DeleteFunc(j.since(since, "session opened"), func(r record) bool { return r.host != h.name || r.at.Equal(since) }))
+func (l *logRecorder) sessionsOf(h *host, since time.Time) int {
+	return len(slices.DeleteFunc(l.since(since, "session opened"), func(r record) bool { return r.host != h.name || r.at.Equal(since) }))
 }
 
 func TestRenewalReplacesSessionWithoutGap(t *testing.T) {
@@ -144,14 +144,14 @@ func TestRenewalReplacesSessionWithoutGap(t *testing.T) {
 		ms := c.managers(3, &modelv1.ClusterSpec{CertExpiry: int64(life), ManagerCertExpiry: int64(life)})
 		all := append(slices.Clone(ms), c.workers(2, ms[0])...)
 		ms[0].ready(5)
-		v := ms[0].watchEveryNode("every", 5)
+		w := ms[0].watchEveryNode("every", 5)
 		began := time.Now()
 		before := map[*host]uint64{}
 		for _, h := range all {
 			before[h] = identityOf(t, h).Generation
 		}
 		time.Sleep(25 * time.Minute)
-		if gaps := v.finish(); len(gaps) > 0 {
+		if gaps := w.finish(); len(gaps) > 0 {
 			t.Errorf("nodes were reported as unreachable: %v", gaps)
 		}
 		for _, h := range all {
@@ -169,7 +169,7 @@ func TestSessionContinuesWhileNewOneIsRefused(t *testing.T) {
 		m := c.managers(1, &modelv1.ClusterSpec{CertExpiry: int64(life)})[0]
 		w := c.workers(1, m)[0]
 		m.ready(2)
-		v := m.watchEveryNode("every", 2)
+		nw := m.watchEveryNode("every", 2)
 		began := time.Now()
 		c.until(life, "the certificate renewed", func() bool {
 			renewed := c.log.since(began, "certificate renewed")
@@ -188,7 +188,7 @@ func TestSessionContinuesWhileNewOneIsRefused(t *testing.T) {
 		c.net.refuseConns(w.addr, m.addr, false)
 		c.until(5*time.Second, "a session with the new certificate", func() bool { return c.log.sessionsOf(w, began) == 1 })
 		time.Sleep(life) // after the old certificate has expired
-		if gaps := v.finish(); len(gaps) > 0 {
+		if gaps := nw.finish(); len(gaps) > 0 {
 			t.Errorf("nodes were reported as unreachable: %v", gaps)
 		}
 	})
@@ -200,7 +200,7 @@ func TestLateRenewalLeavesNoGap(t *testing.T) {
 		m := c.managers(1, &modelv1.ClusterSpec{CertExpiry: int64(life)})[0]
 		w := c.workers(1, m)[0]
 		m.ready(2)
-		v := m.watchEveryNode("every", 2)
+		n := m.watchEveryNode("every", 2)
 		end := identityOf(t, w).NotAfter
 		time.Sleep(life / 4)
 		c.net.refuseConns(w.addr, m.addr, true) // the node can renew only shortly before expiry
@@ -217,7 +217,7 @@ func TestLateRenewalLeavesNoGap(t *testing.T) {
 			t.Fatalf("generation %d, want a renewal before the expiry", who.Generation)
 		}
 		time.Sleep(2 * time.Minute)
-		if gaps := v.finish(); len(gaps) > 0 {
+		if gaps := n.finish(); len(gaps) > 0 {
 			t.Errorf("nodes were reported as unreachable: %v", gaps)
 		}
 	})

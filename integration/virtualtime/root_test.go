@@ -123,7 +123,7 @@ func TestRootRotationKeepsNodesReady(t *testing.T) {
 		ws := c.workers(2, ms[0])
 		all := append(slices.Clone(ms), ws...)
 		ms[0].ready(5)
-		v := ms[0].watchEveryNode("every", 5)
+		w := ms[0].watchEveryNode("every", 5)
 		before := ms[0].root().GetCertificates()[0]
 		resp := ms[1].rotate(&controlv1.RotateRootRequest{})
 		if resp.GetJoined() || resp.GetRoot().GetRotation().GetPhase() != inTrust {
@@ -139,7 +139,7 @@ func TestRootRotationKeepsNodesReady(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		c.checkOnlyRoot(after[0], all...)
-		if gaps := v.finish(); len(gaps) > 0 {
+		if gaps := w.finish(); len(gaps) > 0 {
 			t.Errorf("nodes were reported as unreachable: %v", gaps)
 		}
 		if n := len(ms[0].root().GetLast().GetStragglers()); n > 0 {

@@ -86,10 +86,10 @@ func runInit(s spec) error {
 	if !ok {
 		return fmt.Errorf("control socket is a %T", conn)
 	}
-	k := &initProcess{control: control, children: map[int]uint64{}}
-	go k.reap()
-	k.sendReply(reply{})
-	return k.serve()
+	p := &initProcess{control: control, children: map[int]uint64{}}
+	go p.reap()
+	p.sendReply(reply{})
+	return p.serve()
 }
 
 // setupNetwork sets up the host's loopback interface and its end of the link as eth0.
@@ -140,10 +140,10 @@ type initProcess struct {
 	children map[int]uint64
 }
 
-func (k *initProcess) serve() error {
+func (p *initProcess) serve() error {
 	data, oob := make([]byte, maxPacket), make([]byte, unix.CmsgSpace(3*4))
 	for {
-		n, oobn, _, _, err := k.control.ReadMsgUnix(data, oob)
+		n, oobn, _, _, err := p.control.ReadMsgUnix(data, oob)
 		if err != nil || n == 0 {
 			return nil // the owner closed the socket, so the host ends
 		}
@@ -154,11 +154,11 @@ func (k *initProcess) serve() error {
 		streams := received(oob[:oobn])
 		switch r.Op {
 		case opSpawn:
-			k.spawn(r, streams)
+			p.spawn(r, streams)
 		case opSignal:
-			k.sendReply(reply{Seq: r.Seq, Err: errorText(syscall.Kill(r.Pid, syscall.Signal(r.Signal)))})
+			p.sendReply(reply{Seq: r.Seq, Err: errorText(syscall.Kill(r.Pid, syscall.Signal(r.Signal)))})
 		default:
-			k.sendReply(reply{Seq: r.Seq, Err: "unknown operation " + r.Op})
+			p.sendReply(reply{Seq: r.Seq, Err: "unknown operation " + r.Op})
 		}
 		for _, fd := range streams {
 			_ = unix.Close(int(fd))
@@ -179,18 +179,18 @@ func received(oob []byte) (streams []uintptr) {
 	return streams
 }
 
-func (k *initProcess) spawn(r request, streams []uintptr) {
+func (p *initProcess) spawn(r request, streams []uintptr) {
 	if len(streams) != 3 || len(r.Argv) == 0 {
-		k.sendReply(reply{Seq: r.Seq, Err: "spawn: want a command and three streams"})
+		p.sendReply(reply{Seq: r.Seq, Err: "spawn: want a command and three streams"})
 		return
 	}
 	path, err := lookPath(r.Argv[0])
 	if err != nil {
-		k.sendReply(reply{Seq: r.Seq, Err: err.Error()})
+		p.sendReply(reply{Seq: r.Seq, Err: err.Error()})
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if r.Stopped {
 		runtime.LockOSThread() // only the thread that starts a traced process can end the tracing
 		defer runtime.UnlockOSThread()
@@ -202,9 +202,9 @@ func (k *initProcess) spawn(r request, streams []uintptr) {
 		err = leaveStopped(pid)
 	}
 	if err == nil {
-		k.children[pid] = r.Seq
+		p.children[pid] = r.Seq
 	}
-	k.sendReply(reply{Seq: r.Seq, Pid: pid, Err: errorText(err)})
+	p.sendReply(reply{Seq: r.Seq, Pid: pid, Err: errorText(err)})
 }
 
 // leaveStopped waits until a traced process has loaded its program. It then ends the tracing and
@@ -241,31 +241,31 @@ func awaitStop(pid, options int) error {
 
 // reap collects every child that ends. It notifies the owner if the owner started that
 // child.
-func (k *initProcess) reap() {
+func (p *initProcess) reap() {
 	ended := make(chan os.Signal, 1) // capacity 1 is enough, because each signal collects all ended children
 	signal.Notify(ended, syscall.SIGCHLD)
 	for range ended {
 		for {
 			var status syscall.WaitStatus
-			k.mu.Lock()
+			p.mu.Lock()
 			pid, err := syscall.Wait4(-1, &status, syscall.WNOHANG, nil)
-			k.mu.Unlock()
+			p.mu.Unlock()
 			if errors.Is(err, syscall.EINTR) {
 				continue
 			}
 			if err != nil || pid <= 0 {
 				break
 			}
-			k.childExited(pid, status)
+			p.childExited(pid, status)
 		}
 	}
 }
 
-func (k *initProcess) childExited(pid int, status syscall.WaitStatus) {
-	k.mu.Lock()
-	seq, ours := k.children[pid]
-	delete(k.children, pid)
-	k.mu.Unlock()
+func (p *initProcess) childExited(pid int, status syscall.WaitStatus) {
+	p.mu.Lock()
+	seq, ours := p.children[pid]
+	delete(p.children, pid)
+	p.mu.Unlock()
 	if !ours {
 		return
 	}
@@ -273,15 +273,15 @@ func (k *initProcess) childExited(pid int, status syscall.WaitStatus) {
 	if status.Signaled() {
 		code = 128 + int(status.Signal())
 	}
-	k.sendReply(reply{Seq: seq, Ended: true, Code: code})
+	p.sendReply(reply{Seq: seq, Ended: true, Code: code})
 }
 
 // sendReply sends r to the owner. It ignores errors, because serve notices when the owner
 // has ended.
-func (k *initProcess) sendReply(r reply) {
+func (p *initProcess) sendReply(r reply) {
 	data, err := json.Marshal(r)
 	if err == nil {
-		_, _ = k.control.Write(data)
+		_, _ = p.control.Write(data)
 	}
 }
 

@@ -31,22 +31,22 @@ type ID [Size]byte
 
 // New returns a random ID. It is never zero.
 func New() ID {
-	var x ID
-	for x.IsZero() {
+	var id ID
+	for id.IsZero() {
 		// Read never fails: the Go runtime would end the process.
-		_, _ = rand.Read(x[:])
+		_, _ = rand.Read(id[:])
 	}
-	return x
+	return id
 }
 
-// IsZero reports whether x is the zero ID.
-func (x ID) IsZero() bool { return x == ID{} }
+// IsZero reports whether id is the zero ID.
+func (id ID) IsZero() bool { return id == ID{} }
 
-// String returns x as 25 base-36 digits with leading zeros, so strings sort in the same
+// String returns id as 25 base-36 digits with leading zeros, so strings sort in the same
 // order as the bytes.
-func (x ID) String() string {
+func (id ID) String() string {
 	var out [Digits]byte
-	hi, lo := binary.BigEndian.Uint64(x[:8]), binary.BigEndian.Uint64(x[8:])
+	hi, lo := binary.BigEndian.Uint64(id[:8]), binary.BigEndian.Uint64(id[8:])
 	for i := Digits - 1; i >= 0; i-- {
 		var rem uint64
 		hi, rem = hi/36, hi%36
@@ -57,36 +57,36 @@ func (x ID) String() string {
 }
 
 // Short returns the first 12 digits, for tables.
-func (x ID) Short() string { return x.String()[:ShortDigits] }
+func (id ID) Short() string { return id.String()[:ShortDigits] }
 
-// Bytes returns a copy of the 16 bytes of x for a bytes field of a message. It returns
-// nil if x is zero.
-func (x ID) Bytes() []byte {
-	if x.IsZero() {
+// Bytes returns a copy of the 16 bytes of id for a bytes field of a message. It returns
+// nil if id is zero.
+func (id ID) Bytes() []byte {
+	if id.IsZero() {
 		return nil
 	}
-	return bytes.Clone(x[:])
+	return bytes.Clone(id[:])
 }
 
 // MarshalText returns the 25 digits, or an empty text for the zero ID.
-func (x ID) MarshalText() ([]byte, error) {
-	if x.IsZero() {
+func (id ID) MarshalText() ([]byte, error) {
+	if id.IsZero() {
 		return nil, nil
 	}
-	return []byte(x.String()), nil
+	return []byte(id.String()), nil
 }
 
 // UnmarshalText parses the output of MarshalText.
-func (x *ID) UnmarshalText(text []byte) error {
+func (id *ID) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
-		*x = ID{}
+		*id = ID{}
 		return nil
 	}
 	parsed, err := Parse(string(text))
 	if err != nil {
 		return err
 	}
-	*x = parsed
+	*id = parsed
 	return nil
 }
 
@@ -110,10 +110,10 @@ func Parse(s string) (ID, error) {
 		}
 		hi, lo = high, low
 	}
-	var x ID
-	binary.BigEndian.PutUint64(x[:8], hi)
-	binary.BigEndian.PutUint64(x[8:], lo)
-	return x, nil
+	var id ID
+	binary.BigEndian.PutUint64(id[:8], hi)
+	binary.BigEndian.PutUint64(id[8:], lo)
+	return id, nil
 }
 
 func digit(c byte) (uint64, bool) {
@@ -128,25 +128,25 @@ func digit(c byte) (uint64, bool) {
 
 // MustParse is like Parse but panics on an error. It is for tests and constants.
 func MustParse(s string) ID {
-	x, err := Parse(s)
+	id, err := Parse(s)
 	if err != nil {
 		panic(err)
 	}
-	return x
+	return id
 }
 
 // FromBytes returns the ID with the given 16 bytes. It returns the zero ID for an empty
 // b, which is an absent field, and an error for any other length.
 func FromBytes(b []byte) (ID, error) {
-	var x ID
+	var id ID
 	switch len(b) {
 	case 0:
-		return x, nil
+		return id, nil
 	case Size:
-		copy(x[:], b)
-		return x, nil
+		copy(id[:], b)
+		return id, nil
 	}
-	return x, fmt.Errorf("id of %d bytes: want %d", len(b), Size)
+	return id, fmt.Errorf("id of %d bytes: want %d", len(b), Size)
 }
 
 // Compare compares IDs by their bytes. Their strings have the same order.

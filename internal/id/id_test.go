@@ -9,26 +9,26 @@ import (
 )
 
 func draw(t *rapid.T, label string) ID {
-	var x ID
-	copy(x[:], rapid.SliceOfN(rapid.Byte(), Size, Size).Draw(t, label))
-	return x
+	var id ID
+	copy(id[:], rapid.SliceOfN(rapid.Byte(), Size, Size).Draw(t, label))
+	return id
 }
 
 func TestStringAndBytesRoundTrip(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		x := draw(t, "x")
-		s := x.String()
+		id := draw(t, "x")
+		s := id.String()
 		if len(s) != Digits || strings.Trim(s, alphabet) != "" {
 			t.Fatalf("String() = %q, want %d base-36 digits", s, Digits)
 		}
 		back, err := Parse(s)
-		if err != nil || back != x {
-			t.Fatalf("Parse(%q) = %v, %v; want %v", s, back, err, x)
+		if err != nil || back != id {
+			t.Fatalf("Parse(%q) = %v, %v; want %v", s, back, err, id)
 		}
-		back, err = FromBytes(x.Bytes())
-		if err != nil || back != x {
-			t.Fatalf("FromBytes(Bytes()) = %v, %v; want %v", back, err, x)
+		back, err = FromBytes(id.Bytes())
+		if err != nil || back != id {
+			t.Fatalf("FromBytes(Bytes()) = %v, %v; want %v", back, err, id)
 		}
 	})
 }
@@ -56,17 +56,17 @@ func TestParseRejectsInvalidIDs(t *testing.T) {
 		"", "0", strings.Repeat("0", 26), strings.Repeat("z", 25),
 		"f5lxx1zz5pnorynqglhzmsp34", "F5lxx1zz5pnorynqglhzmsp33", "0000000000000000000000 00",
 	} {
-		if x, err := Parse(s); err == nil {
-			t.Errorf("Parse(%q) = %v, want an error", s, x)
+		if id, err := Parse(s); err == nil {
+			t.Errorf("Parse(%q) = %v, want an error", s, id)
 		}
 	}
 }
 
 func TestZeroIDIsEncodedAsAbsent(t *testing.T) {
 	t.Parallel()
-	var x ID
-	if x.Bytes() != nil || !x.IsZero() {
-		t.Errorf("zero id: Bytes = %v, IsZero = %v; want nil and true", x.Bytes(), x.IsZero())
+	var id ID
+	if id.Bytes() != nil || !id.IsZero() {
+		t.Errorf("zero id: Bytes = %v, IsZero = %v; want nil and true", id.Bytes(), id.IsZero())
 	}
 	if got, err := FromBytes(nil); err != nil || !got.IsZero() {
 		t.Errorf("FromBytes(nil) = %v, %v; want zero", got, err)
@@ -74,7 +74,7 @@ func TestZeroIDIsEncodedAsAbsent(t *testing.T) {
 	if _, err := FromBytes([]byte{1}); err == nil {
 		t.Error("FromBytes of one byte returned no error")
 	}
-	text, err := x.MarshalText()
+	text, err := id.MarshalText()
 	if err != nil || !bytes.Equal(text, nil) {
 		t.Errorf("MarshalText of the zero id = %q, %v; want an empty text", text, err)
 	}
@@ -95,8 +95,8 @@ func TestNewReturnsDifferentIDs(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add("f5lxx1zz5pnorynqglhzmsp33")
 	f.Fuzz(func(t *testing.T, s string) {
-		if x, err := Parse(s); err == nil && x.String() != s {
-			t.Errorf("Parse(%q).String() = %q", s, x.String())
+		if id, err := Parse(s); err == nil && id.String() != s {
+			t.Errorf("Parse(%q).String() = %q", s, id.String())
 		}
 	})
 }

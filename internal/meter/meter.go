@@ -63,9 +63,9 @@ func (d *DurationHistogram) Since(begin time.Time) { d.Observe(time.Since(begin)
 
 // Read returns the current values in seconds.
 func (d *DurationHistogram) Read() Histogram {
-	r := read(d.buckets[:], func(i int) float64 { return durationBounds[i].Seconds() })
-	r.Sum = time.Duration(d.nanos.Load()).Seconds()
-	return r
+	h := read(d.buckets[:], func(i int) float64 { return durationBounds[i].Seconds() })
+	h.Sum = time.Duration(d.nanos.Load()).Seconds()
+	return h
 }
 
 // sizeBounds is the number of bounds of a SizeHistogram: the powers of two from 1 to 4096.
@@ -91,9 +91,9 @@ func (s *SizeHistogram) Observe(n int) {
 
 // Read returns the current values.
 func (s *SizeHistogram) Read() Histogram {
-	r := read(s.buckets[:], func(i int) float64 { return float64(int(1) << i) })
-	r.Sum = float64(s.sum.Load())
-	return r
+	h := read(s.buckets[:], func(i int) float64 { return float64(int(1) << i) })
+	h.Sum = float64(s.sum.Load())
+	return h
 }
 
 // A Histogram is a copy of a histogram's values.
@@ -107,12 +107,12 @@ type Histogram struct {
 }
 
 func read(buckets []atomic.Uint64, bound func(int) float64) Histogram {
-	r := Histogram{Buckets: make(map[float64]uint64, len(buckets)-1)}
+	h := Histogram{Buckets: make(map[float64]uint64, len(buckets)-1)}
 	for i := range buckets {
-		r.Count += buckets[i].Load()
+		h.Count += buckets[i].Load()
 		if i < len(buckets)-1 {
-			r.Buckets[bound(i)] = r.Count
+			h.Buckets[bound(i)] = h.Count
 		}
 	}
-	return r
+	return h
 }

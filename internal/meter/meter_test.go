@@ -29,12 +29,12 @@ func TestDurationsAreCountedInTheirBucket(t *testing.T) {
 	for _, took := range []time.Duration{-time.Second, 100 * time.Microsecond, 100*time.Microsecond + 1, time.Hour} {
 		d.Observe(took)
 	}
-	r := d.Read()
-	if r.Count != 4 || r.Buckets[0.0001] != 2 || r.Buckets[0.00025] != 3 || r.Buckets[60] != 3 {
-		t.Errorf("histogram = %+v; want 4 observations, 2 up to 0.1 ms, 3 up to 0.25 ms and 60 s", r)
+	h := d.Read()
+	if h.Count != 4 || h.Buckets[0.0001] != 2 || h.Buckets[0.00025] != 3 || h.Buckets[60] != 3 {
+		t.Errorf("histogram = %+v; want 4 observations, 2 up to 0.1 ms, 3 up to 0.25 ms and 60 s", h)
 	}
-	if want := 3600.0002; math.Abs(r.Sum-want) > 1e-6 {
-		t.Errorf("sum = %v, want %v", r.Sum, want)
+	if want := 3600.0002; math.Abs(h.Sum-want) > 1e-6 {
+		t.Errorf("sum = %v, want %v", h.Sum, want)
 	}
 }
 
@@ -48,11 +48,11 @@ func TestSizeHistogramMatchesObservations(t *testing.T) {
 			s.Observe(n)
 			sum += n
 		}
-		r := s.Read()
-		if r.Count != uint64(len(sizes)) || r.Sum != float64(sum) {
-			t.Fatalf("count %d sum %v, want %d and %d", r.Count, r.Sum, len(sizes), sum)
+		h := s.Read()
+		if h.Count != uint64(len(sizes)) || h.Sum != float64(sum) {
+			t.Fatalf("count %d sum %v, want %d and %d", h.Count, h.Sum, len(sizes), sum)
 		}
-		for bound, upto := range r.Buckets {
+		for bound, upto := range h.Buckets {
 			want := uint64(0)
 			for _, n := range sizes {
 				if float64(n) <= bound {
@@ -78,8 +78,8 @@ func TestConcurrentObservationsAreCounted(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if r := d.Read(); r.Count != 4000 || r.Buckets[0.001] != 4000 {
-		t.Errorf("histogram = %+v, want 4000 observations up to 1 ms", r)
+	if h := d.Read(); h.Count != 4000 || h.Buckets[0.001] != 4000 {
+		t.Errorf("histogram = %+v, want 4000 observations up to 1 ms", h)
 	}
 }
 

@@ -61,17 +61,17 @@ var activeStates = []taskstate.State{
 }
 
 func ofAgent(read func(*agent.Stats) float64) func(*Sample, emit) {
-	return func(f *Sample, send emit) {
-		if f.Agent != nil {
-			send(read(f.Agent))
+	return func(s *Sample, send emit) {
+		if s.Agent != nil {
+			send(read(s.Agent))
 		}
 	}
 }
 
 func ofRuntime(read func(*containerd.Stats) float64) func(*Sample, emit) {
-	return func(f *Sample, send emit) {
-		if f.Runtime != nil {
-			send(read(f.Runtime))
+	return func(s *Sample, send emit) {
+		if s.Runtime != nil {
+			send(read(s.Runtime))
 		}
 	}
 }

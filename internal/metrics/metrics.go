@@ -95,8 +95,8 @@ type emit func(value float64, labels ...string)
 // values returns a metric with labels; read emits its values.
 func values(kind prometheus.ValueType, name, help string, labels []string, read func(*Sample, emit)) metric {
 	desc := prometheus.NewDesc("skep_"+name, help, labels, nil)
-	return metric{desc, func(f *Sample, out chan<- prometheus.Metric) {
-		read(f, func(value float64, with ...string) {
+	return metric{desc, func(s *Sample, out chan<- prometheus.Metric) {
+		read(s, func(value float64, with ...string) {
 			out <- prometheus.MustNewConstMetric(desc, kind, value, with...)
 		})
 	}}
@@ -114,9 +114,9 @@ func counter(name, help string, read func(*Sample, emit)) metric {
 // now.
 func histogram(name, help string, read func(*Sample) *meter.Histogram) metric {
 	desc := prometheus.NewDesc("skep_"+name, help, nil, nil)
-	return metric{desc, func(f *Sample, out chan<- prometheus.Metric) {
-		if r := read(f); r != nil {
-			out <- prometheus.MustNewConstHistogram(desc, r.Count, r.Sum, r.Buckets)
+	return metric{desc, func(s *Sample, out chan<- prometheus.Metric) {
+		if h := read(s); h != nil {
+			out <- prometheus.MustNewConstHistogram(desc, h.Count, h.Sum, h.Buckets)
 		}
 	}}
 }

@@ -54,9 +54,9 @@ var networkMetrics = []metric{
 }
 
 func ofRouter(read func(*network.RouterStats, emit)) func(*Sample, emit) {
-	return func(f *Sample, send emit) {
-		if f.Network != nil && f.Network.Router != nil {
-			read(f.Network.Router, send)
+	return func(s *Sample, send emit) {
+		if s.Network != nil && s.Network.Router != nil {
+			read(s.Network.Router, send)
 		}
 	}
 }

@@ -52,29 +52,29 @@ var raftMetrics = []metric{
 }
 
 func ofManager(read func(*manager.Stats) float64) func(*Sample, emit) {
-	return func(f *Sample, send emit) {
-		if f.Manager != nil {
-			send(read(f.Manager))
+	return func(s *Sample, send emit) {
+		if s.Manager != nil {
+			send(read(s.Manager))
 		}
 	}
 }
 
 func readManager(read func(*manager.Stats) *meter.Histogram) func(*Sample) *meter.Histogram {
-	return func(f *Sample) *meter.Histogram {
-		if f.Manager == nil {
+	return func(s *Sample) *meter.Histogram {
+		if s.Manager == nil {
 			return nil
 		}
-		return read(f.Manager)
+		return read(s.Manager)
 	}
 }
 
 // perLabel emits one value for each key of the map.
 func perLabel[N int | uint64](read func(*manager.Stats) map[string]N) func(*Sample, emit) {
-	return func(f *Sample, send emit) {
-		if f.Manager == nil {
+	return func(s *Sample, send emit) {
+		if s.Manager == nil {
 			return
 		}
-		for key, n := range read(f.Manager) {
+		for key, n := range read(s.Manager) {
 			send(float64(n), key)
 		}
 	}

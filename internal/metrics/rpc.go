@@ -27,8 +27,8 @@ var rpcMetrics = []metric{
 
 func rpcDurations() metric {
 	desc := prometheus.NewDesc("skep_rpc_call_duration_seconds", "Duration of unary calls, with refused ones.", methodLabels, nil)
-	return metric{desc, func(f *Sample, out chan<- prometheus.Metric) {
-		for _, m := range f.RPC.Methods {
+	return metric{desc, func(s *Sample, out chan<- prometheus.Metric) {
+		for _, m := range s.RPC.Methods {
 			if m.Took.Count == 0 {
 				continue // a stream, or the first call has not finished
 			}

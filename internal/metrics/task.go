@@ -27,8 +27,8 @@ var taskMetrics = []metric{
 }
 
 func ofTasks(kind prometheus.ValueType, name, help string, read func(exec.Usage) float64) metric {
-	return values(kind, name, help, []string{"service", "slot", "task"}, func(f *Sample, send emit) {
-		for _, t := range f.Tasks {
+	return values(kind, name, help, []string{"service", "slot", "task"}, func(s *Sample, send emit) {
+		for _, t := range s.Tasks {
 			slot := ""
 			if t.Slot != 0 {
 				slot = strconv.FormatUint(t.Slot, 10)

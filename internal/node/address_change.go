@@ -78,24 +78,24 @@ func (n *Node) addresses() addresses {
 
 // updateAddress updates the address of a running membership. It logs once that the address is
 // missing, and once that it is back.
-func (l *member) updateAddress(ctx context.Context) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	was := l.addressErr
-	l.me, l.addressErr = l.node.updateAddress(ctx, l.me)
-	addr := slog.String("addr", l.me.Settings.Advertise)
+func (mem *member) updateAddress(ctx context.Context) {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	was := mem.addressErr
+	mem.me, mem.addressErr = mem.node.updateAddress(ctx, mem.me)
+	addr := slog.String("addr", mem.me.Settings.Advertise)
 	switch {
-	case l.addressErr != nil && (was == nil || was.Error() != l.addressErr.Error()):
-		l.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "other nodes cannot reach this node until its address is back; set another one with ctl daemon --advertise-addr",
-			addr, slog.Any("err", l.addressErr))
-	case l.addressErr == nil && was != nil:
-		l.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the address of this node is back", addr)
+	case mem.addressErr != nil && (was == nil || was.Error() != mem.addressErr.Error()):
+		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "other nodes cannot reach this node until its address is back; set another one with ctl daemon --advertise-addr",
+			addr, slog.Any("err", mem.addressErr))
+	case mem.addressErr == nil && was != nil:
+		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the address of this node is back", addr)
 	}
 }
 
 // watchAddress returns errAddressChanged when the advertised address changes.
-func (l *member) watchAddress(ctx context.Context) error {
-	was := l.advertised()
+func (mem *member) watchAddress(ctx context.Context) error {
+	was := mem.advertised()
 	t := time.NewTicker(addressCheckInterval)
 	defer t.Stop()
 	for {
@@ -104,7 +104,7 @@ func (l *member) watchAddress(ctx context.Context) error {
 			return ctx.Err()
 		case <-t.C:
 		}
-		if l.updateAddress(ctx); l.advertised() != was {
+		if mem.updateAddress(ctx); mem.advertised() != was {
 			return errAddressChanged
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 type fakeAddresses map[string][]netip.Addr
 
-func (t fakeAddresses) interfaces() (map[string][]netip.Addr, error) { return t, nil }
+func (a fakeAddresses) interfaces() (map[string][]netip.Addr, error) { return a, nil }
 
 func TestChooseEndpoint(t *testing.T) {
 	t.Parallel()

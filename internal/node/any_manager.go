@@ -13,12 +13,12 @@ import (
 )
 
 // anyManager calls do with a connection to one manager after another until one answers.
-func (l *member) anyManager(ctx context.Context, do func(context.Context, *grpc.ClientConn) error) error {
-	l.mu.Lock()
-	list := slices.Clone(l.me.Settings.GivenManagers.GetManagers())
-	l.mu.Unlock()
-	return firstAnswer(ctx, append(list, l.managers().GetManagers()...), func(m *cav1.Manager) error {
-		conn, err := l.dial(m)
+func (mem *member) anyManager(ctx context.Context, do func(context.Context, *grpc.ClientConn) error) error {
+	mem.mu.Lock()
+	list := slices.Clone(mem.me.Settings.GivenManagers.GetManagers())
+	mem.mu.Unlock()
+	return firstAnswer(ctx, append(list, mem.managers().GetManagers()...), func(m *cav1.Manager) error {
+		conn, err := mem.dial(m)
 		if err != nil {
 			return rpc.Errorf(errdefs.ErrUnavailable, "%v", err)
 		}

@@ -40,23 +40,23 @@ type pendingJoin struct {
 	token ca.Token
 }
 
-func (w pendingJoin) usesToken(token ca.Token) bool {
-	return w.token.Digest == token.Digest && !token.Secret.IsZero() && w.token.Secret.Equal(token.Secret)
+func (j pendingJoin) usesToken(token ca.Token) bool {
+	return j.token.Digest == token.Digest && !token.Secret.IsZero() && j.token.Secret.Equal(token.Secret)
 }
 
 // message describes the wait and the last error.
-func (w pendingJoin) message() string {
-	text := fmt.Sprintf("this node waits for an operator to accept it; its key is %s", w.on.Key.Fingerprint())
-	if w.fault != nil {
-		text += "; retrying, last error: " + w.fault.Error()
+func (j pendingJoin) message() string {
+	text := fmt.Sprintf("this node waits for an operator to accept it; its key is %s", j.on.Key.Fingerprint())
+	if j.fault != nil {
+		text += "; retrying, last error: " + j.fault.Error()
 	}
 	return text
 }
 
-func (n *Node) setWait(w pendingJoin) {
+func (n *Node) setWait(j pendingJoin) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.wait = w
+	n.wait = j
 }
 
 func (n *Node) currentWait() pendingJoin {
@@ -128,8 +128,8 @@ func (n *Node) savedJoin(ctx context.Context) *localv1.JoinRequest {
 
 // resume continues a wait that began before the daemon restarted.
 func (n *Node) resume(req *localv1.JoinRequest) (pendingJoin, error) {
-	if w := n.currentWait(); w.on != nil {
-		return w, nil
+	if j := n.currentWait(); j.on != nil {
+		return j, nil
 	}
 	token, err := ca.ParseToken(req.GetToken())
 	if err != nil {
@@ -143,21 +143,21 @@ func (n *Node) resume(req *localv1.JoinRequest) (pendingJoin, error) {
 	if err != nil {
 		return pendingJoin{}, fmt.Errorf("the key of this node: %w", err)
 	}
-	w := pendingJoin{on: &client.PendingError{Key: sha256.Sum256(public)}, token: token}
-	n.setWait(w)
-	return w, nil
+	p := pendingJoin{on: &client.PendingError{Key: sha256.Sum256(public)}, token: token}
+	n.setWait(p)
+	return p, nil
 }
 
 // awaitAcceptance waits until an operator accepts this node, or until it has executed a
 // command. It returns an error if the node is rejected.
 func (n *Node) awaitAcceptance(ctx context.Context, req *localv1.JoinRequest) error {
-	w, err := n.resume(req)
+	j, err := n.resume(req)
 	if err != nil {
 		return errors.Join(fmt.Errorf("resume the join: %w", err), n.keys.ClearRequest())
 	}
 	n.set(localv1.State_STATE_PENDING, nil, nil)
 	first := joinRetryInterval
-	if w.on.Node.IsZero() { // first request since the daemon started
+	if j.on.Node.IsZero() { // first request since the daemon started
 		first = 0
 	}
 	due := time.NewTimer(first)
@@ -166,12 +166,12 @@ func (n *Node) awaitAcceptance(ctx context.Context, req *localv1.JoinRequest) er
 		select {
 		case <-ctx.Done():
 			return nil
-		case o := <-n.commands:
-			o.done <- n.execute(ctx, o)
+		case c := <-n.commands:
+			c.done <- n.execute(ctx, c)
 			return nil
 		case <-due.C:
 		}
-		err := n.tryJoin(ctx, w.token, req)
+		err := n.tryJoin(ctx, j.token, req)
 		if err == nil || n.currentWait().on == nil {
 			return err
 		}
@@ -181,26 +181,26 @@ func (n *Node) awaitAcceptance(ctx context.Context, req *localv1.JoinRequest) er
 
 // describeWait adds the state of a waiting node to the response of "ctl info".
 func (n *Node) describeWait(out *localv1.InfoResponse) {
-	w := n.currentWait()
-	if w.on == nil {
+	j := n.currentWait()
+	if j.on == nil {
 		return
 	}
-	out.PendingKey, out.Error = w.on.Key[:], w.message()
-	if !w.on.Node.IsZero() {
-		out.Node, out.PendingUntil = w.on.Node.Bytes(), w.on.Until.UnixNano()
+	out.PendingKey, out.Error = j.on.Key[:], j.message()
+	if !j.on.Node.IsZero() {
+		out.Node, out.PendingUntil = j.on.Node.Bytes(), j.on.Until.UnixNano()
 	}
 }
 
 // errPending returns the error for an action that a waiting node cannot do.
-func errPending(w pendingJoin) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", w.message()),
+func errPending(j pendingJoin) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", j.message()),
 		`accept it with "ctl node accept" on a manager, or cancel the join with "ctl swarm leave"`)
 }
 
 // refuseIfTaken returns an error if this node is in a cluster or waits to join one.
 func (n *Node) refuseIfTaken(ctx context.Context, life *member) error {
-	if w := n.currentWait(); life == nil && w.on != nil {
-		return errPending(w)
+	if j := n.currentWait(); life == nil && j.on != nil {
+		return errPending(j)
 	}
 	return refuseIfMember(ctx, life)
 }

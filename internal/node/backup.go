@@ -43,12 +43,12 @@ func (l *local) Backup(req *localv1.BackupRequest, stream grpc.ServerStreamingSe
 }
 
 // saveBackup passes a scheduled backup to the backup command of this daemon, at the request of the leader.
-func (l *member) saveBackup(ctx context.Context, _ *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
-	cfg := l.node.cfg
+func (mem *member) saveBackup(ctx context.Context, _ *dispatchv1.SaveBackupRequest) (*dispatchv1.SaveBackupResponse, error) {
+	cfg := mem.node.cfg
 	if cfg.BackupCommand == "" {
 		return &dispatchv1.SaveBackupResponse{NoCommand: true}, nil
 	}
-	m := l.snapshot().manager
+	m := mem.snapshot().manager
 	if m == nil {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "the manager of this node does not run")
 	}

@@ -24,9 +24,9 @@ type skew struct {
 
 // requestClockCheck requests a clock comparison with m, whose certificate has expired by this
 // host's clock. It never blocks.
-func (l *member) requestClockCheck(m *cav1.Manager) {
+func (mem *member) requestClockCheck(m *cav1.Manager) {
 	select {
-	case l.clockChecks <- m:
+	case mem.clockChecks <- m:
 	default:
 	}
 }
@@ -34,60 +34,60 @@ func (l *member) requestClockCheck(m *cav1.Manager) {
 // checkClocks compares clocks with managers whose certificates seem to have expired, until
 // ctx ends. Without a session the node has no other way to detect that its own clock is
 // wrong.
-func (l *member) checkClocks(ctx context.Context) error {
+func (mem *member) checkClocks(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case m := <-l.clockChecks:
-			l.compareClock(ctx, m)
+		case m := <-mem.clockChecks:
+			mem.compareClock(ctx, m)
 		}
-		l.pause(ctx, clockPause, nil)
+		mem.pause(ctx, clockPause, nil)
 	}
 }
 
-func (l *member) compareClock(ctx context.Context, m *cav1.Manager) {
-	address, peer, err := l.peer(m)
+func (mem *member) compareClock(ctx context.Context, m *cav1.Manager) {
+	address, peer, err := mem.peer(m)
 	if err != nil {
 		return
 	}
-	conn, err := rpc.Dial(address, rpc.ClientTLS(l.node.holder, peer.IgnoreValidity()), rpc.WithDialer(l.node.cfg.Environment.dial())...)
+	conn, err := rpc.Dial(address, rpc.ClientTLS(mem.node.holder, peer.IgnoreValidity()), rpc.WithDialer(mem.node.cfg.Environment.dial())...)
 	if err != nil {
 		return
 	}
 	defer conn.Close()
 	ahead, err := client.ClockDifference(ctx, conn)
 	if err != nil {
-		l.node.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "a manager's certificate has expired by the local clock, and comparing the clocks failed",
+		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "a manager's certificate has expired by the local clock, and comparing the clocks failed",
 			slog.String("manager", peer.Node.Short()), slog.Any("err", err))
 		return
 	}
-	l.setClock(skew{ahead: ahead, by: peer.Node})
+	mem.setClock(skew{ahead: ahead, by: peer.Node})
 }
 
 // onReportedClock records the clock difference that a manager reports.
-func (l *member) onReportedClock(w *dispatchv1.DesiredNodeState) {
-	by, err := id.FromBytes(w.GetClockBy())
+func (mem *member) onReportedClock(desired *dispatchv1.DesiredNodeState) {
+	by, err := id.FromBytes(desired.GetClockBy())
 	if err != nil {
 		by = id.ID{}
 	}
-	l.setClock(skew{ahead: time.Duration(w.GetClockAhead()), by: by})
+	mem.setClock(skew{ahead: time.Duration(desired.GetClockAhead()), by: by})
 }
 
 // setClock records the clock difference, and logs when it appears or ends.
-func (l *member) setClock(now skew) {
+func (mem *member) setClock(now skew) {
 	if now.ahead.Abs() <= rpc.ClockTolerance {
 		now = skew{}
 	}
-	l.mu.Lock()
-	was := l.clock
-	l.clock = now
-	l.mu.Unlock()
+	mem.mu.Lock()
+	was := mem.clock
+	mem.clock = now
+	mem.mu.Unlock()
 	switch {
 	case now.ahead != 0 && (was.ahead-now.ahead).Abs() > rpc.ClockTolerance:
-		l.node.cfg.Log.Warn("this host's clock differs from the swarm's",
+		mem.node.cfg.Log.Warn("this host's clock differs from the swarm's",
 			"off", rpc.DescribeClock(now.ahead, now.by), "hint", rpc.ClockHint)
 	case now.ahead == 0 && was.ahead != 0:
-		l.node.cfg.Log.Info("this host's clock agrees with the swarm's again")
+		mem.node.cfg.Log.Info("this host's clock agrees with the swarm's again")
 	}
 }

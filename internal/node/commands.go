@@ -35,15 +35,15 @@ type command struct {
 }
 
 // submit submits a command and waits for its result.
-func (n *Node) submit(ctx context.Context, o command) error {
-	o.done = make(chan error, 1)
+func (n *Node) submit(ctx context.Context, c command) error {
+	c.done = make(chan error, 1)
 	select {
-	case n.commands <- o:
+	case n.commands <- c:
 	case <-ctx.Done():
 		return rpc.Errorf(errdefs.ErrUnavailable, "another command that changes this node is in progress")
 	}
 	select {
-	case err := <-o.done:
+	case err := <-c.done:
 		return err
 	case <-ctx.Done():
 		return rpc.Errorf(errdefs.ErrUnavailable, `the daemon continues in the background; see "ctl info"`)
@@ -82,15 +82,15 @@ func (n *Node) run(ctx context.Context) error {
 			n.nextCommand(ctx)
 			continue
 		}
-		l, err := n.newMember(ctx, id)
+		mem, err := n.newMember(ctx, id)
 		if err != nil {
 			n.set(localv1.State_STATE_ERROR, nil, err)
 			n.cfg.Log.LogAttrs(ctx, slog.LevelError, "the node cannot start", slog.Any("err", err))
 			n.nextCommand(ctx)
 			continue
 		}
-		n.set(localv1.State_STATE_PENDING, l, nil)
-		n.runMember(ctx, l)
+		n.set(localv1.State_STATE_PENDING, mem, nil)
+		n.runMember(ctx, mem)
 	}
 	return nil
 }
@@ -99,55 +99,55 @@ func (n *Node) run(ctx context.Context) error {
 func (n *Node) nextCommand(ctx context.Context) {
 	select {
 	case <-ctx.Done():
-	case o := <-n.commands:
-		o.done <- n.execute(ctx, o)
+	case c := <-n.commands:
+		c.done <- n.execute(ctx, c)
 	}
 }
 
 // execute executes a command on a node without a running membership.
-func (n *Node) execute(ctx context.Context, o command) error {
+func (n *Node) execute(ctx context.Context, c command) error {
 	switch {
-	case o.locked:
+	case c.locked:
 	case n.keys.Locked():
 		return errLocked()
 	case n.needsFIPS():
 		return errNeedsFIPS()
 	}
-	if o.before != nil {
-		if err := o.before(ctx, nil); err != nil {
+	if c.before != nil {
+		if err := c.before(ctx, nil); err != nil {
 			return err
 		}
 	}
-	return o.do(ctx)
+	return c.do(ctx)
 }
 
 // runMember runs one membership until it fails, or until ctx or a command ends it.
-func (n *Node) runMember(ctx context.Context, l *member) {
+func (n *Node) runMember(ctx context.Context, mem *member) {
 	living, end := context.WithCancel(ctx)
 	defer end()
 	over := make(chan error, 1)
-	go func() { over <- l.run(living) }() // every return below waits for it
+	go func() { over <- mem.run(living) }() // every return below waits for it
 	for {
 		select {
 		case err := <-over:
 			n.handleEnd(ctx, err)
 			return
-		case o := <-n.commands:
-			if o.before != nil {
-				if err := o.before(ctx, l); err != nil {
-					o.done <- err
+		case c := <-n.commands:
+			if c.before != nil {
+				if err := c.before(ctx, mem); err != nil {
+					c.done <- err
 					continue
 				}
 			}
-			given := []command{o}
-			if o.stopTasks {
-				given = n.stopTasks(ctx, l, o)
+			given := []command{c}
+			if c.stopTasks {
+				given = n.stopTasks(ctx, mem, c)
 			}
 			if ctx.Err() != nil { // the daemon stops: the command is refused
-				l.setFarewell(modelv1.Farewell_FAREWELL_RESTARTING)
+				mem.setFarewell(modelv1.Farewell_FAREWELL_RESTARTING)
 				n.handleEnd(ctx, <-over)
-				for _, o := range given {
-					o.done <- rpc.Errorf(errdefs.ErrUnavailable, "the daemon is stopping; this node is still in its swarm")
+				for _, cmd := range given {
+					cmd.done <- rpc.Errorf(errdefs.ErrUnavailable, "the daemon is stopping; this node is still in its swarm")
 				}
 				return
 			}
@@ -155,24 +155,24 @@ func (n *Node) runMember(ctx context.Context, l *member) {
 			n.handleEnd(ctx, <-over)
 			n.set(localv1.State_STATE_PENDING, nil, nil) // so that awaitMember does not return the membership that has ended
 			err := given[len(given)-1].do(ctx)
-			for _, o := range given {
-				o.done <- err
+			for _, cmd := range given {
+				cmd.done <- err
 			}
 			return
 		}
 	}
 }
 
-// stopTasks stops the node's tasks for o. It returns o and, if one arrived during the
+// stopTasks stops the node's tasks for c. It returns c and, if one arrived during the
 // stop, a command that skips the grace periods. The caller executes only the last of
 // them.
-func (n *Node) stopTasks(ctx context.Context, l *member, o command) []command {
+func (n *Node) stopTasks(ctx context.Context, mem *member, c command) []command {
 	stopping, end := context.WithTimeout(ctx, hostStopTime)
 	stopped := make(chan struct{})
 	go func() { // every return below waits for it
 		defer close(stopped)
-		l.agent.AnnounceHostStop()
-		if err := l.agent.StopTasks(stopping); err != nil && ctx.Err() == nil {
+		mem.agent.AnnounceHostStop()
+		if err := mem.agent.StopTasks(stopping); err != nil && ctx.Err() == nil {
 			n.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "not all tasks were stopped; their containers are stopped without the agent", slog.Any("err", err))
 		}
 	}()
@@ -180,18 +180,18 @@ func (n *Node) stopTasks(ctx context.Context, l *member, o command) []command {
 	for {
 		select {
 		case <-stopped:
-			return []command{o}
+			return []command{c}
 		case next := <-n.commands:
 			if !next.skipsGrace {
 				next.done <- rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this node is leaving its swarm and stops its containers"),
 					`"ctl swarm leave --force" kills them`)
 				continue
 			}
-			if err := next.before(ctx, l); err != nil {
+			if err := next.before(ctx, mem); err != nil {
 				next.done <- err
 				continue
 			}
-			return []command{o, next}
+			return []command{c, next}
 		}
 	}
 }

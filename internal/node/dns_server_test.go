@@ -58,55 +58,55 @@ type dnsFixture struct {
 
 func newDNSFixture(t *testing.T) dnsFixture {
 	t.Helper()
-	s := dnsFixture{t, t.TempDir()}
+	f := dnsFixture{t, t.TempDir()}
 	t.Cleanup(func() {
-		if err := s.server(slog.DiscardHandler).remove(context.Background()); err != nil {
+		if err := f.server(slog.DiscardHandler).remove(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})
-	return s
+	return f
 }
 
 // server returns the DNS server of a new daemon.
-func (s dnsFixture) server(log slog.Handler) *dnsServer {
-	s.Helper()
+func (f dnsFixture) server(log slog.Handler) *dnsServer {
+	f.Helper()
 	d, err := newDNSServer(detached.Config{
-		Name: "dns-server", Args: []string{s.dir}, RunDir: filepath.Join(s.dir, "run"),
-		OutputFile: filepath.Join(s.dir, "output.log"), Overlap: true, Log: slog.New(log),
-	}, filepath.Join(s.dir, "net"))
+		Name: "dns-server", Args: []string{f.dir}, RunDir: filepath.Join(f.dir, "run"),
+		OutputFile: filepath.Join(f.dir, "output.log"), Overlap: true, Log: slog.New(log),
+	}, filepath.Join(f.dir, "net"))
 	if err != nil {
-		s.Fatal(err)
+		f.Fatal(err)
 	}
 	return d
 }
 
 // run runs a daemon until the test ends or stop is called.
-func (s dnsFixture) run(d *dnsServer, networks bool) (stop func()) {
+func (f dnsFixture) run(d *dnsServer, networks bool) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { d.run(ctx, networks) })
 	stop = func() { cancel(); running.Wait() }
-	s.Cleanup(stop)
+	f.Cleanup(stop)
 	return stop
 }
 
 // awaitServed waits until a process other than the given one serves a name, and returns its id.
-func (s dnsFixture) awaitServed(name string, other int) (pid int) {
-	s.Helper()
-	s.until("a process serves "+name, func() bool {
-		text, _ := os.ReadFile(filepath.Join(s.dir, "served"))
+func (f dnsFixture) awaitServed(name string, other int) (pid int) {
+	f.Helper()
+	f.until("a process serves "+name, func() bool {
+		text, _ := os.ReadFile(filepath.Join(f.dir, "served"))
 		n, _ := fmt.Sscan(string(text), &pid)
 		return n == 1 && pid != other && strings.Contains(string(text), `"`+name+`"`)
 	})
 	return pid
 }
 
-func (s dnsFixture) until(what string, is func() bool) {
-	s.Helper()
+func (f dnsFixture) until(what string, is func() bool) {
+	f.Helper()
 	for deadline := time.Now().Add(30 * time.Second); !is(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			output, _ := os.ReadFile(filepath.Join(s.dir, "output.log"))
-			s.Fatalf("not within 30 s: %s; output of the processes:\n%s", what, output)
+			output, _ := os.ReadFile(filepath.Join(f.dir, "output.log"))
+			f.Fatalf("not within 30 s: %s; output of the processes:\n%s", what, output)
 		}
 	}
 }
@@ -130,14 +130,14 @@ func (l logMessages) Handle(_ context.Context, r slog.Record) error {
 
 func TestNamesAreWrittenAgainAfterAFailure(t *testing.T) {
 	t.Parallel()
-	s := newDNSFixture(t)
-	inTheWay := filepath.Join(s.dir, "net")
+	f := newDNSFixture(t)
+	inTheWay := filepath.Join(f.dir, "net")
 	if err := os.WriteFile(inTheWay, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	log := logMessages{slog.DiscardHandler, make(chan string, 100)}
-	d := s.server(log)
-	s.run(d, false)
+	d := f.server(log)
+	f.run(d, false)
 	d.setNames(namesWith("api"))
 	soon, stop := context.WithTimeout(t.Context(), time.Millisecond)
 	defer stop()
@@ -153,34 +153,34 @@ func TestNamesAreWrittenAgainAfterAFailure(t *testing.T) {
 	if !d.awaitNames(t.Context()) {
 		t.Error("awaitNames returned false after the names were written")
 	}
-	s.awaitServed("api", 0)
+	f.awaitServed("api", 0)
 }
 
 func TestDNSServerKeepsItsNamesWithoutDaemonAndManager(t *testing.T) {
 	t.Parallel()
-	s := newDNSFixture(t)
-	first := s.server(slog.DiscardHandler)
-	stop := s.run(first, false)
+	f := newDNSFixture(t)
+	first := f.server(slog.DiscardHandler)
+	stop := f.run(first, false)
 	first.setNames(namesWith("api"))
 	if !first.awaitNames(t.Context()) { // a daemon that stops earlier ends the process
 		t.Fatal("the process did not get its names")
 	}
-	pid := s.awaitServed("api", 0)
+	pid := f.awaitServed("api", 0)
 	stop()
 
-	next := s.server(slog.DiscardHandler)
-	s.run(next, true)
-	s.until("the next daemon supervises the process", func() bool { return next.process.Status().PID == pid })
+	next := f.server(slog.DiscardHandler)
+	f.run(next, true)
+	f.until("the next daemon supervises the process", func() bool { return next.process.Status().PID == pid })
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	again := s.awaitServed("api", pid)
+	again := f.awaitServed("api", pid)
 	next.setNames(namesWith("web"))
-	if now := s.awaitServed("web", 0); now != again {
+	if now := f.awaitServed("web", 0); now != again {
 		t.Errorf("process %d has the new names, want %d", now, again)
 	}
 	next.setNames(dns.State{})
-	s.until("the process ends after the last network", func() bool {
+	f.until("the process ends after the last network", func() bool {
 		_, err := os.Stat(fmt.Sprintf("/proc/%d/cmdline", again))
 		return errors.Is(err, fs.ErrNotExist)
 	})

@@ -96,7 +96,7 @@ type DockerBackend struct {
 func (d DockerBackend) Info() *localv1.InfoResponse { return d.node.info() }
 
 // Inventory returns the containers of the node, or nil while the node is locked or in no swarm.
-func (d DockerBackend) Inventory() (v *inventory.Inventory, isManager bool) {
+func (d DockerBackend) Inventory() (inv *inventory.Inventory, isManager bool) {
 	_, life, _ := d.node.get()
 	if life == nil {
 		return nil, false

@@ -25,24 +25,24 @@ type Environment struct {
 	Runtime func(cluster, node id.ID) exec.Runtime
 }
 
-func (o *Environment) listen(address string) (net.Listener, error) {
-	if o == nil {
+func (e *Environment) listen(address string) (net.Listener, error) {
+	if e == nil {
 		return net.Listen("tcp", address)
 	}
-	return o.Listen(address)
+	return e.Listen(address)
 }
 
 // environmentAddresses implements addresses with Outside.Interfaces.
 type environmentAddresses func() (map[string][]netip.Addr, error)
 
-func (f environmentAddresses) interfaces() (map[string][]netip.Addr, error) { return f() }
+func (a environmentAddresses) interfaces() (map[string][]netip.Addr, error) { return a() }
 
 // dial returns nil for the machine's own network.
-func (o *Environment) dial() func(ctx context.Context, address string) (net.Conn, error) {
-	if o == nil {
+func (e *Environment) dial() func(ctx context.Context, address string) (net.Conn, error) {
+	if e == nil {
 		return nil
 	}
-	return o.Dial
+	return e.Dial
 }
 
 // runtime is a container runtime with background work. Run must run as long as the

@@ -9,8 +9,8 @@ import (
 // anyGuards returns the guards of the current membership. Without one, it returns new ones, which only end those of
 // removed containers.
 func (n *Node) anyGuards() (*guard.Manager, error) {
-	if _, l, _ := n.get(); l != nil && l.guards != nil {
-		return l.guards, nil
+	if _, mem, _ := n.get(); mem != nil && mem.guards != nil {
+		return mem.guards, nil
 	}
 	return n.newGuards()
 }

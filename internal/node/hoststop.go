@@ -43,8 +43,8 @@ func (n *Node) awaitStop(ctx, asked context.Context) {
 // managers first, so that they place no task here. A manager transfers leadership and
 // continues to serve until all containers have ended.
 func (n *Node) stopWithHost(ctx context.Context) {
-	_, l, _ := n.get()
-	if l == nil {
+	_, mem, _ := n.get()
+	if mem == nil {
 		return // no identity is in use, so the node has no agent
 	}
 	ctx, end := context.WithTimeout(ctx, hostStopTime)
@@ -56,15 +56,15 @@ func (n *Node) stopWithHost(ctx context.Context) {
 	extending.Go(func() { extendStopTime(extendCtx) })
 
 	began := time.Now()
-	l.agent.AnnounceHostStop()
-	if m := l.snapshot().manager; m != nil {
+	mem.agent.AnnounceHostStop()
+	if m := mem.snapshot().manager; m != nil {
 		handOver, done := context.WithTimeout(ctx, handOverTime)
 		if err := m.HandOver(handOver); err != nil {
 			n.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "transferring leadership failed, stopping anyway", slog.Any("err", err))
 		}
 		done()
 	}
-	if err := l.agent.StopTasks(ctx); err != nil {
+	if err := mem.agent.StopTasks(ctx); err != nil {
 		n.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "not all containers were stopped before the host shuts down", slog.Any("err", err))
 		return
 	}

@@ -21,8 +21,8 @@ type imageRuntime interface {
 
 // registries returns the functions with which the manager side asks registries; nil if the
 // runtime has none.
-func (l *member) registries() (control.ImageResolver, control.PlatformLister) {
-	if rt, ok := l.runtime.(imageRuntime); ok {
+func (mem *member) registries() (control.ImageResolver, control.PlatformLister) {
+	if rt, ok := mem.runtime.(imageRuntime); ok {
 		return rt.ResolveImage, rt.ImagePlatforms
 	}
 	return nil, nil

@@ -21,33 +21,33 @@ import (
 // joinManagers prepares this node to become a raft member: it gets a manager certificate,
 // the keyring and an empty log. It first removes the remains of an interrupted attempt,
 // because a raft id must never be reused.
-func (l *member) joinManagers(ctx context.Context, v view) error {
-	if !l.isManager() {
+func (mem *member) joinManagers(ctx context.Context, v view) error {
+	if !mem.isManager() {
 		// The desired state has already triggered the renewal. If the certificate does
 		// not arrive, it may be recorded but lost on the way, so request it again.
-		if l.pause(ctx, renewPatience, v.changed); ctx.Err() == nil && !l.changedSince(v) {
-			l.renewer.RenewForRole(modelv1.Role_ROLE_MANAGER)
+		if mem.pause(ctx, renewPatience, v.changed); ctx.Err() == nil && !mem.changedSince(v) {
+			mem.renewer.RenewForRole(modelv1.Role_ROLE_MANAGER)
 		}
 		return nil
 	}
-	if err := l.node.clearManager(); err != nil {
+	if err := mem.node.clearManager(); err != nil {
 		return err
 	}
 	raftID := manager.NewRaftID()
-	resp, err := l.askToJoin(ctx, raftID)
+	resp, err := mem.askToJoin(ctx, raftID)
 	if err != nil {
 		return err
 	}
-	return l.install(resp, raftID)
+	return mem.install(resp, raftID)
 }
 
 // isManager reports whether this node has a manager's certificate.
-func (l *member) isManager() bool {
-	return l.node.holder.Get().Identity.Role == modelv1.Role_ROLE_MANAGER
+func (mem *member) isManager() bool {
+	return mem.node.holder.Get().Identity.Role == modelv1.Role_ROLE_MANAGER
 }
 
 // changedSince reports whether v is outdated.
-func (l *member) changedSince(v view) bool {
+func (mem *member) changedSince(v view) bool {
 	select {
 	case <-v.changed:
 		return true
@@ -58,18 +58,18 @@ func (l *member) changedSince(v view) bool {
 
 // askToJoin gets the keyring from the leader. It serves the port during the request,
 // because the leader connects back to this node.
-func (l *member) askToJoin(ctx context.Context, raftID uint64) (*raftv1.JoinResponse, error) {
-	listener, err := l.listen()
+func (mem *member) askToJoin(ctx context.Context, raftID uint64) (*raftv1.JoinResponse, error) {
+	listener, err := mem.listen()
 	if err != nil {
 		return nil, err
 	}
-	l.node.server.Mount(&raftv1.Raft_ServiceDesc, pingServer{})
-	defer l.node.server.Mount(&raftv1.Raft_ServiceDesc, nil)
+	mem.node.server.Mount(&raftv1.Raft_ServiceDesc, pingServer{})
+	defer mem.node.server.Mount(&raftv1.Raft_ServiceDesc, nil)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	g, sctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return serve(sctx, l.node.server, listener) })
-	resp, err := l.requestJoin(sctx, raftID)
+	g.Go(func() error { return serve(sctx, mem.node.server, listener) })
+	resp, err := mem.requestJoin(sctx, raftID)
 	stop()
 	return resp, errors.Join(err, g.Wait())
 }
@@ -87,29 +87,29 @@ func (pingServer) Ping(context.Context, *raftv1.PingRequest) (*raftv1.PingRespon
 
 // finishJoin runs the installed member and has the leader add it as a learner. It can run
 // again after a crash, because the leader adds a raft id only once.
-func (l *member) finishJoin(ctx context.Context, f managerState) error {
-	m, listener, err := l.openManager(ctx, f)
+func (mem *member) finishJoin(ctx context.Context, ms managerState) error {
+	m, listener, err := mem.openManager(ctx, ms)
 	if err != nil {
 		return err
 	}
-	return l.runManager(ctx, m, listener, func(ctx context.Context) error {
+	return mem.runManager(ctx, m, listener, func(ctx context.Context) error {
 		var err error
-		if f.Member, err = l.becomeLearner(ctx, m.RaftID(), false); err != nil {
+		if ms.Member, err = mem.becomeLearner(ctx, m.RaftID(), false); err != nil {
 			return err
 		}
-		if err := f.write(l.node.state, managerStateFile); err != nil {
+		if err := ms.write(mem.node.state, managerStateFile); err != nil {
 			return err
 		}
-		return l.watchRemoval(ctx, m, f.Member)
+		return mem.watchRemoval(ctx, m, ms.Member)
 	})
 }
 
-func (l *member) requestJoin(ctx context.Context, raftID uint64) (resp *raftv1.JoinResponse, err error) {
+func (mem *member) requestJoin(ctx context.Context, raftID uint64) (resp *raftv1.JoinResponse, err error) {
 	ctx, stop := context.WithTimeout(ctx, joinTimeout)
 	defer stop()
-	err = l.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err = mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		resp, err = raftv1.NewMembersClient(conn).Join(ctx, &raftv1.JoinRequest{
-			Hello: l.node.hello(), RaftId: raftID, Address: l.advertised(),
+			Hello: mem.node.hello(), RaftId: raftID, Address: mem.advertised(),
 		})
 		return err
 	})
@@ -127,7 +127,7 @@ const renewPatience = 5 * time.Second
 const joinTimeout = 30 * time.Second
 
 // install writes the keyring and an empty log to disk.
-func (l *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
+func (mem *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
 	ring, err := sealed.KeyringFromProto(resp.GetRing())
 	if err != nil {
 		return fmt.Errorf("join the managers: %w", err)
@@ -136,66 +136,66 @@ func (l *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
 	if err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
-	f := managerState{Installed: true}
+	ms := managerState{Installed: true}
 	for _, p := range resp.GetPeers() {
 		node, err := id.FromBytes(p.GetNode())
 		if err != nil {
 			return fmt.Errorf("join the managers: %w", err)
 		}
-		f.Peers = append(f.Peers, peer{RaftID: p.GetRaftId(), Node: node.String(), Address: p.GetAddress()})
+		ms.Peers = append(ms.Peers, peer{RaftID: p.GetRaftId(), Node: node.String(), Address: p.GetAddress()})
 	}
 	// Lock the keys before saving the keyring, so that the keyring is never on disk under
 	// an unencrypted KEK.
-	if err := l.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
+	if err := mem.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
-	if err := l.node.keys.SaveRing(resp.GetRing()); err != nil {
+	if err := mem.node.keys.SaveRing(resp.GetRing()); err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
 	err = manager.JoinLog(manager.RaftLog{
-		Dir: l.node.cfg.StateDir, RaftID: raftID, Cluster: l.identity.Cluster, History: history, Node: l.identity.Node,
-		Ring: ring, Log: l.node.cfg.Log,
+		Dir: mem.node.cfg.StateDir, RaftID: raftID, Cluster: mem.identity.Cluster, History: history, Node: mem.identity.Node,
+		Ring: ring, Log: mem.node.cfg.Log,
 	})
 	if err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
-	return f.write(l.node.state, managerStateFile)
+	return ms.write(mem.node.state, managerStateFile)
 }
 
 // becomeLearner retries until the leader has added this member as a learner. It returns
 // the index of the member's record.
-func (l *member) becomeLearner(ctx context.Context, raftID uint64, witness bool) (uint64, error) {
+func (mem *member) becomeLearner(ctx context.Context, raftID uint64, witness bool) (uint64, error) {
 	ctx, stop := context.WithTimeout(ctx, joinTimeout)
 	defer stop()
 	for {
 		var resp *raftv1.ReadyResponse
-		err := l.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-			resp, err = raftv1.NewMembersClient(conn).Ready(ctx, &raftv1.ReadyRequest{RaftId: raftID, Address: l.advertised(), Hello: l.node.hello(), Witness: witness})
+		err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			resp, err = raftv1.NewMembersClient(conn).Ready(ctx, &raftv1.ReadyRequest{RaftId: raftID, Address: mem.advertised(), Hello: mem.node.hello(), Witness: witness})
 			return err
 		})
 		if err == nil {
 			return resp.GetIndex(), nil
 		}
 		if errdefs.IsPermissionDenied(err) || errdefs.IsNotFound(err) {
-			l.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the managers refused this node as a raft member", slog.Any("err", err))
+			mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "the managers refused this node as a raft member", slog.Any("err", err))
 			return 0, errNotMember
 		}
 		if !errdefs.IsUnavailable(err) || ctx.Err() != nil {
 			return 0, fmt.Errorf("join the managers: %w", err)
 		}
-		l.pause(ctx, 200*time.Millisecond, nil)
+		mem.pause(ctx, 200*time.Millisecond, nil)
 	}
 }
 
 // ownAddress returns the address at which this node reaches its own manager.
-func (l *member) ownAddress() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return endpoint{listen: l.me.Settings.Listen, advertise: l.me.Settings.Advertise}.localAddress(l.node.addresses())
+func (mem *member) ownAddress() string {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	return endpoint{listen: mem.me.Settings.Listen, advertise: mem.me.Settings.Advertise}.localAddress(mem.node.addresses())
 }
 
-func (l *member) advertised() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.me.Settings.Advertise
+func (mem *member) advertised() string {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	return mem.me.Settings.Advertise
 }

@@ -20,21 +20,21 @@ const WarningHeader = "skep-warning"
 const wireguardModule = "/sys/module/wireguard"
 
 // warnOfKernel adds a warning to the answer of a call if the kernel has no WireGuard.
-func (l *member) warnOfKernel(ctx context.Context) {
+func (mem *member) warnOfKernel(ctx context.Context) {
 	// In these cases the module would change nothing.
-	if cfg := l.node.cfg; cfg.FIPS || cfg.TunnelOnly || cfg.Environment != nil || os.Geteuid() != 0 {
+	if cfg := mem.node.cfg; cfg.FIPS || cfg.TunnelOnly || cfg.Environment != nil || os.Geteuid() != 0 {
 		return
 	}
 	if _, err := os.Stat(wireguardModule); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	var spec *modelv1.ClusterSpec
-	if m := l.snapshot().manager; m != nil {
+	if m := mem.snapshot().manager; m != nil {
 		spec = m.ClusterSpec()
 	}
-	l.mu.Lock()
-	encrypts := len(l.wireguardKey) > 0
-	l.mu.Unlock()
+	mem.mu.Lock()
+	encrypts := len(mem.wireguardKey) > 0
+	mem.mu.Unlock()
 	_ = grpc.SetHeader(ctx, metadata.MD{WarningHeader: kernelWarnings(spec, encrypts)}) // the node is a member also without the warning
 }
 

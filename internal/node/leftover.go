@@ -42,18 +42,18 @@ const leftoverRetry = 5 * time.Second
 
 // findLeftovers counts and logs the containers that this host ran under another node id.
 // It retries until the runtime answers.
-func (l *member) findLeftovers(ctx context.Context) {
-	rt := leftoversOf(l.runtime)
+func (mem *member) findLeftovers(ctx context.Context) {
+	rt := leftoversOf(mem.runtime)
 	if rt == nil {
 		return
 	}
 	found, err := rt.Leftovers(ctx)
 	for ; err != nil; found, err = rt.Leftovers(ctx) {
-		if l.pause(ctx, leftoverRetry, nil); ctx.Err() != nil {
+		if mem.pause(ctx, leftoverRetry, nil); ctx.Err() != nil {
 			return
 		}
 	}
-	l.node.setLeftovers(len(found))
+	mem.node.setLeftovers(len(found))
 	if len(found) == 0 {
 		return
 	}
@@ -61,7 +61,7 @@ func (l *member) findLeftovers(ctx context.Context) {
 	for _, c := range found {
 		names = append(names, c.ID)
 	}
-	l.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this host has containers from a previous node id; remove them with ctl container prune",
+	mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this host has containers from a previous node id; remove them with ctl container prune",
 		slog.Int("count", len(names)), slog.String("containers", strings.Join(names, " ")))
 }
 

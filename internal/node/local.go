@@ -69,11 +69,11 @@ func (l *local) Init(ctx context.Context, req *localv1.InitRequest) (*localv1.In
 		return nil, err
 	}
 	by := auditor.InitiatorOf(ctx)
-	o := command{before: l.node.refuseIfTaken, do: func(ctx context.Context) error { return l.node.initSwarm(ctx, req, by) }}
+	c := command{before: l.node.refuseIfTaken, do: func(ctx context.Context) error { return l.node.initSwarm(ctx, req, by) }}
 	if req.GetForceNewCluster() {
-		o = command{before: refuseIfNoManager, do: func(ctx context.Context) error { return l.node.forceNewCluster(ctx, req, by) }}
+		c = command{before: refuseIfNoManager, do: func(ctx context.Context) error { return l.node.forceNewCluster(ctx, req, by) }}
 	}
-	if err := l.node.submit(ctx, o); err != nil {
+	if err := l.node.submit(ctx, c); err != nil {
 		return nil, err
 	}
 	life, err := l.node.awaitMember(ctx)
@@ -103,7 +103,7 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "join: the address of a manager is missing")
 	}
 	returns := false // written by before; read only after submit has succeeded
-	o := command{
+	c := command{
 		before: func(ctx context.Context, life *member) error {
 			if life != nil && l.node.currentWait().usesToken(token) {
 				return errAlreadyAccepted
@@ -121,12 +121,12 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 			return l.node.tryJoin(ctx, token, req)
 		},
 	}
-	err = l.node.submit(ctx, o)
+	err = l.node.submit(ctx, c)
 	if errors.Is(err, errAlreadyAccepted) {
 		err = nil
 	}
-	if w, waits := errors.AsType[*client.PendingError](err); waits {
-		return &localv1.JoinResponse{Node: w.Node.Bytes(), PendingKey: w.Key[:], PendingUntil: w.Until.UnixNano()}, nil
+	if e, waits := errors.AsType[*client.PendingError](err); waits {
+		return &localv1.JoinResponse{Node: e.Node.Bytes(), PendingKey: e.Key[:], PendingUntil: e.Until.UnixNano()}, nil
 	}
 	if err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (l *local) Leave(ctx context.Context, req *localv1.LeaveRequest) (*localv1.
 	if err := requireLocal(ctx); err != nil {
 		return nil, err
 	}
-	o := command{
+	c := command{
 		before: func(ctx context.Context, life *member) error {
 			if life == nil {
 				return l.node.mayLeaveStopped(req.GetForce())
@@ -158,7 +158,7 @@ func (l *local) Leave(ctx context.Context, req *localv1.LeaveRequest) (*localv1.
 		do:     func(ctx context.Context) error { return l.node.wipe(ctx, req.GetForce()) },
 		locked: true, stopTasks: !req.GetForce(), skipsGrace: req.GetForce(),
 	}
-	if err := l.node.submit(ctx, o); err != nil {
+	if err := l.node.submit(ctx, c); err != nil {
 		return nil, err
 	}
 	return &localv1.LeaveResponse{}, nil
@@ -226,4 +226,4 @@ func (n *Node) awaitMember(ctx context.Context) (*member, error) {
 }
 
 // name returns this node's id for log records.
-func (l *member) name() string { return l.identity.Node.String() }
+func (mem *member) name() string { return mem.identity.Node.String() }

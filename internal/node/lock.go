@@ -35,8 +35,8 @@ func (n *Node) unavailableReason() error {
 	if n.keys.Locked() {
 		return errLocked()
 	}
-	if w := n.currentWait(); w.on != nil {
-		return errPending(w)
+	if j := n.currentWait(); j.on != nil {
+		return errPending(j)
 	}
 	if n.needsFIPS() {
 		return errNeedsFIPS()
@@ -84,8 +84,8 @@ func (n *Node) waitForUnlock(ctx context.Context) {
 			if err != nil {
 				n.cfg.Log.LogAttrs(ctx, slog.LevelError, "the key that the unlock command printed does not unlock this manager", slog.Any("err", err))
 			}
-		case o := <-n.commands:
-			o.done <- n.execute(ctx, o)
+		case c := <-n.commands:
+			c.done <- n.execute(ctx, c)
 		}
 	}
 }
@@ -123,12 +123,12 @@ func (l *local) Unlock(ctx context.Context, req *localv1.UnlockRequest) (*localv
 		return nil, err
 	}
 	key := sealed.NewSecret([]byte(req.GetUnlockKey()))
-	o := command{
+	c := command{
 		before: func(context.Context, *member) error { return l.node.requireLocked() },
 		do:     func(context.Context) error { return l.node.unlock(key) },
 		locked: true,
 	}
-	if err := l.node.submit(ctx, o); err != nil {
+	if err := l.node.submit(ctx, c); err != nil {
 		return nil, err
 	}
 	life, err := l.node.awaitMember(ctx)
@@ -191,30 +191,30 @@ func firstUnlockKey(spec *modelv1.ClusterSpec) (key sealed.Secret, number uint64
 // Relock replaces this node's KEK and encrypts the new one with the given unlock key. A
 // zero key stores it unencrypted. Relock ignores a number older than the newest one that
 // this node has seen: a manager that has just started may still have an old state.
-func (l *member) Relock(unlock sealed.Secret, number uint64) error {
-	if number < l.node.keys.LatestNumber() {
+func (mem *member) Relock(unlock sealed.Secret, number uint64) error {
+	if number < mem.node.keys.LatestNumber() {
 		return nil
 	}
-	return l.relock(unlock, number)
+	return mem.relock(unlock, number)
 }
 
-func (l *member) relock(unlock sealed.Secret, number uint64) error {
-	if l.node.keys.LockedWith(unlock, number) {
+func (mem *member) relock(unlock sealed.Secret, number uint64) error {
+	if mem.node.keys.LockedWith(unlock, number) {
 		return nil
 	}
-	if err := l.node.keys.Relock(unlock, number, l.agent.Reseal); err != nil {
-		return fmt.Errorf("lock the keys of node %s: %w", l.name(), err)
+	if err := mem.node.keys.Relock(unlock, number, mem.agent.Reseal); err != nil {
+		return fmt.Errorf("lock the keys of node %s: %w", mem.name(), err)
 	}
-	l.node.cfg.Log.Info("the node's keys are encrypted with a new key", slog.Uint64("unlock_key", number))
+	mem.node.cfg.Log.Info("the node's keys are encrypted with a new key", slog.Uint64("unlock_key", number))
 	return nil
 }
 
 // SaveRing stores the keyring on disk.
-func (l *member) SaveRing(ring *logv1.Keyring) error { return l.node.keys.SaveRing(ring) }
+func (mem *member) SaveRing(ring *logv1.Keyring) error { return mem.node.keys.SaveRing(ring) }
 
 // unlockKey returns the cluster's unlock key in its text form; empty if autolock is off.
-func (l *member) unlockKey() string {
-	m := l.snapshot().manager
+func (mem *member) unlockKey() string {
+	m := mem.snapshot().manager
 	if m == nil {
 		return ""
 	}
@@ -227,19 +227,19 @@ func (l *member) unlockKey() string {
 
 // fetchRing gets the keyring from another manager. A member needs it if the data key was
 // replaced while the member was down. The manager must be opened again afterwards.
-func (l *member) fetchRing(ctx context.Context) error {
+func (mem *member) fetchRing(ctx context.Context) error {
 	var resp *raftv1.RingResponse
-	err := l.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		resp, err = raftv1.NewMembersClient(conn).Ring(ctx, &raftv1.RingRequest{})
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("get the data keys: %w", err)
 	}
-	if err := l.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
+	if err := mem.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return err
 	}
-	ring, err := l.node.loadRing()
+	ring, err := mem.node.loadRing()
 	if err != nil {
 		return err
 	}
@@ -248,5 +248,5 @@ func (l *member) fetchRing(ctx context.Context) error {
 			return fmt.Errorf("get the data keys: %w", err)
 		}
 	}
-	return l.SaveRing(ring.Proto())
+	return mem.SaveRing(ring.Proto())
 }

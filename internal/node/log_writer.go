@@ -85,20 +85,20 @@ func (c *containerOutput) Run(ctx context.Context) error {
 }
 
 // readLogs sends the output of tasks to a manager.
-func (l *member) readLogs(ctx context.Context, request []byte, s *streams.Stream) error {
+func (mem *member) readLogs(ctx context.Context, request []byte, s *streams.Stream) error {
 	req := &localv1.ReadLogsRequest{}
 	if err := proto.Unmarshal(request, req); err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "decode the request: %v", err)
 	}
-	return l.readOutput(ctx, req, s.Send)
+	return mem.readOutput(ctx, req, s.Send)
 }
 
 // readOutput sends the output of tasks as [localv1.ReadLogsResponse] messages.
-func (l *member) readOutput(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
-	if l.node.cfg.Environment != nil {
+func (mem *member) readOutput(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
+	if mem.node.cfg.Environment != nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this node stores no output")
 	}
-	return l.output.reader.Read(ctx, req, send)
+	return mem.output.reader.Read(ctx, req, send)
 }
 
 // removeOutput ends the log writer after the containers were removed.

@@ -25,32 +25,32 @@ var errNotMember = errors.New("this node is no longer a raft member")
 // keepManager runs the manager while this node is a raft member. It joins the raft group
 // when the node's record has the manager role, and removes the manager's files after a
 // removal from the group. It returns when ctx ends.
-func (l *member) keepManager(ctx context.Context) error {
+func (mem *member) keepManager(ctx context.Context) error {
 	for failures := 0; ctx.Err() == nil; {
-		v := l.snapshot()
-		err := l.manageOnce(ctx, v)
+		v := mem.snapshot()
+		err := mem.manageOnce(ctx, v)
 		switch {
 		case ctx.Err() != nil:
 		case errors.Is(err, errNotMember):
-			l.setFault(nil)
-			if err := l.node.clearManager(); err != nil {
+			mem.setFault(nil)
+			if err := mem.node.clearManager(); err != nil {
 				return err
 			}
-			l.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "manager side removed", slog.String("node", l.name()))
+			mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "manager side removed", slog.String("node", mem.name()))
 			failures = 0
 		case errors.Is(err, errAddressChanged):
 			failures = 0
 		case errors.Is(err, errAddressMissing):
 			failures = 0
-			l.awaitAddress(ctx, v, err)
+			mem.awaitAddress(ctx, v, err)
 		case err != nil:
 			failures++
-			l.setFault(err)
-			l.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "manager side failed, retrying", slog.Bool("witness", v.desired.GetWitness() != nil), slog.Any("err", err))
+			mem.setFault(err)
+			mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "manager side failed, retrying", slog.Bool("witness", v.desired.GetWitness() != nil), slog.Any("err", err))
 			// Changes by the attempt itself must not shorten the pause; a new desired
 			// state skips it.
-			if now := l.snapshot(); now.desired == v.desired {
-				l.pause(ctx, min(10*time.Second, time.Duration(failures)*200*time.Millisecond), now.changed)
+			if now := mem.snapshot(); now.desired == v.desired {
+				mem.pause(ctx, min(10*time.Second, time.Duration(failures)*200*time.Millisecond), now.changed)
 			}
 		default:
 			failures = 0
@@ -61,18 +61,18 @@ func (l *member) keepManager(ctx context.Context) error {
 
 // awaitAddress waits a little for the configured listen address. It uses no other
 // address, because that may belong to a less trusted network.
-func (l *member) awaitAddress(ctx context.Context, v view, err error) {
+func (mem *member) awaitAddress(ctx context.Context, v view, err error) {
 	if v.fault == nil || v.fault.Error() != err.Error() {
-		l.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this manager waits for its listen address", slog.Any("err", err))
+		mem.node.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "this manager waits for its listen address", slog.Any("err", err))
 	}
-	l.setFault(err)
-	if now := l.snapshot(); now.desired == v.desired {
-		l.pause(ctx, restartPause, now.changed)
+	mem.setFault(err)
+	if now := mem.snapshot(); now.desired == v.desired {
+		mem.pause(ctx, restartPause, now.changed)
 	}
 }
 
 // pause waits for d, or until changed is closed or ctx ends.
-func (l *member) pause(ctx context.Context, d time.Duration, changed <-chan struct{}) {
+func (mem *member) pause(ctx context.Context, d time.Duration, changed <-chan struct{}) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -83,42 +83,42 @@ func (l *member) pause(ctx context.Context, d time.Duration, changed <-chan stru
 }
 
 // manageOnce performs the next step for the current state.
-func (l *member) manageOnce(ctx context.Context, v view) error {
-	f, err := readManagerState(l.node.state)
+func (mem *member) manageOnce(ctx context.Context, v view) error {
+	ms, err := readManagerState(mem.node.state)
 	if err != nil {
 		return err
 	}
-	w, err := readRaftState(l.node.state, witnessStateFile)
+	w, err := readRaftState(mem.node.state, witnessStateFile)
 	if err != nil {
 		return err
 	}
 	switch {
-	case f.Member > 0 && removedUnopened(v.desired, f.Member):
+	case ms.Member > 0 && removedUnopened(v.desired, ms.Member):
 		return errNotMember
-	case f.Member > 0:
-		return l.manage(ctx, f)
-	case f.Installed:
-		err := l.finishJoin(ctx, f)
+	case ms.Member > 0:
+		return mem.manage(ctx, ms)
+	case ms.Installed:
+		err := mem.finishJoin(ctx, ms)
 		if errors.Is(err, manager.ErrRolledBack) {
 			return fmt.Errorf("%w: %w", errNotMember, err) // the node joins again as a new member
 		}
 		return err
 	case w.Installed: // also if the node is to be a manager: the raft group removes the witness first
-		return l.witness(ctx, v, w)
+		return mem.witness(ctx, v, w)
 	case v.desired.GetRole() == modelv1.Role_ROLE_MANAGER:
-		return l.joinManagers(ctx, v)
+		return mem.joinManagers(ctx, v)
 	}
 	if v.desired != nil { // a worker's keys need no unlock key
-		if err := l.relock(sealed.Secret{}, 0); err != nil {
+		if err := mem.relock(sealed.Secret{}, 0); err != nil {
 			return err
 		}
 	}
 	if v.desired.GetWitness() != nil {
-		return l.witness(ctx, v, w)
+		return mem.witness(ctx, v, w)
 	}
 	if v.addressErr != nil {
-		l.pause(ctx, addressCheckInterval, v.changed)
-		l.updateAddress(ctx)
+		mem.pause(ctx, addressCheckInterval, v.changed)
+		mem.updateAddress(ctx)
 		return nil
 	}
 	select {
@@ -130,33 +130,33 @@ func (l *member) manageOnce(ctx context.Context, v view) error {
 
 // manage runs the installed member until ctx ends, the member fails, or the raft group
 // has removed it.
-func (l *member) manage(ctx context.Context, f managerState) error {
-	m, listener, err := l.openManager(ctx, f)
+func (mem *member) manage(ctx context.Context, ms managerState) error {
+	m, listener, err := mem.openManager(ctx, ms)
 	if err != nil {
 		return err
 	}
-	return l.runManager(ctx, m, listener, func(ctx context.Context) error { return l.watchRemoval(ctx, m, f.Member) })
+	return mem.runManager(ctx, m, listener, func(ctx context.Context) error { return mem.watchRemoval(ctx, m, ms.Member) })
 }
 
 // openManager opens the manager with its log and its port.
-func (l *member) openManager(ctx context.Context, f managerState) (*manager.Manager, net.Listener, error) {
-	ring, err := l.node.loadRing()
+func (mem *member) openManager(ctx context.Context, ms managerState) (*manager.Manager, net.Listener, error) {
+	ring, err := mem.node.loadRing()
 	if err != nil {
 		return nil, nil, err
 	}
-	l.updateAddress(ctx)
-	listener, err := l.listen()
+	mem.updateAddress(ctx)
+	listener, err := mem.listen()
 	if err != nil {
 		return nil, nil, err
 	}
-	resolve, platforms := l.registries()
+	resolve, platforms := mem.registries()
 	m, err := manager.Open(manager.Config{
-		Dir: l.node.cfg.StateDir, Node: l.identity.Node, Cluster: l.identity.Cluster, Credential: l.node.holder, Ring: ring,
-		Server: l.node.server, Hello: l.node.hello(), Address: l.advertised(), Peers: f.managerPeers(), Managers: l.managers, Vault: l, Dial: l.node.cfg.Environment.dial(), Log: l.node.cfg.Log,
+		Dir: mem.node.cfg.StateDir, Node: mem.identity.Node, Cluster: mem.identity.Cluster, Credential: mem.node.holder, Ring: ring,
+		Server: mem.node.server, Hello: mem.node.hello(), Address: mem.advertised(), Peers: ms.managerPeers(), Managers: mem.managers, Vault: mem, Dial: mem.node.cfg.Environment.dial(), Log: mem.node.cfg.Log,
 		ResolveImage: resolve, ImagePlatforms: platforms,
 	})
 	if errors.Is(err, sealed.ErrUnknownKey) {
-		err = errors.Join(err, l.fetchRing(ctx))
+		err = errors.Join(err, mem.fetchRing(ctx))
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, listener.Close())
@@ -165,11 +165,11 @@ func (l *member) openManager(ctx context.Context, f managerState) (*manager.Mana
 }
 
 // listen opens the port for nodes and managers.
-func (l *member) listen() (net.Listener, error) {
-	l.mu.Lock()
-	at := l.me.Settings.Listen
-	l.mu.Unlock()
-	listener, err := l.node.cfg.Environment.listen(at)
+func (mem *member) listen() (net.Listener, error) {
+	mem.mu.Lock()
+	at := mem.me.Settings.Listen
+	mem.mu.Unlock()
+	listener, err := mem.node.cfg.Environment.listen(at)
 	if errors.Is(err, unix.EADDRNOTAVAIL) {
 		return nil, fmt.Errorf("listen for nodes at %s: %w", at, errAddressMissing)
 	}
@@ -180,13 +180,13 @@ func (l *member) listen() (net.Listener, error) {
 }
 
 // runManager runs a manager, its port and the function beside until one of them ends.
-func (l *member) runManager(ctx context.Context, m *manager.Manager, listener net.Listener, beside func(context.Context) error) error {
-	l.setManager(m)
-	defer l.setManager(nil)
+func (mem *member) runManager(ctx context.Context, m *manager.Manager, listener net.Listener, beside func(context.Context) error) error {
+	mem.setManager(m)
+	defer mem.setManager(nil)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return serve(ctx, l.node.server, listener) })
+	g.Go(func() error { return serve(ctx, mem.node.server, listener) })
 	g.Go(func() error { return m.Run(ctx) })
-	g.Go(func() error { return l.watchAddress(ctx) })
+	g.Go(func() error { return mem.watchAddress(ctx) })
 	g.Go(func() error { return beside(ctx) })
 	return g.Wait()
 }
@@ -204,28 +204,28 @@ func serve(ctx context.Context, s *rpc.Server, listener net.Listener) error {
 // contactTime is how long a manager that starts normally needs for contact to the others, with a margin.
 const contactTime = 2 * time.Second
 
-func (l *member) setManager(m *manager.Manager) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.manager = m
+func (mem *member) setManager(m *manager.Manager) {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	mem.manager = m
 	if m != nil {
-		l.formerFault, l.startedAgain, l.fault = l.fault, time.Now(), nil
+		mem.formerFault, mem.startedAgain, mem.fault = mem.fault, time.Now(), nil
 	}
-	l.notifyLocked()
+	mem.notifyLocked()
 }
 
-func (l *member) setFault(err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.fault = err
+func (mem *member) setFault(err error) {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	mem.fault = err
 	// Do not call signal: it would wake the caller, which has just reported this fault.
 }
 
 // watchRemoval returns errNotMember when the raft group no longer has this member. It
 // ignores state from before index since, at which the group had it.
-func (l *member) watchRemoval(ctx context.Context, m *manager.Manager, since uint64) error {
+func (mem *member) watchRemoval(ctx context.Context, m *manager.Manager, since uint64) error {
 	for {
-		v := l.snapshot()
+		v := mem.snapshot()
 		if removedFromRaft(v.desired, m.RaftID(), since) {
 			return errNotMember
 		}
@@ -239,19 +239,19 @@ func (l *member) watchRemoval(ctx context.Context, m *manager.Manager, since uin
 
 // removedUnopened is gone for a member whose log cannot be opened. It does not need the raft id
 // from the log, so a demotion still removes such a member.
-func removedUnopened(w *dispatchv1.DesiredNodeState, since uint64) bool {
-	return w != nil && w.GetIndex() >= since && w.GetMember() == 0
+func removedUnopened(desired *dispatchv1.DesiredNodeState, since uint64) bool {
+	return desired != nil && desired.GetIndex() >= since && desired.GetMember() == 0
 }
 
-func removedFromRaft(w *dispatchv1.DesiredNodeState, raftID, since uint64) bool {
-	return w != nil && w.GetIndex() >= since && w.GetMember() != raftID
+func removedFromRaft(desired *dispatchv1.DesiredNodeState, raftID, since uint64) bool {
+	return desired != nil && desired.GetIndex() >= since && desired.GetMember() != raftID
 }
 
 // managerPeers converts the peers for the manager. It skips peers with an invalid node
 // id, because their records arrive soon after.
-func (f managerState) managerPeers() []manager.Peer {
+func (ms managerState) managerPeers() []manager.Peer {
 	var out []manager.Peer
-	for _, p := range f.Peers {
+	for _, p := range ms.Peers {
 		if node, err := id.Parse(p.Node); err == nil {
 			out = append(out, manager.Peer{RaftID: p.RaftID, Node: node, Address: p.Address})
 		}

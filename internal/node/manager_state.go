@@ -63,19 +63,19 @@ func readRaftState(dir *os.Root, file string) (managerState, error) {
 	if err != nil {
 		return managerState{}, err
 	}
-	var f managerState
-	if err := json.Unmarshal(data, &f); err != nil {
+	var ms managerState
+	if err := json.Unmarshal(data, &ms); err != nil {
 		return managerState{}, fmt.Errorf("read %s: %w", file, err)
 	}
-	if f.Format > managerStateFormat {
-		return managerState{}, fmt.Errorf("read %s: written in format %d by a newer version, this one reads up to %d: install that version again", file, f.Format, managerStateFormat)
+	if ms.Format > managerStateFormat {
+		return managerState{}, fmt.Errorf("read %s: written in format %d by a newer version, this one reads up to %d: install that version again", file, ms.Format, managerStateFormat)
 	}
-	return f, nil
+	return ms, nil
 }
 
-func (f managerState) write(dir *os.Root, file string) error {
-	f.Format = managerStateFormat
-	data, err := json.MarshalIndent(f, "", "  ")
+func (ms managerState) write(dir *os.Root, file string) error {
+	ms.Format = managerStateFormat
+	data, err := json.MarshalIndent(ms, "", "  ")
 	if err != nil {
 		return fmt.Errorf("write %s: %w", file, err)
 	}
@@ -83,19 +83,19 @@ func (f managerState) write(dir *os.Root, file string) error {
 }
 
 // setWitnessState sets the fields of a witness.
-func (f *managerState) setWitnessState(s *dispatchv1.WitnessState) {
-	f.OldestDataKey, f.SnapshotInterval, f.OldSnapshots, f.Peers = s.GetOldestDataKey(), s.GetSnapshotInterval(), s.GetOldSnapshots(), nil
+func (ms *managerState) setWitnessState(s *dispatchv1.WitnessState) {
+	ms.OldestDataKey, ms.SnapshotInterval, ms.OldSnapshots, ms.Peers = s.GetOldestDataKey(), s.GetSnapshotInterval(), s.GetOldSnapshots(), nil
 	for _, m := range s.GetMembers() {
 		if node, err := id.FromBytes(m.GetNode()); err == nil {
-			f.Peers = append(f.Peers, peer{RaftID: m.GetRaftId(), Node: node.String(), Address: m.GetAddress(), Generation: m.GetGeneration(), Keys: m.GetKeys()})
+			ms.Peers = append(ms.Peers, peer{RaftID: m.GetRaftId(), Node: node.String(), Address: m.GetAddress(), Generation: m.GetGeneration(), Keys: m.GetKeys()})
 		}
 	}
 }
 
 // witnessState returns what setWitnessState has set.
-func (f managerState) witnessState() *dispatchv1.WitnessState {
-	s := &dispatchv1.WitnessState{OldestDataKey: f.OldestDataKey, SnapshotInterval: f.SnapshotInterval, OldSnapshots: f.OldSnapshots}
-	for _, p := range f.Peers {
+func (ms managerState) witnessState() *dispatchv1.WitnessState {
+	s := &dispatchv1.WitnessState{OldestDataKey: ms.OldestDataKey, SnapshotInterval: ms.SnapshotInterval, OldSnapshots: ms.OldSnapshots}
+	for _, p := range ms.Peers {
 		if node, err := id.Parse(p.Node); err == nil {
 			s.Members = append(s.Members, &dispatchv1.WitnessPeer{RaftId: p.RaftID, Node: node.Bytes(), Address: p.Address, Generation: p.Generation, Keys: p.Keys})
 		}

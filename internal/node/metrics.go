@@ -26,28 +26,28 @@ func (n *Node) serveMetrics(ctx context.Context, l net.Listener) {
 // sample returns the node's current statistics.
 func (n *Node) sample() metrics.Sample {
 	state, life, _ := n.status()
-	f := metrics.Sample{State: state, RPC: n.server.Stats()}
+	s := metrics.Sample{State: state, RPC: n.server.Stats()}
 	if life == nil {
-		return f
+		return s
 	}
-	f.NotAfter, f.RenewAt = n.holder.Get().Identity.NotAfter, life.renewer.NextAt()
+	s.NotAfter, s.RenewAt = n.holder.Get().Identity.NotAfter, life.renewer.NextAt()
 	if m, ok := life.agent.Stats(); ok {
-		f.Agent = &m
+		s.Agent = &m
 	}
-	if f.Agent != nil {
-		f.Tasks = usageOf(f.Agent.Worker.Running, life.runtime)
+	if s.Agent != nil {
+		s.Tasks = usageOf(s.Agent.Worker.Running, life.runtime)
 	}
 	if rt, ok := life.runtime.(interface{ Stats() containerd.Stats }); ok {
 		m := rt.Stats()
-		f.Runtime = &m
+		s.Runtime = &m
 	}
 	traffic := life.network.Stats()
-	f.Network = &traffic
+	s.Network = &traffic
 	if manager := life.snapshot().manager; manager != nil {
 		m := manager.Stats()
-		f.Manager = &m
+		s.Manager = &m
 	}
-	return f
+	return s
 }
 
 // usageOf returns what running tasks use. It is empty if the runtime does not know that.
@@ -89,13 +89,13 @@ func (n *Node) condition() metrics.Condition {
 
 // status returns the node's state as "ctl info" shows it, its membership if it runs,
 // and the current error.
-func (n *Node) status() (state string, l *member, fault string) {
-	phase, l, err := n.get()
+func (n *Node) status() (state string, mem *member, fault string) {
+	phase, mem, err := n.get()
 	if err != nil {
 		fault = err.Error()
 	}
-	if l != nil {
-		switch v := l.snapshot(); {
+	if mem != nil {
+		switch v := mem.snapshot(); {
 		case v.pending != nil:
 			phase, fault = localv1.State_STATE_PENDING, v.pending.Error()
 		case v.revoked != "":
@@ -104,5 +104,5 @@ func (n *Node) status() (state string, l *member, fault string) {
 			phase, fault = localv1.State_STATE_ERROR, v.fault.Error()
 		}
 	}
-	return strings.ToLower(strings.TrimPrefix(phase.String(), "STATE_")), l, fault
+	return strings.ToLower(strings.TrimPrefix(phase.String(), "STATE_")), mem, fault
 }

@@ -32,33 +32,33 @@ func (l *local) CheckNetwork(ctx context.Context, req *localv1.CheckNetworkReque
 }
 
 // streamHandlers returns the handlers for the streams that managers open to this node.
-func (l *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
-	server := l.access()
+func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
+	server := mem.access()
 	return map[dispatchv1.StreamKind]streams.Handler{
-		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(l.checkNetwork),
-		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(l.node.volumes.List),
-		dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME:  streams.Answer(l.node.volumes.Create),
-		dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME:  streams.Answer(l.node.volumes.Remove),
-		dispatchv1.StreamKind_STREAM_KIND_SEND_VOLUME:    streams.Answer(l.mover.Send),
-		dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME: streams.Answer(l.mover.Receive),
-		dispatchv1.StreamKind_STREAM_KIND_READ_LOGS:      l.readLogs,
+		dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK:  streams.Answer(mem.checkNetwork),
+		dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES:   streams.Answer(mem.node.volumes.List),
+		dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME:  streams.Answer(mem.node.volumes.Create),
+		dispatchv1.StreamKind_STREAM_KIND_REMOVE_VOLUME:  streams.Answer(mem.node.volumes.Remove),
+		dispatchv1.StreamKind_STREAM_KIND_SEND_VOLUME:    streams.Answer(mem.mover.Send),
+		dispatchv1.StreamKind_STREAM_KIND_RECEIVE_VOLUME: streams.Answer(mem.mover.Receive),
+		dispatchv1.StreamKind_STREAM_KIND_READ_LOGS:      mem.readLogs,
 		dispatchv1.StreamKind_STREAM_KIND_EXEC:           accessHandler(server.Exec),
 		dispatchv1.StreamKind_STREAM_KIND_STATS:          accessHandler(server.Stats),
 		dispatchv1.StreamKind_STREAM_KIND_PROCESSES:      streams.Answer(server.Processes),
 		dispatchv1.StreamKind_STREAM_KIND_LIST_PULLS:     streams.Answer(server.Pulls),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_FROM:      accessHandler(server.CopyFrom),
 		dispatchv1.StreamKind_STREAM_KIND_COPY_TO:        accessHandler(server.CopyTo),
-		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(l.saveBackup),
+		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(mem.saveBackup),
 		dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:     accessHandler(server.LoadImage),
-		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    l.readReport,
+		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    mem.readReport,
 	}
 }
 
 // access returns the server with which users look into the containers of this node.
-func (l *member) access() *access.Server {
+func (mem *member) access() *access.Server {
 	return &access.Server{
-		Runtime: l.runtime, Cluster: l.identity.Cluster, Node: l.identity.Node,
-		Retries: func() map[id.ID]string { return l.agent.Retries() }, IsStarting: func(task id.ID) bool { return l.agent.IsStarting(task) },
+		Runtime: mem.runtime, Cluster: mem.identity.Cluster, Node: mem.identity.Node,
+		Retries: func() map[id.ID]string { return mem.agent.Retries() }, IsStarting: func(task id.ID) bool { return mem.agent.IsStarting(task) },
 	}
 }
 
@@ -66,11 +66,11 @@ func accessHandler(serve func(context.Context, []byte, access.Stream) error) str
 	return func(ctx context.Context, request []byte, s *streams.Stream) error { return serve(ctx, request, s) }
 }
 
-func (l *member) checkNetwork(ctx context.Context, req *localv1.CheckNetworkRequest) (*localv1.CheckNetworkResponse, error) {
-	if l.node.cfg.Environment != nil {
+func (mem *member) checkNetwork(ctx context.Context, req *localv1.CheckNetworkRequest) (*localv1.CheckNetworkResponse, error) {
+	if mem.node.cfg.Environment != nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this node has no container networks")
 	}
-	return l.network.Check(ctx, req)
+	return mem.network.Check(ctx, req)
 }
 
 // Check returns the faults of the router and the DNS server, see [network.Manager.Check].

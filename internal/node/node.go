@@ -332,10 +332,10 @@ func bootID(path string) ([]byte, error) {
 }
 
 // set records the node's state and wakes all waiters.
-func (n *Node) set(phase localv1.State, l *member, fault error) {
+func (n *Node) set(phase localv1.State, mem *member, fault error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.phase, n.member, n.fault = phase, l, fault
+	n.phase, n.member, n.fault = phase, mem, fault
 	close(n.changed)
 	n.changed = make(chan struct{})
 }
@@ -356,12 +356,12 @@ func (n *Node) changes() <-chan struct{} {
 
 // managerAddresses returns the manager addresses that this node knows.
 func (n *Node) managerAddresses() []string {
-	_, l, _ := n.get()
-	if l == nil {
+	_, mem, _ := n.get()
+	if mem == nil {
 		return nil
 	}
 	var out []string
-	for _, m := range l.managers().GetManagers() {
+	for _, m := range mem.managers().GetManagers() {
 		out = append(out, m.GetAddress())
 	}
 	return out
@@ -370,12 +370,12 @@ func (n *Node) managerAddresses() []string {
 // managerStarting reports whether this node is a raft member whose manager is starting or
 // stopping without an error. Callers then get a retryable error.
 func (n *Node) managerStarting() bool {
-	f, err := readManagerState(n.state)
-	if err != nil || f.Member == 0 {
+	ms, err := readManagerState(n.state)
+	if err != nil || ms.Member == 0 {
 		return false
 	}
-	_, l, fault := n.get()
-	return fault == nil && (l == nil || l.snapshot().fault == nil)
+	_, mem, fault := n.get()
+	return fault == nil && (mem == nil || mem.snapshot().fault == nil)
 }
 
 // errInactive returns the error for an action that needs a cluster.

@@ -30,12 +30,12 @@ func (l *local) ReadReport(req *localv1.ReadReportRequest, stream grpc.ServerStr
 }
 
 // readReport sends the part of this node for a support file to a manager.
-func (l *member) readReport(ctx context.Context, request []byte, s *streams.Stream) error {
+func (mem *member) readReport(ctx context.Context, request []byte, s *streams.Stream) error {
 	req := &localv1.ReadReportRequest{}
 	if err := proto.Unmarshal(request, req); err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "decode the request: %v", err)
 	}
-	return l.node.sendReport(ctx, req, func(m *localv1.ReadReportResponse) error { return s.Send(m) })
+	return mem.node.sendReport(ctx, req, func(m *localv1.ReadReportResponse) error { return s.Send(m) })
 }
 
 func (n *Node) sendReport(ctx context.Context, req *localv1.ReadReportRequest, send func(*localv1.ReadReportResponse) error) error {

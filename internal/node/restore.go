@@ -235,11 +235,11 @@ type previousIdentity struct {
 	who  ca.Identity
 }
 
-func (f *previousIdentity) facts() keystore.Settings {
-	if f == nil {
+func (i *previousIdentity) facts() keystore.Settings {
+	if i == nil {
 		return keystore.Settings{}
 	}
-	return f.kept.Settings
+	return i.kept.Settings
 }
 
 // previousIdentity returns this machine's existing identity if the backup's cluster issued it, and

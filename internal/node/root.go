@@ -34,8 +34,8 @@ func (n *Node) firstRoot(ctx context.Context, cluster id.ID, req *localv1.InitRe
 	}
 	c := external.New(external.Config{Dial: n.cfg.Environment.dial()})
 	for _, at := range root.GetExternal() {
-		_, err := issuer.SignTestCertificates(cluster, func(r modelv1.Role) time.Duration { return ca.Lifetime(r, req.GetSpec()) }, now, func(o ca.SigningRequest, take func([]byte) error) error {
-			return c.SignTest(ctx, at, req.GetRoot(), o, take)
+		_, err := issuer.SignTestCertificates(cluster, func(r modelv1.Role) time.Duration { return ca.Lifetime(r, req.GetSpec()) }, now, func(r ca.SigningRequest, take func([]byte) error) error {
+			return c.SignTest(ctx, at, req.GetRoot(), r, take)
 		})
 		if err != nil {
 			return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
@@ -77,7 +77,7 @@ func (n *Node) certify(ctx context.Context, p ca.Profile, root *modelv1.RootCA, 
 		chain, err = issuer.Sign(p.Cluster, p.Node, record, csr)
 		return chain, record, err
 	}
-	o, err := issuer.SigningRequest(p.Cluster, p.Node, record, csr)
+	r, err := issuer.SigningRequest(p.Cluster, p.Node, record, csr)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -85,7 +85,7 @@ func (n *Node) certify(ctx context.Context, p ca.Profile, root *modelv1.RootCA, 
 	// client certificate.
 	c := external.New(external.Config{Dial: n.cfg.Environment.dial()})
 	var settled *modelv1.Certificate
-	err = c.Sign(ctx, root.GetExternal(), root.GetCertificates()[0], o, func(der []byte) (err error) {
+	err = c.Sign(ctx, root.GetExternal(), root.GetCertificates()[0], r, func(der []byte) (err error) {
 		chain, settled, err = issuer.Accept(p.Cluster, p.Node, record, der, time.Now())
 		return err
 	})

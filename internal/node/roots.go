@@ -16,42 +16,42 @@ type trustVersion struct {
 	count   uint64
 }
 
-// accepts reports whether w is at least as new as t.
-func (t trustVersion) accepts(w *dispatchv1.DesiredNodeState) bool {
-	return t.history != string(w.GetHistory()) || w.GetTrust() >= t.count
+// accepts reports whether desired is at least as new as t.
+func (t trustVersion) accepts(desired *dispatchv1.DesiredNodeState) bool {
+	return t.history != string(desired.GetHistory()) || desired.GetTrust() >= t.count
 }
 
 // onRoots updates the trusted roots. It renews the certificate if another root must sign
 // it.
-func (l *member) onRoots(w *dispatchv1.DesiredNodeState) {
-	if len(w.GetRoots()) == 0 {
+func (mem *member) onRoots(desired *dispatchv1.DesiredNodeState) {
+	if len(desired.GetRoots()) == 0 {
 		return
 	}
-	if err := l.trustRoots(w); err != nil {
-		l.node.cfg.Log.Warn("updating the trusted roots failed, keeping the previous ones", "err", err)
+	if err := mem.trustRoots(desired); err != nil {
+		mem.node.cfg.Log.Warn("updating the trusted roots failed, keeping the previous ones", "err", err)
 		return
 	}
-	root, err := ca.DigestFromBytes(w.GetIssuer())
-	if err == nil && !l.node.holder.Get().SignedBy(root) {
-		l.renewer.RenewUnderRoot(root, time.Duration(w.GetSpread()))
+	root, err := ca.DigestFromBytes(desired.GetIssuer())
+	if err == nil && !mem.node.holder.Get().SignedBy(root) {
+		mem.renewer.RenewUnderRoot(root, time.Duration(desired.GetSpread()))
 	}
 }
 
-// trustRoots saves the roots of w before it uses them. It refuses roots that do not
+// trustRoots saves the roots of desired before it uses them. It refuses roots that do not
 // include the issuer of this node's certificate, because the node would lose contact to
 // the managers.
-func (l *member) trustRoots(w *dispatchv1.DesiredNodeState) error {
-	roots, err := ca.ParseBundle(w.GetRoots())
+func (mem *member) trustRoots(desired *dispatchv1.DesiredNodeState) error {
+	roots, err := ca.ParseBundle(desired.GetRoots())
 	if err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.trust.accepts(w) {
+	mem.mu.Lock()
+	defer mem.mu.Unlock()
+	if !mem.trust.accepts(desired) {
 		return nil
 	}
-	l.trust = trustVersion{history: string(w.GetHistory()), count: w.GetTrust()}
-	held := l.node.holder.Get()
+	mem.trust = trustVersion{history: string(desired.GetHistory()), count: desired.GetTrust()}
+	held := mem.node.holder.Get()
 	if held.Roots.Digest() == roots.Digest() {
 		return nil
 	}
@@ -59,23 +59,23 @@ func (l *member) trustRoots(w *dispatchv1.DesiredNodeState) error {
 	if err != nil {
 		return fmt.Errorf("none of the roots that the swarm trusts signed this node's certificate: %w", err)
 	}
-	if string(held.Chain[0]) != string(l.me.Chain[0]) {
+	if string(held.Chain[0]) != string(mem.me.Chain[0]) {
 		return nil // a renewal is being saved; the next session sends the roots again
 	}
-	next := *l.me
+	next := *mem.me
 	next.Roots = roots.DER()
-	if err := l.node.keys.Save(&next); err != nil {
+	if err := mem.node.keys.Save(&next); err != nil {
 		return err
 	}
-	l.me = &next
-	l.node.holder.Set(cred)
-	l.reportTrust(roots)
-	l.node.cfg.Log.Info("trusted roots updated", slog.Int("roots", len(next.Roots)))
+	mem.me = &next
+	mem.node.holder.Set(cred)
+	mem.reportTrust(roots)
+	mem.node.cfg.Log.Info("trusted roots updated", slog.Int("roots", len(next.Roots)))
 	return nil
 }
 
 // reportTrust reports the trusted roots to the managers.
-func (l *member) reportTrust(roots *ca.Bundle) {
+func (mem *member) reportTrust(roots *ca.Bundle) {
 	d := roots.Digest()
-	l.agent.SetTrustDigest(d[:])
+	mem.agent.SetTrustDigest(d[:])
 }

@@ -25,26 +25,26 @@ var services = []*grpc.ServiceDesc{
 
 // markActive changes the state from pending to active after a manager has answered this
 // node.
-func (n *Node) markActive(l *member) {
-	if phase, now, _ := n.get(); now == l && phase == localv1.State_STATE_PENDING {
-		n.set(localv1.State_STATE_ACTIVE, l, nil)
+func (n *Node) markActive(mem *member) {
+	if phase, now, _ := n.get(); now == mem && phase == localv1.State_STATE_PENDING {
+		n.set(localv1.State_STATE_ACTIVE, mem, nil)
 	}
 }
 
 // awaitLeadership waits until this node's manager is the leader. It returns a worker join token and
 // the address to join at.
-func (l *member) awaitLeadership(ctx context.Context) (token, address string, err error) {
+func (mem *member) awaitLeadership(ctx context.Context) (token, address string, err error) {
 	for {
-		v := l.snapshot()
+		v := mem.snapshot()
 		if v.manager != nil {
 			if err := v.manager.AwaitLeadership(ctx); err != nil {
 				return "", "", rpc.Errorf(errdefs.ErrUnavailable, `the manager continues to start in the background; see "ctl info": %v`, err)
 			}
 			token, err := v.manager.JoinToken(modelv1.Role_ROLE_WORKER)
 			if errdefs.IsNotFound(err) {
-				return "", l.advertised(), nil // default join tokens are disabled
+				return "", mem.advertised(), nil // default join tokens are disabled
 			}
-			return token, l.advertised(), err
+			return token, mem.advertised(), err
 		}
 		if v.fault != nil {
 			return "", "", rpc.Errorf(errdefs.ErrUnavailable, "the manager cannot start: %v", v.fault)
@@ -63,10 +63,10 @@ const sessionWait = 2 * time.Second
 
 // awaitSession waits up to sessionWait until a manager answers this node's session, so that "ctl
 // info" right after "swarm init" shows the node as active.
-func (l *member) awaitSession(ctx context.Context) {
+func (mem *member) awaitSession(ctx context.Context) {
 	ctx, stop := context.WithTimeout(ctx, sessionWait)
 	defer stop()
-	for v := l.snapshot(); v.desired == nil; v = l.snapshot() {
+	for v := mem.snapshot(); v.desired == nil; v = mem.snapshot() {
 		select {
 		case <-ctx.Done():
 			return
@@ -77,9 +77,9 @@ func (l *member) awaitSession(ctx context.Context) {
 
 // awaitJoin waits until a manager answers this node's session. If the node is to be a
 // manager, it also waits until the node is a voter. It returns the node's role.
-func (l *member) awaitJoin(ctx context.Context) (modelv1.Role, error) {
+func (mem *member) awaitJoin(ctx context.Context) (modelv1.Role, error) {
 	for {
-		v := l.snapshot()
+		v := mem.snapshot()
 		switch {
 		case v.revoked != "":
 			return 0, rpc.Errorf(errdefs.ErrPermissionDenied, "the managers refuse this node: %s", v.revoked)
@@ -107,11 +107,11 @@ func causeSuffix(err error) string {
 }
 
 // hasLog reports whether this node has a raft log with the cluster's state.
-func (l *member) hasLog() bool { return l.node.hasLog() }
+func (mem *member) hasLog() bool { return mem.node.hasLog() }
 
 func (n *Node) hasLog() bool {
-	f, err := readManagerState(n.state)
-	return err == nil && f.Member > 0
+	ms, err := readManagerState(n.state)
+	return err == nil && ms.Member > 0
 }
 
 // leaveTime limits how long a leaving manager waits for its removal from the raft group.
@@ -119,37 +119,37 @@ const leaveTime = 8 * time.Second
 
 // prepareLeave prepares this node to leave. A manager or the witness asks the others to remove it from
 // the raft group first. A manager leaves only with force, because the others may lose their quorum.
-func (l *member) prepareLeave(ctx context.Context, force bool) error {
-	v := l.snapshot()
-	if l.hasLog() {
+func (mem *member) prepareLeave(ctx context.Context, force bool) error {
+	v := mem.snapshot()
+	if mem.hasLog() {
 		if !force {
-			return l.refuseToLeave(v)
+			return mem.refuseToLeave(v)
 		}
-		l.leaveRaft(ctx)
+		mem.leaveRaft(ctx)
 	}
-	if l.node.isWitness() {
-		l.leaveRaft(ctx)
+	if mem.node.isWitness() {
+		mem.leaveRaft(ctx)
 	}
-	l.setFarewell(modelv1.Farewell_FAREWELL_LEAVING)
+	mem.setFarewell(modelv1.Farewell_FAREWELL_LEAVING)
 	return nil
 }
 
 // leaveRaft asks the other managers to remove this one from the raft group. It only logs a
 // failure, because the operator has used --force.
-func (l *member) leaveRaft(ctx context.Context) {
+func (mem *member) leaveRaft(ctx context.Context) {
 	ctx, stop := context.WithTimeout(ctx, leaveTime)
 	defer stop()
-	err := l.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := raftv1.NewMembersClient(conn).Leave(ctx, &raftv1.LeaveRequest{})
 		return err
 	})
 	if err != nil {
-		l.node.cfg.Log.WarnContext(ctx, "leaving the raft group failed, leaving the swarm anyway", "err", err)
+		mem.node.cfg.Log.WarnContext(ctx, "leaving the raft group failed, leaving the swarm anyway", "err", err)
 	}
 }
 
 // refuseToLeave returns an error with what the swarm would lose. It suggests a demotion only if this node can learn of one.
-func (l *member) refuseToLeave(v view) error {
+func (mem *member) refuseToLeave(v view) error {
 	onlyForce := func(format string, args ...any) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), `leave anyway with "ctl swarm leave --force"`)
 	}

@@ -13,8 +13,8 @@ import (
 
 type fakeAuditor struct{ saw []string }
 
-func (w *fakeAuditor) Record(c Caller, code, reason string) {
-	w.saw = append(w.saw, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", c.Key(), c.Method, code, reason)))
+func (a *fakeAuditor) Record(c Caller, code, reason string) {
+	a.saw = append(a.saw, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", c.Key(), c.Method, code, reason)))
 }
 
 func TestAuditedCalls(t *testing.T) {
@@ -36,15 +36,15 @@ func TestAuditedCalls(t *testing.T) {
 		"a change without a leader":     {&rpcv1.Policy{Leader: true}, Errorf(errdefs.ErrUnavailable, "no leader"), ""},
 	} {
 		s := &Server{}
-		w := &fakeAuditor{}
-		s.SetAuditor(w)
+		a := &fakeAuditor{}
+		s.SetAuditor(a)
 		c := &call{method: &method{name: "/x/Y", policy: tt.policy}, caller: alice}
 		c.caller.Method = "/x/Y"
 		if tt.err == nil {
 			s.recordSecretRead(c)
 		}
 		s.recordRefusal(c, tt.err)
-		if got := strings.Join(w.saw, "; "); got != tt.want {
+		if got := strings.Join(a.saw, "; "); got != tt.want {
 			t.Errorf("%s: recorded %q, want %q", name, got, tt.want)
 		}
 	}
@@ -56,16 +56,16 @@ func TestAuditBuffer(t *testing.T) {
 	for i := range 2 * maxBuffered {
 		s.Record(Caller{Kind: User, User: "uid:0", Method: fmt.Sprint(i)}, "", "")
 	}
-	w := &fakeAuditor{}
-	s.SetAuditor(w)
+	a := &fakeAuditor{}
+	s.SetAuditor(a)
 	s.Record(Caller{Method: "now"}, "", "")
-	if len(w.saw) != maxBuffered+1 || w.saw[0] != "user:uid:0 0" || !slices.Contains(w.saw, "anyone now") {
-		t.Errorf("recorded %v, want the buffered entries and the new one", w.saw)
+	if len(a.saw) != maxBuffered+1 || a.saw[0] != "user:uid:0 0" || !slices.Contains(a.saw, "anyone now") {
+		t.Errorf("recorded %v, want the buffered entries and the new one", a.saw)
 	}
 	s.SetAuditor(nil)
 	s.Record(Caller{}, "", "")
-	s.SetAuditor(w)
-	if len(w.saw) != maxBuffered+2 {
-		t.Errorf("%d records after the auditor was set again, want one more", len(w.saw))
+	s.SetAuditor(a)
+	if len(a.saw) != maxBuffered+2 {
+		t.Errorf("%d records after the auditor was set again, want one more", len(a.saw))
 	}
 }

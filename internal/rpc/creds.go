@@ -106,50 +106,50 @@ func (c tlsCreds) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo,
 	if !ok {
 		return nil, nil, errors.Join(fmt.Errorf("handshake gave %T, want TLS", info), conn.Close())
 	}
-	l := &connInfo{CommonAuthInfo: t.CommonAuthInfo, at: time.Now(), conn: conn}
+	i := &connInfo{CommonAuthInfo: t.CommonAuthInfo, at: time.Now(), conn: conn}
 	certs := t.State.PeerCertificates
 	if len(certs) > 0 {
-		if err := l.readIdentity(certs[0]); err != nil {
+		if err := i.readIdentity(certs[0]); err != nil {
 			return nil, nil, errors.Join(err, conn.Close())
 		}
 	}
-	if l.conn, err = c.admit(conn, l); err != nil {
+	if i.conn, err = c.admit(conn, i); err != nil {
 		return nil, nil, c.reject(conn, address, err)
 	}
-	return l.conn, l, nil
+	return i.conn, i, nil
 }
 
 // reject logs why and closes the connection. The peer does not get the reason.
-func (d *handshakeGuard) reject(conn net.Conn, address string, why error) error {
-	d.warned.Do(func() { d.log.Warn("connection rejected", slog.String("addr", address), slog.Any("err", why)) })
+func (g *handshakeGuard) reject(conn net.Conn, address string, why error) error {
+	g.warned.Do(func() { g.log.Warn("connection rejected", slog.String("addr", address), slog.Any("err", why)) })
 	return errors.Join(why, conn.Close())
 }
 
 // admit counts a connection, and fails if its limit is reached.
-func (d *handshakeGuard) admit(conn net.Conn, l *connInfo) (net.Conn, error) {
-	if l.nodeCert == nil && l.userCert == nil {
-		return d.admitAnonymous(conn)
+func (g *handshakeGuard) admit(conn net.Conn, i *connInfo) (net.Conn, error) {
+	if i.nodeCert == nil && i.userCert == nil {
+		return g.admitAnonymous(conn)
 	}
-	key, most, ok := l.connLimit()
+	key, most, ok := i.connLimit()
 	if !ok {
 		return conn, nil
 	}
-	leave, ok := d.byKey.enter(key, most)
+	leave, ok := g.byKey.enter(key, most)
 	if !ok {
-		return nil, fmt.Errorf("%s has %d connections open, which is the limit", l.describe(), most)
+		return nil, fmt.Errorf("%s has %d connections open, which is the limit", i.describe(), most)
 	}
 	return &counted{Conn: conn, leave: leave}, nil
 }
 
 // readIdentity reads the identity from a certificate that ServerTLS has verified.
-func (l *connInfo) readIdentity(cert *x509.Certificate) error {
+func (i *connInfo) readIdentity(cert *x509.Certificate) error {
 	if ca.IsUser(cert) {
 		who, err := ca.UserFromCert(cert)
-		l.userCert = &who
+		i.userCert = &who
 		return err
 	}
 	who, err := ca.FromCert(cert)
-	l.nodeCert = &who
+	i.nodeCert = &who
 	return err
 }
 
@@ -157,15 +157,15 @@ func (c tlsCreds) Clone() transportCreds { return tlsCreds{c.transportCreds.Clon
 
 // admitAnonymous counts a connection without a certificate and limits its bytes and duration.
 // Such a connection serves one enrollment.
-func (d *handshakeGuard) admitAnonymous(conn net.Conn) (net.Conn, error) {
-	leave, ok := d.anonymous.enter(struct{}{}, maxAnonymous)
+func (g *handshakeGuard) admitAnonymous(conn net.Conn) (net.Conn, error) {
+	leave, ok := g.anonymous.enter(struct{}{}, maxAnonymous)
 	if !ok {
 		return nil, fmt.Errorf("%d connections without a certificate are open, which is the limit", maxAnonymous)
 	}
-	s := &anonymousConn{counted: counted{Conn: conn, leave: leave}}
-	s.remaining.Store(anonymousBytes)
-	s.end.Store(time.AfterFunc(anonymousLifetime, func() { _ = s.Close() }))
-	return s, nil
+	c := &anonymousConn{counted: counted{Conn: conn, leave: leave}}
+	c.remaining.Store(anonymousBytes)
+	c.end.Store(time.AfterFunc(anonymousLifetime, func() { _ = c.Close() }))
+	return c, nil
 }
 
 // unixCreds identifies the process at the other end of a unix socket.

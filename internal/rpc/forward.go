@@ -173,19 +173,19 @@ func (s *Server) newResponse(m *method) (proto.Message, error) {
 
 // withCallerHeader returns ctx with metadata that describes the original caller.
 func (s *Server) withCallerHeader(ctx context.Context, c *call) (context.Context, error) {
-	p := callerHeader{Kind: c.caller.Kind, User: c.caller.User, At: c.caller.SocketNode, Address: c.caller.Address}
+	h := callerHeader{Kind: c.caller.Kind, User: c.caller.User, At: c.caller.SocketNode, Address: c.caller.Address}
 	if who := c.caller.Identity; c.caller.Kind == Node {
-		p.Cluster, p.Node, p.Generation = who.Cluster, who.Node, who.Generation
-		p.Key, p.NotBefore, p.NotAfter = who.KeySHA256[:], who.NotBefore, who.NotAfter
-		p.CertRole, p.Since = int32(who.Role), c.proof.Since
+		h.Cluster, h.Node, h.Generation = who.Cluster, who.Node, who.Generation
+		h.Key, h.NotBefore, h.NotAfter = who.KeySHA256[:], who.NotBefore, who.NotAfter
+		h.CertRole, h.Since = int32(who.Role), c.proof.Since
 	}
 	if who := c.caller.UserIdentity; !who.IsZero() {
-		p.Cluster, p.Person, p.Generation, p.Since = who.Cluster, who.User, who.Generation, c.user.Since
-		p.Key, p.NotBefore, p.NotAfter = who.KeySHA256[:], who.NotBefore, who.NotAfter
+		h.Cluster, h.Person, h.Generation, h.Since = who.Cluster, who.User, who.Generation, c.user.Since
+		h.Key, h.NotBefore, h.NotAfter = who.KeySHA256[:], who.NotBefore, who.NotAfter
 	} else {
-		p.UserRole = int32(c.caller.UserRole)
+		h.UserRole = int32(c.caller.UserRole)
 	}
-	text, err := json.Marshal(p)
+	text, err := json.Marshal(h)
 	if err != nil {
 		return nil, fmt.Errorf("forward %s: %w", c.method.name, err)
 	}
@@ -283,8 +283,8 @@ func (c *call) forwarderRole(ctx context.Context, forwarder Proof) (modelv1.Role
 	return c.managerSide.authorizer.Node(ctx, forwarder)
 }
 
-func (p callerHeader) key() (ca.Digest, error) {
-	key, err := ca.DigestFromBytes(p.Key)
+func (h callerHeader) key() (ca.Digest, error) {
+	key, err := ca.DigestFromBytes(h.Key)
 	if err != nil {
 		return ca.Digest{}, fmt.Errorf("caller's key: %w", err)
 	}
@@ -292,35 +292,35 @@ func (p callerHeader) key() (ca.Digest, error) {
 }
 
 func parseCallerHeader(text string) (Caller, time.Time, error) {
-	var p callerHeader
-	if err := json.Unmarshal([]byte(text), &p); err != nil {
+	var h callerHeader
+	if err := json.Unmarshal([]byte(text), &h); err != nil {
 		return Caller{}, time.Time{}, fmt.Errorf("caller: %w", err)
 	}
-	out := Caller{Kind: p.Kind, Address: p.Address}
-	switch p.Kind {
+	out := Caller{Kind: h.Kind, Address: h.Address}
+	switch h.Kind {
 	case Anyone:
 	case User:
-		out.User, out.SocketNode = p.User, p.At
-		if p.Person.IsZero() {
-			out.UserRole = modelv1.UserRole(p.UserRole)
+		out.User, out.SocketNode = h.User, h.At
+		if h.Person.IsZero() {
+			out.UserRole = modelv1.UserRole(h.UserRole)
 			break
 		}
-		key, err := p.key()
+		key, err := h.key()
 		if err != nil {
 			return Caller{}, time.Time{}, err
 		}
-		out.UserIdentity = ca.UserIdentity{Cluster: p.Cluster, User: p.Person, Name: p.User, Generation: p.Generation,
-			KeySHA256: key, NotBefore: p.NotBefore, NotAfter: p.NotAfter}
+		out.UserIdentity = ca.UserIdentity{Cluster: h.Cluster, User: h.Person, Name: h.User, Generation: h.Generation,
+			KeySHA256: key, NotBefore: h.NotBefore, NotAfter: h.NotAfter}
 	case Node:
-		key, err := p.key()
+		key, err := h.key()
 		if err != nil {
 			return Caller{}, time.Time{}, err
 		}
-		out.Node = p.Node
-		out.Identity = ca.Identity{Cluster: p.Cluster, Node: p.Node, Role: modelv1.Role(p.CertRole), Generation: p.Generation,
-			KeySHA256: key, NotBefore: p.NotBefore, NotAfter: p.NotAfter}
+		out.Node = h.Node
+		out.Identity = ca.Identity{Cluster: h.Cluster, Node: h.Node, Role: modelv1.Role(h.CertRole), Generation: h.Generation,
+			KeySHA256: key, NotBefore: h.NotBefore, NotAfter: h.NotAfter}
 	default:
-		return Caller{}, time.Time{}, fmt.Errorf("caller: unknown kind %d", p.Kind)
+		return Caller{}, time.Time{}, fmt.Errorf("caller: unknown kind %d", h.Kind)
 	}
-	return out, p.Since, nil
+	return out, h.Since, nil
 }

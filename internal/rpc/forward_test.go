@@ -26,13 +26,13 @@ type laggingReplica struct {
 	err    error
 }
 
-func (b *laggingReplica) Barrier(context.Context) error {
-	b.caught = b.err == nil
-	return b.err
+func (r *laggingReplica) Barrier(context.Context) error {
+	r.caught = r.err == nil
+	return r.err
 }
 
-func (b *laggingReplica) Node(context.Context, Proof) (modelv1.Role, error) {
-	if b.caught {
+func (r *laggingReplica) Node(context.Context, Proof) (modelv1.Role, error) {
+	if r.caught {
 		return modelv1.Role_ROLE_MANAGER, nil
 	}
 	return modelv1.Role_ROLE_WORKER, nil
@@ -50,8 +50,8 @@ func TestLaggingReplicaAcceptsForwardingManager(t *testing.T) {
 		{nil, modelv1.Role_ROLE_MANAGER, func(err error) bool { return err == nil }},
 		{errors.New("no leader"), 0, errdefs.IsUnavailable},
 	} {
-		b := &laggingReplica{err: tt.err}
-		c := &call{managerSide: &managerSide{authorizer: b, leader: b}}
+		r := &laggingReplica{err: tt.err}
+		c := &call{managerSide: &managerSide{authorizer: r, leader: r}}
 		if role, err := c.forwarderRole(t.Context(), Proof{}); role != tt.role || !tt.kind(err) {
 			t.Errorf("with barrier error %v: got role %v, error %v", tt.err, role, err)
 		}

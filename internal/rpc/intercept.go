@@ -104,11 +104,11 @@ func (s *Server) admitCall(ctx context.Context, name string) (*call, error) {
 	if !ok {
 		return nil, fmt.Errorf("method %s: no peer: %w", name, errdefs.ErrUnauthenticated)
 	}
-	l, ok := p.AuthInfo.(*connInfo)
+	i, ok := p.AuthInfo.(*connInfo)
 	if !ok {
 		return nil, fmt.Errorf("method %s: the connection has no caller identity: %w", name, errdefs.ErrUnauthenticated)
 	}
-	c := &call{method: m, managerSide: s.managerSide.Load(), link: l}
+	c := &call{method: m, managerSide: s.managerSide.Load(), link: i}
 	if err := s.authenticate(ctx, c, p); err != nil {
 		s.recordDenied(c, err)
 		return nil, err

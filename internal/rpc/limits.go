@@ -106,47 +106,47 @@ func (c *counted) Close() error {
 
 // connLimit returns the key by which a connection is counted and the limit for that key. ok
 // is false for connections without such a limit.
-func (l *connInfo) connLimit() (key ca.Digest, most int, ok bool) {
+func (i *connInfo) connLimit() (key ca.Digest, most int, ok bool) {
 	switch {
-	case l.userCert != nil:
-		return l.userCert.KeySHA256, userConns, true
-	case l.nodeCert != nil && l.nodeCert.Role != modelv1.Role_ROLE_MANAGER:
-		return l.nodeCert.KeySHA256, workerConns, true
+	case i.userCert != nil:
+		return i.userCert.KeySHA256, userConns, true
+	case i.nodeCert != nil && i.nodeCert.Role != modelv1.Role_ROLE_MANAGER:
+		return i.nodeCert.KeySHA256, workerConns, true
 	}
 	return ca.Digest{}, 0, false
 }
 
 // maxStreams returns how many calls may be open on the connection.
-func (l *connInfo) maxStreams() int64 {
+func (i *connInfo) maxStreams() int64 {
 	switch {
-	case l.local:
+	case i.local:
 		return maxStreams
-	case l.userCert != nil:
+	case i.userCert != nil:
 		return userStreams
-	case l.nodeCert == nil:
+	case i.nodeCert == nil:
 		return anonymousStreams
-	case l.nodeCert.Role != modelv1.Role_ROLE_MANAGER:
+	case i.nodeCert.Role != modelv1.Role_ROLE_MANAGER:
 		return workerStreams
 	}
 	return maxStreams
 }
 
 // limitOf returns the counter for the calls of a method, and how many may be open on the connection.
-func (l *connInfo) limitOf(method string) (open *atomic.Int64, most int64) {
-	worker := l.nodeCert != nil && l.nodeCert.Role != modelv1.Role_ROLE_MANAGER
+func (i *connInfo) limitOf(method string) (open *atomic.Int64, most int64) {
+	worker := i.nodeCert != nil && i.nodeCert.Role != modelv1.Role_ROLE_MANAGER
 	if worker && method == dispatchv1.Streams_Connect_FullMethodName {
-		return &l.answers, WorkerAnswers
+		return &i.answers, WorkerAnswers
 	}
-	return &l.open, l.maxStreams()
+	return &i.open, i.maxStreams()
 }
 
 // describe describes the caller for an error message.
-func (l *connInfo) describe() string {
+func (i *connInfo) describe() string {
 	switch {
-	case l.userCert != nil:
-		return "user " + l.userCert.Name
-	case l.nodeCert != nil:
-		return "node " + l.nodeCert.Node.String()
+	case i.userCert != nil:
+		return "user " + i.userCert.Name
+	case i.nodeCert != nil:
+		return "node " + i.nodeCert.Node.String()
 	}
 	return "a caller without a certificate"
 }
@@ -159,15 +159,15 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 	if !ok {
 		return ctx, nil // the interceptor returns the error
 	}
-	l, ok := p.AuthInfo.(*connInfo)
+	i, ok := p.AuthInfo.(*connInfo)
 	if !ok {
 		return ctx, nil // the interceptor returns the error
 	}
-	open, most := l.limitOf(info.FullMethodName)
+	open, most := i.limitOf(info.FullMethodName)
 	if open.Add(1) > most {
 		open.Add(-1)
 		return nil, toStatus(Refuse(Errorf(errdefs.ErrResourceExhausted, "%s: %s has %d calls open on this connection, which is the limit",
-			info.FullMethodName, l.describe(), most), "end some of them first"))
+			info.FullMethodName, i.describe(), most), "end some of them first"))
 	}
 	context.AfterFunc(ctx, func() { open.Add(-1) })
 	if _, bound := ctx.Deadline(); bound || !s.isUnary(info.FullMethodName) {
@@ -198,17 +198,17 @@ type anonymousConn struct {
 	remaining atomic.Int64
 }
 
-func (s *anonymousConn) Read(p []byte) (int, error) {
-	n, err := s.counted.Read(p)
-	if s.remaining.Add(-int64(n)) < 0 {
-		return 0, errors.Join(errTooManyBytes, s.Close())
+func (c *anonymousConn) Read(p []byte) (int, error) {
+	n, err := c.counted.Read(p)
+	if c.remaining.Add(-int64(n)) < 0 {
+		return 0, errors.Join(errTooManyBytes, c.Close())
 	}
 	return n, err
 }
 
-func (s *anonymousConn) Close() error {
-	if t := s.end.Load(); t != nil {
+func (c *anonymousConn) Close() error {
+	if t := c.end.Load(); t != nil {
 		t.Stop()
 	}
-	return s.counted.Close()
+	return c.counted.Close()
 }

@@ -114,7 +114,7 @@ func TestUnaryCallHasDeadline(t *testing.T) {
 func TestConnectionLimitPerCertificate(t *testing.T) {
 	t.Parallel()
 	var log bytes.Buffer
-	d := &handshakeGuard{log: slog.New(slog.NewTextHandler(&log, nil))}
+	g := &handshakeGuard{log: slog.New(slog.NewTextHandler(&log, nil))}
 	for who, l := range testConns() {
 		most := map[string]int{"a worker": workerConns, "a user": userConns, "no certificate": maxAnonymous}[who]
 		if l.local {
@@ -124,9 +124,9 @@ func TestConnectionLimitPerCertificate(t *testing.T) {
 		for range maxAnonymous + 10 {
 			near, far := net.Pipe()
 			defer far.Close()
-			c, err := d.admit(near, l.connInfo)
+			c, err := g.admit(near, l.connInfo)
 			if err != nil {
-				_ = d.reject(near, "10.0.0.9:1", err)
+				_ = g.reject(near, "10.0.0.9:1", err)
 				continue
 			}
 			in = append(in, c)
@@ -141,7 +141,7 @@ func TestConnectionLimitPerCertificate(t *testing.T) {
 		for i := range 2 {
 			near, far := net.Pipe()
 			defer far.Close()
-			if _, err := d.admit(near, l.connInfo); (err == nil) != (i == 0) {
+			if _, err := g.admit(near, l.connInfo); (err == nil) != (i == 0) {
 				t.Errorf("%s: connection %d after one was closed: %v", who, i+1, err)
 			}
 		}
@@ -156,9 +156,9 @@ func TestConnectionLimitPerCertificate(t *testing.T) {
 func TestAnonymousConnectionLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := &handshakeGuard{log: slog.New(slog.DiscardHandler)}
+		g := &handshakeGuard{log: slog.New(slog.DiscardHandler)}
 		near, far := net.Pipe()
-		c, err := d.admitAnonymous(near)
+		c, err := g.admitAnonymous(near)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -173,12 +173,12 @@ func TestAnonymousConnectionLimits(t *testing.T) {
 		if !errors.Is(err, errTooManyBytes) || n > anonymousBytes || n < anonymousBytes-32<<10 {
 			t.Errorf("read %d bytes, then %v", n, err)
 		}
-		if _, ok := d.anonymous.enter(struct{}{}, 1); !ok {
+		if _, ok := g.anonymous.enter(struct{}{}, 1); !ok {
 			t.Error("the connection is still counted after it was closed")
 		}
 		late, other := net.Pipe()
 		defer other.Close()
-		if c, err = d.admitAnonymous(late); err != nil {
+		if c, err = g.admitAnonymous(late); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()

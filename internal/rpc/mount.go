@@ -16,36 +16,36 @@ type mountPoint struct {
 	impl any
 }
 
-func (sl *mountPoint) set(impl any) {
-	sl.mu.Lock()
-	defer sl.mu.Unlock()
-	sl.impl = impl
+func (p *mountPoint) set(impl any) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.impl = impl
 }
 
-func (sl *mountPoint) get() any {
-	sl.mu.RLock()
-	defer sl.mu.RUnlock()
-	return sl.impl
+func (p *mountPoint) get() any {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.impl
 }
 
 // wrap returns desc with handlers that look up the implementation for each call. A nil
 // implementation is safe: the interceptor refuses unary calls before the generated
 // handler uses it.
-func (sl *mountPoint) wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
+func (p *mountPoint) wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 	out := &grpc.ServiceDesc{ServiceName: desc.ServiceName, HandlerType: desc.HandlerType, Metadata: desc.Metadata}
 	for _, m := range desc.Methods {
 		next := m.Handler
 		m.Handler = func(_ any, ctx context.Context, dec func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
-			return next(sl.get(), ctx, dec, i)
+			return next(p.get(), ctx, dec, i)
 		}
 		out.Methods = append(out.Methods, m)
 	}
 	for _, st := range desc.Streams {
 		next := st.Handler
 		st.Handler = func(_ any, stream grpc.ServerStream) error {
-			impl := sl.get()
+			impl := p.get()
 			if impl == nil {
-				return sl.server.errUnserved()
+				return p.server.errUnserved()
 			}
 			return next(impl, stream)
 		}

@@ -49,13 +49,13 @@ func Actions(desc *grpc.ServiceDesc) ([]Action, error) {
 		if !m.allows(rpcv1.Who_WHO_USER) || m.policy.GetLocal() {
 			continue
 		}
-		d := Action{Description: m.policy.GetDeed(), Method: path.Base(name), Limit: restrictions[path.Base(name)]}
+		a := Action{Description: m.policy.GetDeed(), Method: path.Base(name), Limit: restrictions[path.Base(name)]}
 		for _, role := range Roles() {
 			if Grants(role, m.policy.GetNeeds()) {
-				d.Roles = append(d.Roles, role)
+				a.Roles = append(a.Roles, role)
 			}
 		}
-		out = append(out, d)
+		out = append(out, a)
 	}
 	slices.SortFunc(out, func(a, b Action) int {
 		return cmp.Or(cmp.Compare(a.Description, b.Description), cmp.Compare(a.Method, b.Method))
@@ -64,4 +64,4 @@ func Actions(desc *grpc.ServiceDesc) ([]Action, error) {
 }
 
 // AllowedFor reports whether a role permits the action.
-func (d Action) AllowedFor(role modelv1.UserRole) bool { return slices.Contains(d.Roles, role) }
+func (a Action) AllowedFor(role modelv1.UserRole) bool { return slices.Contains(a.Roles, role) }

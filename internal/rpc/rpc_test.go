@@ -280,8 +280,8 @@ type failingControl struct {
 	err error
 }
 
-func (e failingControl) RemoveNode(context.Context, *controlv1.RemoveNodeRequest) (*controlv1.RemoveNodeResponse, error) {
-	return nil, e.err
+func (c failingControl) RemoveNode(context.Context, *controlv1.RemoveNodeRequest) (*controlv1.RemoveNodeResponse, error) {
+	return nil, c.err
 }
 
 // TestUnknownResultIsReported checks that an error without a kind reaches the client as

@@ -180,10 +180,10 @@ func (s *Server) Offer(desc *grpc.ServiceDesc) {
 	for name, m := range methods {
 		s.methods[name] = m
 	}
-	sl := &mountPoint{server: s}
-	s.mounts[desc.ServiceName] = sl
-	s.tls.RegisterService(sl.wrap(desc), nil)
-	s.unix.RegisterService(sl.wrap(desc), nil)
+	p := &mountPoint{server: s}
+	s.mounts[desc.ServiceName] = p
+	s.tls.RegisterService(p.wrap(desc), nil)
+	s.unix.RegisterService(p.wrap(desc), nil)
 }
 
 // Mount sets the implementation of an offered service; nil removes it. Calls in progress
@@ -191,12 +191,12 @@ func (s *Server) Offer(desc *grpc.ServiceDesc) {
 func (s *Server) Mount(desc *grpc.ServiceDesc, impl any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sl := s.mounts[desc.ServiceName]
-	if sl == nil {
+	p := s.mounts[desc.ServiceName]
+	if p == nil {
 		s.fault = errors.Join(s.fault, fmt.Errorf("service %s: mounted but never offered", desc.ServiceName))
 		return
 	}
-	sl.set(impl)
+	p.set(impl)
 }
 
 // Check returns the errors of all registrations so far, such as methods without a policy.

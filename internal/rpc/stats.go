@@ -31,11 +31,11 @@ type methodStats struct {
 	took  meter.DurationHistogram
 }
 
-func (m *callStats) of(method string) *methodStats {
-	if found, ok := m.methods.Load(method); ok {
+func (s *callStats) of(method string) *methodStats {
+	if found, ok := s.methods.Load(method); ok {
 		return found.(*methodStats) //nolint:forcetypeassert // nothing else is stored
 	}
-	made, _ := m.methods.LoadOrStore(method, &methodStats{})
+	made, _ := s.methods.LoadOrStore(method, &methodStats{})
 	return made.(*methodStats) //nolint:forcetypeassert // nothing else is stored
 }
 
@@ -49,10 +49,10 @@ func (m *methodStats) end(err error) {
 
 // count is the outermost interceptor of unary calls and records their number, duration
 // and result.
-func (m *callStats) count(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	begin, of := time.Now(), m.of(info.FullMethod)
-	m.calls.Add(1)
-	defer m.calls.Add(-1)
+func (s *callStats) count(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+	begin, of := time.Now(), s.of(info.FullMethod)
+	s.calls.Add(1)
+	defer s.calls.Add(-1)
 	resp, err := next(ctx, req)
 	of.took.Since(begin)
 	of.end(err)
@@ -61,10 +61,10 @@ func (m *callStats) count(ctx context.Context, req any, info *grpc.UnaryServerIn
 
 // countStream records the result of a stream when it ends. It records no duration,
 // because that depends on the client.
-func (m *callStats) countStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	of := m.of(info.FullMethod)
-	m.streams.Add(1)
-	defer m.streams.Add(-1)
+func (s *callStats) countStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+	of := s.of(info.FullMethod)
+	s.streams.Add(1)
+	defer s.streams.Add(-1)
 	err := next(srv, ss)
 	of.end(err)
 	return err
@@ -90,10 +90,10 @@ type MethodStats struct {
 
 // Stats returns the current statistics.
 func (s *Server) Stats() Stats {
-	m := &s.stats
-	out := Stats{Calls: m.calls.Load(), Streams: m.streams.Load()}
+	c := &s.stats
+	out := Stats{Calls: c.calls.Load(), Streams: c.streams.Load()}
 	names := map[string]*methodStats{}
-	m.methods.Range(func(name, of any) bool {
+	c.methods.Range(func(name, of any) bool {
 		names[name.(string)] = of.(*methodStats) //nolint:forcetypeassert // nothing else is stored
 		return true
 	})

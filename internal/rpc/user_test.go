@@ -94,15 +94,15 @@ func (*fakeAuthorizer) Member(context.Context, Proof) error {
 	return Errorf(errdefs.ErrPermissionDenied, "no member")
 }
 
-func (r *fakeAuthorizer) User(_ context.Context, p UserProof) (modelv1.UserRole, error) {
-	r.asked = append(r.asked, p)
-	return r.role, r.err
+func (a *fakeAuthorizer) User(_ context.Context, p UserProof) (modelv1.UserRole, error) {
+	a.asked = append(a.asked, p)
+	return a.role, a.err
 }
 
 // authoriseAs authorises a call of a user with a certificate.
-func authoriseAs(s *Server, r *fakeAuthorizer, m *method, notAfter time.Time) (*call, error) {
+func authoriseAs(s *Server, a *fakeAuthorizer, m *method, notAfter time.Time) (*call, error) {
 	who := ca.UserIdentity{Cluster: id.New(), User: id.New(), Name: "alice", Generation: 1, NotAfter: notAfter}
-	c := &call{method: m, managerSide: &managerSide{authorizer: r}, caller: Caller{Kind: User, User: "alice", UserIdentity: who}}
+	c := &call{method: m, managerSide: &managerSide{authorizer: a}, caller: Caller{Kind: User, User: "alice", UserIdentity: who}}
 	c.user = c.newUserProof(time.Now(), false)
 	_, err := s.authorise(context.Background(), c)
 	return c, err
@@ -198,10 +198,10 @@ func TestRefusalForUsers(t *testing.T) {
 			t.Errorf("%s: %v, hint %q", tt.name, err, HintOf(err))
 		}
 	}
-	r := &fakeAuthorizer{role: viewer}
-	c, err := authoriseAs(s, r, all[controlv1.Control_ListNodes_FullMethodName], later)
-	if err != nil || c.caller.UserRole != viewer || len(r.asked) != 1 || r.asked[0].Name != "alice" {
-		t.Errorf("viewer lists nodes: error %v, caller %+v, requested %v", err, c.caller, r.asked)
+	a := &fakeAuthorizer{role: viewer}
+	c, err := authoriseAs(s, a, all[controlv1.Control_ListNodes_FullMethodName], later)
+	if err != nil || c.caller.UserRole != viewer || len(a.asked) != 1 || a.asked[0].Name != "alice" {
+		t.Errorf("viewer lists nodes: error %v, caller %+v, requested %v", err, c.caller, a.asked)
 	}
 }
 

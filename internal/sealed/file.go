@@ -32,8 +32,8 @@ type FileContext struct {
 	Purpose string
 }
 
-func (p FileContext) info() string {
-	return "skep file v1\x00" + p.Purpose + "\x00" + string(p.Cluster[:]) + string(p.History[:])
+func (c FileContext) info() string {
+	return "skep file v1\x00" + c.Purpose + "\x00" + string(c.Cluster[:]) + string(c.History[:])
 }
 
 // A Writer encrypts a file in numbered chunks of 64 KiB. The file is complete only after

@@ -49,29 +49,29 @@ func NewKeyring() *Keyring {
 
 // KeyringFromProto returns the keyring in m, or an error if m is invalid.
 func KeyringFromProto(m *logv1.Keyring) (*Keyring, error) {
-	r := &Keyring{keys: make(map[uint32]Secret, len(m.GetKeys())), active: m.GetActive()}
+	kr := &Keyring{keys: make(map[uint32]Secret, len(m.GetKeys())), active: m.GetActive()}
 	for _, k := range m.GetKeys() {
 		if k.GetId() == 0 || len(k.GetKey()) != KeyBytes {
 			return nil, fmt.Errorf("data key %d has %d bytes, want %d and a number above 0: %w", k.GetId(), len(k.GetKey()), KeyBytes, errdefs.ErrInvalidArgument)
 		}
-		if _, twice := r.keys[k.GetId()]; twice {
+		if _, twice := kr.keys[k.GetId()]; twice {
 			return nil, fmt.Errorf("data key %d is twice in the keyring: %w", k.GetId(), errdefs.ErrInvalidArgument)
 		}
-		r.keys[k.GetId()] = NewSecret(k.GetKey())
+		kr.keys[k.GetId()] = NewSecret(k.GetKey())
 	}
-	if _, ok := r.keys[r.active]; !ok {
-		return nil, fmt.Errorf("active data key %d is not in the keyring: %w", r.active, errdefs.ErrInvalidArgument)
+	if _, ok := kr.keys[kr.active]; !ok {
+		return nil, fmt.Errorf("active data key %d is not in the keyring: %w", kr.active, errdefs.ErrInvalidArgument)
 	}
-	return r, nil
+	return kr, nil
 }
 
 // Proto returns the keyring as a message. The message contains the keys unencrypted, so
 // encrypt it before storing it, and send it only over an authenticated connection.
-func (r *Keyring) Proto() *logv1.Keyring {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	m := &logv1.Keyring{Active: r.active}
-	for id, k := range r.keys {
+func (kr *Keyring) Proto() *logv1.Keyring {
+	kr.mu.RLock()
+	defer kr.mu.RUnlock()
+	m := &logv1.Keyring{Active: kr.active}
+	for id, k := range kr.keys {
 		m.Keys = append(m.Keys, &logv1.KeyringEntry{Id: id, Key: NewSecret(k.b).b})
 	}
 	slices.SortFunc(m.Keys, func(a, b *logv1.KeyringEntry) int { return int(a.GetId()) - int(b.GetId()) })
@@ -79,72 +79,72 @@ func (r *Keyring) Proto() *logv1.Keyring {
 }
 
 // Active returns the number of the key that encrypts new data.
-func (r *Keyring) Active() uint32 {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.active
+func (kr *Keyring) Active() uint32 {
+	kr.mu.RLock()
+	defer kr.mu.RUnlock()
+	return kr.active
 }
 
 // Key returns the key with the given number.
-func (r *Keyring) Key(id uint32) (Secret, bool) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	k, ok := r.keys[id]
+func (kr *Keyring) Key(id uint32) (Secret, bool) {
+	kr.mu.RLock()
+	defer kr.mu.RUnlock()
+	k, ok := kr.keys[id]
 	return k, ok
 }
 
 // Add adds a key without activating it. It returns an error if the number belongs to a
 // different key.
-func (r *Keyring) Add(id uint32, key Secret) error {
+func (kr *Keyring) Add(id uint32, key Secret) error {
 	if id == 0 || key.Len() != KeyBytes {
 		return fmt.Errorf("data key %d has %d bytes, want %d and a number above 0: %w", id, key.Len(), KeyBytes, errdefs.ErrInvalidArgument)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if old, ok := r.keys[id]; ok && !old.Equal(key) {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	if old, ok := kr.keys[id]; ok && !old.Equal(key) {
 		return fmt.Errorf("data key %d already exists with another value: %w", id, errdefs.ErrAlreadyExists)
 	}
-	r.keys[id] = key
+	kr.keys[id] = key
 	return nil
 }
 
 // Activate selects the key that encrypts new data.
-func (r *Keyring) Activate(id uint32) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if _, ok := r.keys[id]; !ok {
+func (kr *Keyring) Activate(id uint32) error {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	if _, ok := kr.keys[id]; !ok {
 		return fmt.Errorf("activate data key %d: %w", id, ErrUnknownKey)
 	}
-	r.active = id
+	kr.active = id
 	return nil
 }
 
 // RaiseActive activates key id if its number is higher than the active one, even if the keyring
 // does not contain the key yet. A committed entry has then retired the previous key.
 // Until the key is added, nothing can be encrypted.
-func (r *Keyring) RaiseActive(id uint32) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.active = max(r.active, id)
+func (kr *Keyring) RaiseActive(id uint32) {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	kr.active = max(kr.active, id)
 }
 
 // Drop removes the keys for which keep returns false. It never removes the active key.
-func (r *Keyring) Drop(keep func(id uint32) bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id := range r.keys {
-		if id != r.active && !keep(id) {
-			delete(r.keys, id)
+func (kr *Keyring) Drop(keep func(id uint32) bool) {
+	kr.mu.Lock()
+	defer kr.mu.Unlock()
+	for id := range kr.keys {
+		if id != kr.active && !keep(id) {
+			delete(kr.keys, id)
 		}
 	}
 }
 
 // Newest returns the highest key number in the keyring.
-func (r *Keyring) Newest() uint32 {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
+func (kr *Keyring) Newest() uint32 {
+	kr.mu.RLock()
+	defer kr.mu.RUnlock()
 	newest := uint32(0)
-	for id := range r.keys {
+	for id := range kr.keys {
 		newest = max(newest, id)
 	}
 	return newest

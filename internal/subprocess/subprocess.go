@@ -91,10 +91,10 @@ type limitedBuffer struct {
 }
 
 // Write keeps the bytes that fit.
-func (w *limitedBuffer) Write(p []byte) (int, error) {
-	fits := min(len(p), w.max-len(w.b))
-	w.b = append(w.b, p[:fits]...)
-	if w.over = w.over || fits < len(p); w.over && w.strict {
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	fits := min(len(p), b.max-len(b.b))
+	b.b = append(b.b, p[:fits]...)
+	if b.over = b.over || fits < len(p); b.over && b.strict {
 		return fits, io.ErrShortWrite
 	}
 	return len(p), nil

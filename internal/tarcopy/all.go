@@ -23,11 +23,11 @@ func (t *Tree) ArchiveAll(to io.Writer, dir string) error {
 	if !isKind(found, unix.S_IFDIR) {
 		return fmt.Errorf("%s is not a directory", dir)
 	}
-	w := &archiver{Writer: tar.NewWriter(to), links: make(map[inode]string)}
-	if err := w.add(f, dir); err != nil {
+	a := &archiver{Writer: tar.NewWriter(to), links: make(map[inode]string)}
+	if err := a.add(f, dir); err != nil {
 		return err
 	}
-	return w.Close()
+	return a.Close()
 }
 
 // ExtractAll writes an archive of ArchiveAll to a new directory with the same name.
@@ -36,14 +36,14 @@ func (t *Tree) ExtractAll(from io.Reader, dir string) error {
 }
 
 // isLink makes h a hard link if the archive already has the file under another name.
-func (w *archiver) isLink(h *tar.Header, s *unix.Stat_t) bool {
-	if w.links == nil || s.Nlink < 2 {
+func (a *archiver) isLink(h *tar.Header, s *unix.Stat_t) bool {
+	if a.links == nil || s.Nlink < 2 {
 		return false
 	}
 	file := inode{s.Dev, s.Ino}
-	first, is := w.links[file]
+	first, is := a.links[file]
 	if !is {
-		w.links[file] = h.Name
+		a.links[file] = h.Name
 		return false
 	}
 	h.Typeflag, h.Linkname = tar.TypeLink, first
@@ -53,8 +53,8 @@ func (w *archiver) isLink(h *tar.Header, s *unix.Stat_t) bool {
 // attributePrefix begins the names of extended attributes in archives, as GNU tar writes them.
 const attributePrefix = "SCHILY.xattr."
 
-func (w *archiver) addAttributes(h *tar.Header, f *os.File) error {
-	if w.links == nil {
+func (a *archiver) addAttributes(h *tar.Header, f *os.File) error {
+	if a.links == nil {
 		return nil
 	}
 	opened, err := reopen(f, unix.O_RDONLY)

@@ -37,11 +37,11 @@ func (t *Tree) Archive(to io.Writer, name string, follow bool, begin func(Source
 	if err := begin(source); err != nil {
 		return err
 	}
-	w := &archiver{Writer: tar.NewWriter(to)}
-	if err := w.add(f, source.Name); err != nil {
+	a := &archiver{Writer: tar.NewWriter(to)}
+	if err := a.add(f, source.Name); err != nil {
 		return err
 	}
-	return w.Close()
+	return a.Close()
 }
 
 // An archiver adds files to an archive.
@@ -60,7 +60,7 @@ func ofKernel(f *os.File) bool {
 }
 
 // add adds a file that was found, with everything below it.
-func (w *archiver) add(f *os.File, name string) error {
+func (a *archiver) add(f *os.File, name string) error {
 	s, err := stat(f)
 	if err != nil {
 		return err
@@ -69,35 +69,35 @@ func (w *archiver) add(f *os.File, name string) error {
 	switch s.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
 		h.Typeflag, h.Name = tar.TypeDir, name+"/"
-		if err := errors.Join(w.addAttributes(h, f), w.WriteHeader(h)); err != nil || ofKernel(f) {
+		if err := errors.Join(a.addAttributes(h, f), a.WriteHeader(h)); err != nil || ofKernel(f) {
 			return err
 		}
-		return w.addChildren(f, name)
+		return a.addChildren(f, name)
 	case unix.S_IFREG:
-		if w.isLink(h, s) {
-			return w.WriteHeader(h)
+		if a.isLink(h, s) {
+			return a.WriteHeader(h)
 		}
 		h.Typeflag, h.Size = tar.TypeReg, s.Size
-		if err := w.addAttributes(h, f); err != nil {
+		if err := a.addAttributes(h, f); err != nil {
 			return err
 		}
-		return w.addContent(f, h)
+		return a.addContent(f, h)
 	case unix.S_IFLNK:
 		h.Typeflag = tar.TypeSymlink
 		if h.Linkname, err = readLink(f); err != nil {
 			return err
 		}
-		return w.WriteHeader(h)
+		return a.WriteHeader(h)
 	case unix.S_IFSOCK: // it is useless without its process
 		return nil
 	}
-	if w.links != nil {
+	if a.links != nil {
 		return fmt.Errorf("%s is a device or a pipe, which cannot be copied: delete it first", name)
 	}
 	return nil
 }
 
-func (w *archiver) addChildren(dir *os.File, name string) error {
+func (a *archiver) addChildren(dir *os.File, name string) error {
 	opened, err := reopen(dir, unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
 		return err
@@ -120,7 +120,7 @@ func (w *archiver) addChildren(dir *os.File, name string) error {
 			return &os.PathError{Op: "open", Path: at, Err: err}
 		}
 		f := os.NewFile(uintptr(fd), at)
-		err = w.add(f, at)
+		err = a.add(f, at)
 		if err := errors.Join(err, f.Close()); err != nil {
 			return err
 		}
@@ -130,16 +130,16 @@ func (w *archiver) addChildren(dir *os.File, name string) error {
 
 // addContent adds a regular file. A program can write to it meanwhile: the archive has the content up
 // to its size at the beginning.
-func (w *archiver) addContent(f *os.File, h *tar.Header) error {
+func (a *archiver) addContent(f *os.File, h *tar.Header) error {
 	opened, err := reopen(f, unix.O_RDONLY)
 	if err != nil {
 		return err
 	}
 	defer opened.Close()
-	if err := w.WriteHeader(h); err != nil {
+	if err := a.WriteHeader(h); err != nil {
 		return err
 	}
-	n, err := io.CopyN(w, opened, h.Size)
+	n, err := io.CopyN(a, opened, h.Size)
 	if errors.Is(err, io.EOF) {
 		return fmt.Errorf("%s has become shorter while it was read: %d bytes instead of %d", h.Name, n, h.Size)
 	}

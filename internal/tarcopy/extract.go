@@ -21,37 +21,37 @@ func (t *Tree) Extract(from io.Reader, to string, source *Source, owner bool) er
 	return t.extract(from, to, source, &extractor{owner: owner})
 }
 
-func (t *Tree) extract(from io.Reader, to string, source *Source, x *extractor) error {
+func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) error {
 	dir := path.Clean("/" + to)
 	if source != nil {
 		var err error
-		if dir, x.name, x.existing, err = t.target(*source, to); err != nil {
+		if dir, e.name, e.existing, err = t.target(*source, to); err != nil {
 			return err
 		}
-		if x.existing != nil {
-			defer x.existing.Close()
+		if e.existing != nil {
+			defer e.existing.Close()
 		}
-		x.hasFirst = source.Name != "."
+		e.hasFirst = source.Name != "."
 	}
 	base, err := t.open(dir, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
 	defer base.Close()
-	x.base = &Tree{dir: base, resolve: unix.RESOLVE_BENEATH}
+	e.base = &Tree{dir: base, resolve: unix.RESOLVE_BENEATH}
 	if dir == "/" {
-		x.base.resolve = t.resolve // absolute links begin here, too
+		e.base.resolve = t.resolve // absolute links begin here, too
 	}
-	if x.name != "" && x.name != "." {
+	if e.name != "" && e.name != "." {
 		// The copy is a name in base, and a link in it could lead to other files of base. An earlier
 		// copy can have created that link.
-		x.base.resolve |= unix.RESOLVE_NO_SYMLINKS
+		e.base.resolve |= unix.RESOLVE_NO_SYMLINKS
 	}
 	archive := tar.NewReader(from)
 	for first := true; ; first = false {
 		h, err := archive.Next()
 		if errors.Is(err, io.EOF) {
-			return x.setTimes()
+			return e.setTimes()
 		}
 		if err != nil {
 			return &archiveError{fmt.Errorf("read the archive: %w", err)}
@@ -61,7 +61,7 @@ func (t *Tree) extract(from io.Reader, to string, source *Source, x *extractor) 
 				return err
 			}
 		}
-		if err := x.extract(h, archive); err != nil {
+		if err := e.extract(h, archive); err != nil {
 			return err
 		}
 	}
@@ -80,20 +80,20 @@ type extractor struct {
 }
 
 // pathOf returns the path of an entry below the destination.
-func (x *extractor) pathOf(entry string) string {
+func (e *extractor) pathOf(entry string) string {
 	clean := strings.TrimPrefix(path.Clean("/"+entry), "/")
-	if x.hasFirst {
+	if e.hasFirst {
 		_, clean, _ = strings.Cut(clean, "/")
 	}
-	return path.Join(".", x.name, clean)
+	return path.Join(".", e.name, clean)
 }
 
-func (x *extractor) extract(h *tar.Header, content io.Reader) error {
-	at := x.pathOf(h.Name)
+func (e *extractor) extract(h *tar.Header, content io.Reader) error {
+	at := e.pathOf(h.Name)
 	if at == "." {
 		return nil // the destination itself
 	}
-	dir, err := x.openParent(path.Dir(at))
+	dir, err := e.openParent(path.Dir(at))
 	if err != nil {
 		return err
 	}
@@ -101,18 +101,18 @@ func (x *extractor) extract(h *tar.Header, content io.Reader) error {
 	fd, name := int(dir.Fd()), path.Base(at)
 	switch h.Typeflag {
 	case tar.TypeDir:
-		err = x.makeDir(fd, name, at, h)
+		err = e.makeDir(fd, name, at, h)
 	case tar.TypeReg:
-		err = x.writeFile(fd, name, h, content)
+		err = e.writeFile(fd, name, h, content)
 	case tar.TypeSymlink:
 		if err = remove(fd, name); err == nil {
-			err = errors.Join(unix.Symlinkat(h.Linkname, fd, name), x.setOwner(fd, name, h))
-			if err == nil && x.all {
+			err = errors.Join(unix.Symlinkat(h.Linkname, fd, name), e.setOwner(fd, name, h))
+			if err == nil && e.all {
 				err = setTime(fd, name, h.ModTime, unix.AT_SYMLINK_NOFOLLOW)
 			}
 		}
 	case tar.TypeLink:
-		err = x.link(fd, name, x.pathOf(h.Linkname))
+		err = e.link(fd, name, e.pathOf(h.Linkname))
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", at, err)
@@ -121,12 +121,12 @@ func (x *extractor) extract(h *tar.Header, content io.Reader) error {
 }
 
 // openParent returns a directory and creates it if necessary, because an archive can lack it.
-func (x *extractor) openParent(at string) (*os.File, error) {
-	dir, err := x.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
+func (e *extractor) openParent(at string) (*os.File, error) {
+	dir, err := e.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
 	if !errors.Is(err, os.ErrNotExist) || at == "." {
 		return dir, err
 	}
-	parent, err := x.openParent(path.Dir(at))
+	parent, err := e.openParent(path.Dir(at))
 	if err != nil {
 		return nil, err
 	}
@@ -134,13 +134,13 @@ func (x *extractor) openParent(at string) (*os.File, error) {
 	if err := unix.Mkdirat(int(parent.Fd()), path.Base(at), 0o755); err != nil && !errors.Is(err, unix.EEXIST) {
 		return nil, &os.PathError{Op: "mkdir", Path: at, Err: err}
 	}
-	return x.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
+	return e.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
 }
 
-func (x *extractor) makeDir(dir int, name, at string, h *tar.Header) error {
+func (e *extractor) makeDir(dir int, name, at string, h *tar.Header) error {
 	err := unix.Mkdirat(dir, name, 0o700)
 	if errors.Is(err, unix.EEXIST) {
-		existing, err := x.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
+		existing, err := e.base.open(at, unix.O_PATH|unix.O_DIRECTORY)
 		if err != nil {
 			return errors.New("it exists and is not a directory")
 		}
@@ -151,24 +151,24 @@ func (x *extractor) makeDir(dir int, name, at string, h *tar.Header) error {
 	}
 	made := *h
 	made.Name = at
-	x.dirs = append(x.dirs, &made)
+	e.dirs = append(e.dirs, &made)
 	return nil
 }
 
 // writeFile writes a regular file. It replaces the content of an existing one, which can be mounted
 // or have several names.
-func (x *extractor) writeFile(dir int, name string, h *tar.Header, content io.Reader) error {
-	f, err := x.create(dir, name)
+func (e *extractor) writeFile(dir int, name string, h *tar.Header, content io.Reader) error {
+	f, err := e.create(dir, name)
 	if err != nil {
 		return err
 	}
 	_, err = io.Copy(f, content)
-	err = errors.Join(err, x.setAttributes(f, h))
+	err = errors.Join(err, e.setAttributes(f, h))
 	return errors.Join(err, f.Close())
 }
 
-func (x *extractor) create(dir int, name string) (*os.File, error) {
-	found := x.existing
+func (e *extractor) create(dir int, name string) (*os.File, error) {
+	found := e.existing
 	if found == nil {
 		if fd, err := unix.Openat(dir, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0); err == nil {
 			found = os.NewFile(uintptr(fd), name)
@@ -208,8 +208,8 @@ func remove(dir int, name string) error {
 }
 
 // link gives another name to a file that the archive contains.
-func (x *extractor) link(dir int, name, to string) error {
-	f, s, err := x.base.find(to, false)
+func (e *extractor) link(dir int, name, to string) error {
+	f, s, err := e.base.find(to, false)
 	if err != nil {
 		return err
 	}
@@ -225,8 +225,8 @@ func (x *extractor) link(dir int, name, to string) error {
 
 // mode returns the permissions of a new file. Without its owner, a program must not get the rights of
 // this process.
-func (x *extractor) mode(h *tar.Header) uint32 {
-	if x.owner {
+func (e *extractor) mode(h *tar.Header) uint32 {
+	if e.owner {
 		return uint32(h.Mode) & 0o7777
 	}
 	return uint32(h.Mode) & 0o1777
@@ -234,15 +234,15 @@ func (x *extractor) mode(h *tar.Header) uint32 {
 
 // setAttributes sets owner, extended attributes, mode and time. A change of the owner clears some bits of
 // the mode, and capabilities.
-func (x *extractor) setAttributes(f *os.File, h *tar.Header) error {
+func (e *extractor) setAttributes(f *os.File, h *tar.Header) error {
 	var err error
-	if x.owner {
+	if e.owner {
 		err = f.Chown(h.Uid, h.Gid)
 	}
-	if x.all {
+	if e.all {
 		err = errors.Join(err, setExtended(f, h))
 	}
-	return errors.Join(err, unix.Fchmod(int(f.Fd()), x.mode(h)), setTime(unix.AT_FDCWD, fmt.Sprintf("/proc/self/fd/%d", f.Fd()), h.ModTime, 0))
+	return errors.Join(err, unix.Fchmod(int(f.Fd()), e.mode(h)), setTime(unix.AT_FDCWD, fmt.Sprintf("/proc/self/fd/%d", f.Fd()), h.ModTime, 0))
 }
 
 func setTime(dir int, name string, at time.Time, flags int) error {
@@ -250,22 +250,22 @@ func setTime(dir int, name string, at time.Time, flags int) error {
 	return unix.UtimesNanoAt(dir, name, []unix.Timespec{t, t}, flags)
 }
 
-func (x *extractor) setOwner(dir int, name string, h *tar.Header) error {
-	if !x.owner {
+func (e *extractor) setOwner(dir int, name string, h *tar.Header) error {
+	if !e.owner {
 		return nil
 	}
 	return unix.Fchownat(dir, name, h.Uid, h.Gid, unix.AT_SYMLINK_NOFOLLOW)
 }
 
 // setTimes sets the attributes of new directories, which the files in them would change or forbid.
-func (x *extractor) setTimes() error {
-	for i := len(x.dirs) - 1; i >= 0; i-- {
-		h := x.dirs[i]
-		dir, err := x.base.open(h.Name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW)
+func (e *extractor) setTimes() error {
+	for i := len(e.dirs) - 1; i >= 0; i-- {
+		h := e.dirs[i]
+		dir, err := e.base.open(h.Name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW)
 		if err != nil {
 			return err
 		}
-		err = x.setAttributes(dir, h)
+		err = e.setAttributes(dir, h)
 		if err := errors.Join(err, dir.Close()); err != nil {
 			return fmt.Errorf("write %s: %w", h.Name, err)
 		}

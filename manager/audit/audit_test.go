@@ -251,8 +251,8 @@ func TestTampering(t *testing.T) {
 	} {
 		text := strings.Join(tt.change(slices.Clone(whole)), "\n") + "\n"
 		_, err := Verify(strings.NewReader(text), [][]byte{der})
-		var b *VerifyError
-		if !errors.As(err, &b) || !strings.Contains(err.Error(), tt.want) {
+		var e *VerifyError
+		if !errors.As(err, &e) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v\nwant %s", name, err, tt.want)
 		}
 	}

@@ -23,11 +23,11 @@ type VerifyError struct {
 }
 
 // Error returns the problem with its line number.
-func (b *VerifyError) Error() string {
-	if b.Line == 0 {
-		return b.What
+func (e *VerifyError) Error() string {
+	if e.Line == 0 {
+		return e.What
 	}
-	return fmt.Sprintf("line %d: %s", b.Line, b.What)
+	return fmt.Sprintf("line %d: %s", e.Line, e.What)
 }
 
 // A Report is the result of a successful verification.

@@ -109,36 +109,36 @@ func New(cfg Config) *Recorder {
 }
 
 // Record implements rpc.Auditor.
-func (g *Recorder) Record(c rpc.Caller, code, reason string) {
-	d, now := callInitiator(c), time.Now()
-	k := eventKey{who: d.GetWho(), net: rpc.BucketOf(d.GetFrom()), on: string(d.GetOn()), via: string(d.GetVia()), did: d.GetDid(), code: code}
-	g.counters.events.Inc()
-	b := &g.authenticated
+func (r *Recorder) Record(c rpc.Caller, code, reason string) {
+	initiator, now := callInitiator(c), time.Now()
+	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetDid(), code: code}
+	r.counters.events.Inc()
+	b := &r.authenticated
 	switch {
 	case c.Kind == rpc.Anyone:
-		b = &g.anonymous
+		b = &r.anonymous
 	case code == "":
-		b = &g.reads
+		b = &r.reads
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	v := b.groups[k]
 	if v == nil && len(b.groups) >= maxGroups {
-		g.counters.merged.Inc()
-		d, reason = &logv1.Initiator{Who: "many", Did: audit.Overflow}, ""
-		k = eventKey{who: d.GetWho(), code: code}
+		r.counters.merged.Inc()
+		initiator, reason = &logv1.Initiator{Who: "many", Did: audit.Overflow}, ""
+		k = eventKey{who: initiator.GetWho(), code: code}
 		v = b.groups[k]
 	}
 	if v == nil {
 		v = &pendingEvent{due: now.Add(pollInterval), pause: firstPause}
 		b.groups[k] = v
 		select {
-		case g.wake <- struct{}{}:
+		case r.wake <- struct{}{}:
 		default: // Run has not yet seen an earlier one
 		}
 	}
 	if v.event == nil {
-		v.event = &logv1.AuditEvent{Deed: d, By: g.cfg.Self.Bytes(), Code: code, Reason: audit.Shorten(oneLine(reason)), First: now.UnixNano()}
+		v.event = &logv1.AuditEvent{Deed: initiator, By: r.cfg.Self.Bytes(), Code: code, Reason: audit.Shorten(oneLine(reason)), First: now.UnixNano()}
 	}
 	v.event.Count++
 }
@@ -147,20 +147,20 @@ func oneLine(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // takeDue removes and returns due events, at most most, and deletes groups without recent
 // events. idle is true if no groups are left.
-func (g *Recorder) takeDue(now time.Time, most int) (out []*logv1.AuditEvent, idle bool) {
-	out = g.uses.takeDue(now, most, out)
-	for _, v := range out {
-		g.counters.events.Add(int(v.GetCount())) //nolint:gosec // uses within an hour
+func (r *Recorder) takeDue(now time.Time, most int) (out []*logv1.AuditEvent, idle bool) {
+	out = r.uses.takeDue(now, most, out)
+	for _, e := range out {
+		r.counters.events.Add(int(e.GetCount())) //nolint:gosec // uses within an hour
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, b := range []*bucket{&g.reads, &g.authenticated, &g.anonymous} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, b := range []*bucket{&r.reads, &r.authenticated, &r.anonymous} {
 		out = b.takeDue(now, most, out)
 	}
 	slices.SortFunc(out, func(a, b *logv1.AuditEvent) int {
 		return cmp.Or(cmp.Compare(a.GetFirst(), b.GetFirst()), cmp.Compare(a.GetDeed().GetWho(), b.GetDeed().GetWho()))
 	})
-	return out, len(g.reads.groups)+len(g.authenticated.groups)+len(g.anonymous.groups) == 0 && g.uses.empty()
+	return out, len(r.reads.groups)+len(r.authenticated.groups)+len(r.anonymous.groups) == 0 && r.uses.empty()
 }
 
 func (b *bucket) takeDue(now time.Time, most int, out []*logv1.AuditEvent) []*logv1.AuditEvent {
@@ -181,12 +181,12 @@ func (b *bucket) takeDue(now time.Time, most int, out []*logv1.AuditEvent) []*lo
 }
 
 // wait waits for one poll interval. If idle is true, it first waits for a new group.
-func (g *Recorder) wait(ctx context.Context, idle bool) error {
+func (r *Recorder) wait(ctx context.Context, idle bool) error {
 	if idle {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-g.wake:
+		case <-r.wake:
 		}
 	}
 	select {
@@ -198,40 +198,40 @@ func (g *Recorder) wait(ctx context.Context, idle bool) error {
 }
 
 // Run reports the recorded events until ctx ends.
-func (g *Recorder) Run(ctx context.Context) error {
+func (r *Recorder) Run(ctx context.Context) error {
 	var ready []*logv1.AuditEvent // taken from the groups, but not reported yet
 	for tries, idle := 0, false; ; {
-		if err := g.wait(ctx, idle && len(ready) == 0); err != nil {
+		if err := r.wait(ctx, idle && len(ready) == 0); err != nil {
 			return err
 		}
 		var due []*logv1.AuditEvent
-		due, idle = g.takeDue(time.Now(), MaxReport-len(ready))
+		due, idle = r.takeDue(time.Now(), MaxReport-len(ready))
 		if ready = append(ready, due...); len(ready) == 0 {
 			continue
 		}
-		err := g.report(ctx, ready)
+		err := r.report(ctx, ready)
 		switch {
 		case err == nil:
-			g.counters.records.Add(len(ready))
+			r.counters.records.Add(len(ready))
 			ready, tries = nil, 0
 		case ctx.Err() == nil:
 			if tries++; tries == 10 {
-				g.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "writing events to the audit trail failed, retrying",
+				r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "writing events to the audit trail failed, retrying",
 					slog.Int("kinds", len(ready)), slog.Any("err", err))
 			}
 		}
 	}
 }
 
-func (g *Recorder) report(ctx context.Context, sights []*logv1.AuditEvent) error {
+func (r *Recorder) report(ctx context.Context, events []*logv1.AuditEvent) error {
 	ctx, stop := context.WithTimeout(ctx, reportTimeout)
 	defer stop()
-	return g.cfg.Report(ctx, sights)
+	return r.cfg.Report(ctx, events)
 }
 
 // Stats returns the current values of the counters.
-func (g *Recorder) Stats() Stats {
-	return Stats{Events: g.counters.events.Value(), Records: g.counters.records.Value(), Merged: g.counters.merged.Value()}
+func (r *Recorder) Stats() Stats {
+	return Stats{Events: r.counters.events.Value(), Records: r.counters.records.Value(), Merged: r.counters.merged.Value()}
 }
 
 // maxEventObjects limits the objects of an event. Further ones are dropped.
@@ -242,22 +242,22 @@ var errTooMany = errors.New("too many audit events in one report")
 // Sanitize prepares events from another manager for the trail. It sets that manager as their
 // source, cuts long fields and drops unknown ones. It returns an error if there are more
 // than MaxReport.
-func Sanitize(by id.ID, sights []*logv1.AuditEvent) error {
-	if len(sights) > MaxReport {
+func Sanitize(by id.ID, events []*logv1.AuditEvent) error {
+	if len(events) > MaxReport {
 		return errTooMany
 	}
-	for _, v := range sights {
-		v.By = by.Bytes()
-		v.Reason, v.Code = audit.Shorten(v.GetReason()), audit.Shorten(v.GetCode())
-		if d := v.GetDeed(); d != nil {
-			d.Who, d.From, d.Did = audit.Shorten(d.GetWho()), audit.Shorten(d.GetFrom()), audit.Shorten(d.GetDid())
+	for _, e := range events {
+		e.By = by.Bytes()
+		e.Reason, e.Code = audit.Shorten(e.GetReason()), audit.Shorten(e.GetCode())
+		if initiator := e.GetDeed(); initiator != nil {
+			initiator.Who, initiator.From, initiator.Did = audit.Shorten(initiator.GetWho()), audit.Shorten(initiator.GetFrom()), audit.Shorten(initiator.GetDid())
 		}
-		v.ProtoReflect().SetUnknown(nil)
-		if d := v.GetDeed(); d != nil {
-			d.ProtoReflect().SetUnknown(nil)
+		e.ProtoReflect().SetUnknown(nil)
+		if initiator := e.GetDeed(); initiator != nil {
+			initiator.ProtoReflect().SetUnknown(nil)
 		}
-		v.Objects = v.GetObjects()[:min(len(v.GetObjects()), maxEventObjects)]
-		for _, o := range v.GetObjects() {
+		e.Objects = e.GetObjects()[:min(len(e.GetObjects()), maxEventObjects)]
+		for _, o := range e.GetObjects() {
 			o.Kind, o.Name, o.Became = audit.Shorten(o.GetKind()), audit.Shorten(o.GetName()), audit.Shorten(o.GetBecame())
 			o.ProtoReflect().SetUnknown(nil)
 		}

@@ -22,14 +22,14 @@ import (
 // TestRefusalsDoNotHideReadsOfSecrets has a user whose refused calls need more groups than there are.
 func TestRefusalsDoNotHideReadsOfSecrets(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		for i := range 2 * maxGroups {
-			g.Record(alice(fmt.Sprint(i)), "PermissionDenied", "no")
+			r.Record(alice(fmt.Sprint(i)), "PermissionDenied", "no")
 		}
-		g.Record(alice("GetUnlockKey"), "", "")
+		r.Record(alice("GetUnlockKey"), "", "")
 		time.Sleep(2 * pollInterval)
 		got, _ := l.take()
-		if !slices.ContainsFunc(got, func(v *logv1.AuditEvent) bool { return v.GetDeed().GetDid() == "GetUnlockKey" }) {
+		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetDeed().GetDid() == "GetUnlockKey" }) {
 			t.Errorf("none of %d records has the read of the unlock key", len(got))
 		}
 	})
@@ -42,13 +42,13 @@ type leader struct {
 	unavailable bool
 }
 
-func (l *leader) receive(_ context.Context, sights []*logv1.AuditEvent) error {
+func (l *leader) receive(_ context.Context, events []*logv1.AuditEvent) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.unavailable {
 		return errors.New("no leader")
 	}
-	l.received = append(l.received, sights...)
+	l.received = append(l.received, events...)
 	return nil
 }
 
@@ -57,8 +57,8 @@ func (l *leader) take() (out []*logv1.AuditEvent, count uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out, l.received = l.received, nil
-	for _, v := range out {
-		count += v.GetCount()
+	for _, e := range out {
+		count += e.GetCount()
 	}
 	return out, count
 }
@@ -68,20 +68,20 @@ func runRecorder(t *testing.T, body func(*testing.T, *Recorder, *leader)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		l := &leader{}
-		g := New(Config{Self: id.ID{1}, Report: l.receive, Log: slog.New(slog.DiscardHandler)})
+		r := New(Config{Self: id.ID{1}, Report: l.receive, Log: slog.New(slog.DiscardHandler)})
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		wg.Go(func() { _ = g.Run(ctx) })
-		body(t, g, l)
+		wg.Go(func() { _ = r.Run(ctx) })
+		body(t, r, l)
 		stop()
 		wg.Wait()
 	})
 }
 
 // countGroups returns the number of groups in a bucket.
-func countGroups(g *Recorder, b *bucket) int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func countGroups(r *Recorder, b *bucket) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	return len(b.groups)
 }
 
@@ -95,23 +95,23 @@ func alice(method string) rpc.Caller {
 
 func TestEqualEventsAreGrouped(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		for range 5 {
-			g.Record(alice("RemoveNode"), "PermissionDenied", "the role admin is\nrequired to remove a node")
+			r.Record(alice("RemoveNode"), "PermissionDenied", "the role admin is\nrequired to remove a node")
 		}
-		g.Record(alice("GetUnlockKey"), "", "")
+		r.Record(alice("GetUnlockKey"), "", "")
 		time.Sleep(2 * pollInterval)
 		got, _ := l.take()
 		if len(got) != 2 {
 			t.Fatalf("reported %v, want two events", got)
 		}
-		v := got[0]
-		if v.GetDeed().GetDid() == "GetUnlockKey" {
-			v = got[1]
+		e := got[0]
+		if e.GetDeed().GetDid() == "GetUnlockKey" {
+			e = got[1]
 		}
-		if d := v.GetDeed(); d.GetWho() != "user:alice" || id.ID(d.GetUser()) != (id.ID{9}) || d.GetFrom() != "10.0.0.9" || d.GetDid() != "RemoveNode" ||
-			v.GetCount() != 5 || id.ID(v.GetBy()) != (id.ID{1}) || v.GetReason() != "the role admin is required to remove a node" {
-			t.Errorf("reported %v, want one event with count 5", v)
+		if initiator := e.GetDeed(); initiator.GetWho() != "user:alice" || id.ID(initiator.GetUser()) != (id.ID{9}) || initiator.GetFrom() != "10.0.0.9" || initiator.GetDid() != "RemoveNode" ||
+			e.GetCount() != 5 || id.ID(e.GetBy()) != (id.ID{1}) || e.GetReason() != "the role admin is required to remove a node" {
+			t.Errorf("reported %v, want one event with count 5", e)
 		}
 	})
 }
@@ -120,10 +120,10 @@ func TestEqualEventsAreGrouped(t *testing.T) {
 // less often, and that all of them are counted.
 func TestRepeatedEventsAreReportedLessOften(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		const hours = 3
 		for range hours * 3600 {
-			g.Record(alice("Session"), "Unauthenticated", "removed")
+			r.Record(alice("Session"), "Unauthenticated", "removed")
 			time.Sleep(time.Second)
 		}
 		time.Sleep(2 * maxPause)
@@ -132,7 +132,7 @@ func TestRepeatedEventsAreReportedLessOften(t *testing.T) {
 			t.Errorf("%d events were reported in %d records, want all in a few records", count, len(got))
 		}
 		time.Sleep(3 * maxPause)
-		if n := countGroups(g, &g.authenticated); n != 0 {
+		if n := countGroups(r, &r.authenticated); n != 0 {
 			t.Errorf("%d groups are left without recent events, want none", n)
 		}
 	})
@@ -142,11 +142,11 @@ func TestRepeatedEventsAreReportedLessOften(t *testing.T) {
 // their own, all are counted, and a refused call of alice is reported at once.
 func TestAnonymousFloodIsLimited(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		const flood, seconds = 2000, 60
 		for i := range seconds {
 			for k := range flood {
-				g.Record(anonymousCaller(fmt.Sprintf("10.%d.%d.%d", i%250, k/250, k%250)), "PermissionDenied", "join token refused")
+				r.Record(anonymousCaller(fmt.Sprintf("10.%d.%d.%d", i%250, k/250, k%250)), "PermissionDenied", "join token refused")
 			}
 			time.Sleep(time.Second)
 		}
@@ -154,21 +154,21 @@ func TestAnonymousFloodIsLimited(t *testing.T) {
 		if most := anonymousBurst + seconds/10 + 1; len(got) > most {
 			t.Errorf("%d records were reported, want at most %d", len(got), most)
 		}
-		if n := countGroups(g, &g.anonymous); n > maxGroups+1 {
+		if n := countGroups(r, &r.anonymous); n > maxGroups+1 {
 			t.Errorf("%d groups are kept, want a limited number", n)
 		}
-		g.Record(alice("RemoveNode"), "PermissionDenied", "no")
+		r.Record(alice("RemoveNode"), "PermissionDenied", "no")
 		time.Sleep(2 * pollInterval)
 		got, count := l.take()
 		sum += count
-		if !slices.ContainsFunc(got, func(v *logv1.AuditEvent) bool { return v.GetDeed().GetWho() == "user:alice" }) {
+		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetDeed().GetWho() == "user:alice" }) {
 			t.Errorf("reported %v, want an event of alice", got)
 		}
 		time.Sleep(24 * time.Hour) // long enough to report everything
 		if _, count = l.take(); sum+count != flood*seconds+1 {
 			t.Errorf("%d events were reported, want %d", sum+count, flood*seconds+1)
 		}
-		if m := g.Stats(); m.Events != flood*seconds+1 || m.Merged == 0 || m.Records == 0 {
+		if m := r.Stats(); m.Events != flood*seconds+1 || m.Merged == 0 || m.Records == 0 {
 			t.Errorf("counters are %+v, want all events counted and some merged", m)
 		}
 	})
@@ -178,16 +178,16 @@ func TestAnonymousFloodIsLimited(t *testing.T) {
 // the next event.
 func TestIdleRecorderSleeps(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		for range 3 {
 			time.Sleep(time.Hour)
-			g.wake <- struct{}{}
+			r.wake <- struct{}{}
 			synctest.Wait()
-			if len(g.wake) != 0 {
+			if len(r.wake) != 0 {
 				t.Fatal("the idle recorder polls, want it to wait for an event")
 			}
 			time.Sleep(2 * pollInterval) // it waits again
-			g.Record(alice("RemoveNode"), "PermissionDenied", "no")
+			r.Record(alice("RemoveNode"), "PermissionDenied", "no")
 			time.Sleep(2 * pollInterval)
 			if _, count := l.take(); count != 1 {
 				t.Errorf("%d events were reported within two seconds, want 1", count)
@@ -198,11 +198,11 @@ func TestIdleRecorderSleeps(t *testing.T) {
 
 func TestIPv6AddressesAreGroupedByPrefix(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		for i := range 500 {
-			g.Record(anonymousCaller(fmt.Sprintf("[2001:db8::%x]", i+1)), "PermissionDenied", "no")
+			r.Record(anonymousCaller(fmt.Sprintf("[2001:db8::%x]", i+1)), "PermissionDenied", "no")
 		}
-		g.Record(anonymousCaller("[2001:db8:0:1::1]"), "PermissionDenied", "no")
+		r.Record(anonymousCaller("[2001:db8:0:1::1]"), "PermissionDenied", "no")
 		time.Sleep(2 * pollInterval)
 		if got, count := l.take(); len(got) != 2 || count != 501 {
 			t.Errorf("%d records for %d events, want 2 for 501", len(got), count)
@@ -212,10 +212,10 @@ func TestIPv6AddressesAreGroupedByPrefix(t *testing.T) {
 
 func TestFailedReportIsRetried(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		l.unavailable = true
 		for range 100 {
-			g.Record(alice("RemoveNode"), "PermissionDenied", "no")
+			r.Record(alice("RemoveNode"), "PermissionDenied", "no")
 			time.Sleep(time.Second)
 		}
 		l.mu.Lock()
@@ -232,9 +232,9 @@ func TestFailedReportIsRetried(t *testing.T) {
 // without a leader is reported when there is one.
 func TestFailedReportIsRetriedWithoutNewEvents(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		l.unavailable = true
-		g.Record(alice("RemoveNode"), "PermissionDenied", "no")
+		r.Record(alice("RemoveNode"), "PermissionDenied", "no")
 		time.Sleep(time.Hour)
 		l.mu.Lock()
 		l.unavailable = false
@@ -248,30 +248,30 @@ func TestFailedReportIsRetriedWithoutNewEvents(t *testing.T) {
 
 func TestInitiatorOf(t *testing.T) {
 	t.Parallel()
-	if d := InitiatorOf(t.Context()); d != nil {
-		t.Errorf("initiator without a caller is %v, want nil", d)
+	if initiator := InitiatorOf(t.Context()); initiator != nil {
+		t.Errorf("initiator without a caller is %v, want nil", initiator)
 	}
-	if d := InitiatorOf(WithSystemAction(t.Context(), "RotateTokens")); d.GetWho() != audit.Swarm || d.GetDid() != "RotateTokens" {
-		t.Errorf("initiator of a system action is %v, want the swarm", d)
+	if initiator := InitiatorOf(WithSystemAction(t.Context(), "RotateTokens")); initiator.GetWho() != audit.Swarm || initiator.GetDid() != "RotateTokens" {
+		t.Errorf("initiator of a system action is %v, want the swarm", initiator)
 	}
 	c := rpc.Caller{Kind: rpc.User, User: "uid:0", Local: true, SocketNode: id.ID{3}, ForwardedBy: id.ID{4}, Method: "/skep.control.v1.Control/CreateService"}
-	if d := InitiatorOf(rpc.WithCaller(WithSystemAction(t.Context(), "x"), c)); d.GetWho() != "user:uid:0" || id.ID(d.GetOn()) != c.SocketNode || id.ID(d.GetVia()) != c.ForwardedBy || d.GetDid() != "CreateService" || d.GetFrom() != "" {
-		t.Errorf("initiator of a forwarded call is %v, want root", d)
+	if initiator := InitiatorOf(rpc.WithCaller(WithSystemAction(t.Context(), "x"), c)); initiator.GetWho() != "user:uid:0" || id.ID(initiator.GetOn()) != c.SocketNode || id.ID(initiator.GetVia()) != c.ForwardedBy || initiator.GetDid() != "CreateService" || initiator.GetFrom() != "" {
+		t.Errorf("initiator of a forwarded call is %v, want root", initiator)
 	}
 }
 
 func TestSanitizeLimitsEvents(t *testing.T) {
 	t.Parallel()
-	v := &logv1.AuditEvent{By: id.ID{7}.Bytes(), Reason: strings.Repeat("x", 9000), Deed: &logv1.Initiator{Who: strings.Repeat("y", 9000)}}
+	e := &logv1.AuditEvent{By: id.ID{7}.Bytes(), Reason: strings.Repeat("x", 9000), Deed: &logv1.Initiator{Who: strings.Repeat("y", 9000)}}
 	for range 100 {
-		v.Objects = append(v.Objects, &logv1.AuditObject{Name: strings.Repeat("z", 9000)})
+		e.Objects = append(e.Objects, &logv1.AuditObject{Name: strings.Repeat("z", 9000)})
 	}
-	v.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1})
-	if err := Sanitize(id.ID{2}, []*logv1.AuditEvent{v}); err != nil || id.ID(v.GetBy()) != (id.ID{2}) || len(v.GetReason()) > 300 || len(v.GetDeed().GetWho()) > 300 || len(v.ProtoReflect().GetUnknown()) != 0 {
-		t.Errorf("event after Sanitize is %v, error %v; want limited fields and the reporting manager", v, err)
+	e.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1})
+	if err := Sanitize(id.ID{2}, []*logv1.AuditEvent{e}); err != nil || id.ID(e.GetBy()) != (id.ID{2}) || len(e.GetReason()) > 300 || len(e.GetDeed().GetWho()) > 300 || len(e.ProtoReflect().GetUnknown()) != 0 {
+		t.Errorf("event after Sanitize is %v, error %v; want limited fields and the reporting manager", e, err)
 	}
-	if n := len(v.GetObjects()); n != maxEventObjects || len(v.GetObjects()[0].GetName()) > 300 {
-		t.Errorf("event after Sanitize has %d objects with names of %d bytes, want limited ones", n, len(v.GetObjects()[0].GetName()))
+	if n := len(e.GetObjects()); n != maxEventObjects || len(e.GetObjects()[0].GetName()) > 300 {
+		t.Errorf("event after Sanitize has %d objects with names of %d bytes, want limited ones", n, len(e.GetObjects()[0].GetName()))
 	}
 	if err := Sanitize(id.ID{2}, make([]*logv1.AuditEvent, MaxReport+1)); err == nil {
 		t.Error("Sanitize accepted too many events")

@@ -53,30 +53,30 @@ type countedUse struct {
 // RecordUse records that a caller uses objects, such as the container of a task, and returns when the record is in the trail. An
 // equal use within an hour is only counted, and a later record has the number. If RecordUse returns an error, the use has no
 // record, and the caller must be refused. use has the objects; RecordUse sets the other fields.
-func (g *Recorder) RecordUse(ctx context.Context, c rpc.Caller, use *logv1.AuditEvent) error {
-	d, now := callInitiator(c), time.Now()
-	k := eventKey{who: d.GetWho(), net: rpc.BucketOf(d.GetFrom()), on: string(d.GetOn()), via: string(d.GetVia()), did: d.GetDid(), objects: keyOf(use)}
-	limit, counted := g.uses.count(k, now)
+func (r *Recorder) RecordUse(ctx context.Context, c rpc.Caller, use *logv1.AuditEvent) error {
+	initiator, now := callInitiator(c), time.Now()
+	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetDid(), objects: keyOf(use)}
+	limit, counted := r.uses.count(k, now)
 	if counted {
 		return nil
 	}
-	wait.Notify(g.wake) // Run forgets the caller
+	wait.Notify(r.wake) // Run forgets the caller
 	waiting, stop := context.WithTimeout(ctx, useWait)
 	defer stop()
 	if err := limit.Wait(waiting); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the audit trail records %v different uses of containers a second for each user, and %s has more", useRate, d.GetWho()),
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the audit trail records %v different uses of containers a second for each user, and %s has more", useRate, initiator.GetWho()),
 			"repeat the command later, or do more with one command")
 	}
-	use.Deed, use.By, use.Count, use.First = d, g.cfg.Self.Bytes(), 1, now.UnixNano()
-	if err := g.report(ctx, []*logv1.AuditEvent{use}); err != nil {
+	use.Deed, use.By, use.Count, use.First = initiator, r.cfg.Self.Bytes(), 1, now.UnixNano()
+	if err := r.report(ctx, []*logv1.AuditEvent{use}); err != nil {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the audit trail cannot record this use: %v", err), "repeat the command when the swarm has a leader")
 	}
-	g.counters.events.Inc()
-	g.counters.records.Inc()
-	g.uses.add(k, use, time.Now())
+	r.counters.events.Inc()
+	r.counters.records.Inc()
+	r.uses.add(k, use, time.Now())
 	return nil
 }
 
@@ -89,15 +89,15 @@ func (u *uses) count(k eventKey, now time.Time) (limit *rate.Limiter, counted bo
 		c = &useCaller{limit: rate.NewLimiter(useRate, useBurst), uses: map[eventKey]*countedUse{}}
 		u.callers[k.who] = c
 	}
-	v := c.uses[k]
-	if v == nil {
+	cu := c.uses[k]
+	if cu == nil {
 		return c.limit, false
 	}
-	if v.count == 0 {
-		v.first = now
+	if cu.count == 0 {
+		cu.first = now
 	}
-	v.count++
-	v.last = now
+	cu.count++
+	cu.last = now
 	return nil, true
 }
 
@@ -110,8 +110,8 @@ func (u *uses) add(k eventKey, use *logv1.AuditEvent, now time.Time) {
 		return
 	}
 	if len(c.uses) >= maxUses {
-		for other, v := range c.uses {
-			if v.count == 0 {
+		for other, u := range c.uses {
+			if u.count == 0 {
 				delete(c.uses, other)
 				break
 			}
@@ -127,12 +127,12 @@ func (u *uses) takeDue(now time.Time, most int, out []*logv1.AuditEvent) []*logv
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for who, c := range u.callers {
-		for k, v := range c.uses {
+		for k, u := range c.uses {
 			switch {
-			case v.count == 0 && now.Sub(v.last) > maxUsePause:
+			case u.count == 0 && now.Sub(u.last) > maxUsePause:
 				delete(c.uses, k)
-			case v.count > 0 && !v.due.After(now) && len(out) < most:
-				out = append(out, v.take(now))
+			case u.count > 0 && !u.due.After(now) && len(out) < most:
+				out = append(out, u.take(now))
 			}
 		}
 		if len(c.uses) == 0 && c.limit.TokensAt(now) >= useBurst {
@@ -143,11 +143,11 @@ func (u *uses) takeDue(now time.Time, most int, out []*logv1.AuditEvent) []*logv
 }
 
 // take returns the event for the counted uses, and begins to count again.
-func (v *countedUse) take(now time.Time) *logv1.AuditEvent {
-	event := proto.CloneOf(v.event)
-	event.Count, event.First = v.count, v.first.UnixNano()
-	v.count, v.pause = 0, min(pauseGrowth*v.pause, maxUsePause)
-	v.due = now.Add(v.pause)
+func (u *countedUse) take(now time.Time) *logv1.AuditEvent {
+	event := proto.CloneOf(u.event)
+	event.Count, event.First = u.count, u.first.UnixNano()
+	u.count, u.pause = 0, min(pauseGrowth*u.pause, maxUsePause)
+	u.due = now.Add(u.pause)
 	return event
 }
 

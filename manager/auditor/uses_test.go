@@ -19,8 +19,8 @@ func useOf(program string) *logv1.AuditEvent {
 
 func TestAUseIsInTheTrailBeforeItBegins(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
-		if err := g.RecordUse(t.Context(), alice("Exec"), useOf("sh")); err != nil {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
+		if err := r.RecordUse(t.Context(), alice("Exec"), useOf("sh")); err != nil {
 			t.Fatal(err)
 		}
 		got, _ := l.take()
@@ -32,10 +32,10 @@ func TestAUseIsInTheTrailBeforeItBegins(t *testing.T) {
 
 func TestAUseWithoutARecordIsRefused(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		l.unavailable = true
 		for range 2 { // the first one must not count as recorded
-			if err := g.RecordUse(t.Context(), alice("Exec"), useOf("sh")); !errdefs.IsUnavailable(err) {
+			if err := r.RecordUse(t.Context(), alice("Exec"), useOf("sh")); !errdefs.IsUnavailable(err) {
 				t.Errorf("a use while the trail cannot be written: %v, want Unavailable", err)
 			}
 		}
@@ -45,14 +45,14 @@ func TestAUseWithoutARecordIsRefused(t *testing.T) {
 // TestNobodyHidesAUse copies more harmless files than the recorder counts, and then one whose record must not be missing.
 func TestNobodyHidesAUse(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		for i := range maxUses + 100 {
-			if err := g.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
+			if err := r.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		l.take()
-		if err := g.RecordUse(t.Context(), alice("CopyFrom"), useOf("secret")); err != nil {
+		if err := r.RecordUse(t.Context(), alice("CopyFrom"), useOf("secret")); err != nil {
 			t.Fatal(err)
 		}
 		if got, _ := l.take(); len(got) != 1 || got[0].GetObjects()[0].GetBecame() != "asked to run secret" {
@@ -65,10 +65,10 @@ func TestNobodyHidesAUse(t *testing.T) {
 func TestAHealthCheckDoesNotFillTheTrail(t *testing.T) {
 	t.Parallel()
 	for _, interval := range []time.Duration{5 * time.Second, 15 * time.Minute} {
-		runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+		runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 			uses := int(24 * time.Hour / interval)
 			for range uses {
-				if err := g.RecordUse(t.Context(), alice("Exec"), useOf("pg_isready")); err != nil {
+				if err := r.RecordUse(t.Context(), alice("Exec"), useOf("pg_isready")); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(interval)
@@ -83,10 +83,10 @@ func TestAHealthCheckDoesNotFillTheTrail(t *testing.T) {
 
 func TestOneCallerFillsTheTrailOnlySlowly(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, l *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, l *leader) {
 		began := time.Now()
 		for i := range useBurst + 600 {
-			if err := g.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
+			if err := r.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -96,12 +96,12 @@ func TestOneCallerFillsTheTrailOnlySlowly(t *testing.T) {
 		bob := alice("CopyFrom")
 		bob.User = "bob"
 		began = time.Now()
-		if err := g.RecordUse(t.Context(), bob, useOf("x")); err != nil || time.Since(began) > 0 {
+		if err := r.RecordUse(t.Context(), bob, useOf("x")); err != nil || time.Since(began) > 0 {
 			t.Errorf("another user waited %v, %v; want no wait", time.Since(began), err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		stop()
-		if err := g.RecordUse(ctx, alice("CopyFrom"), useOf("late")); err == nil {
+		if err := r.RecordUse(ctx, alice("CopyFrom"), useOf("late")); err == nil {
 			t.Error("no error after the caller left")
 		}
 	})
@@ -110,15 +110,15 @@ func TestOneCallerFillsTheTrailOnlySlowly(t *testing.T) {
 // TestUsesThatEndedAreForgotten looks for callers and uses a day after the last one, so that their memory does not grow for ever.
 func TestUsesThatEndedAreForgotten(t *testing.T) {
 	t.Parallel()
-	runRecorder(t, func(t *testing.T, g *Recorder, _ *leader) {
+	runRecorder(t, func(t *testing.T, r *Recorder, _ *leader) {
 		for i := range 10 {
-			if err := g.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
+			if err := r.RecordUse(t.Context(), alice("CopyFrom"), useOf(fmt.Sprint(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(24 * time.Hour)
-		if !g.uses.empty() {
-			t.Errorf("uses of a day ago are still in memory: %v", g.uses.callers)
+		if !r.uses.empty() {
+			t.Errorf("uses of a day ago are still in memory: %v", r.uses.callers)
 		}
 	})
 }

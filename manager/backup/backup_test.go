@@ -187,13 +187,13 @@ func TestCheckFindsInconsistencies(t *testing.T) {
 		"invalid root certificate": {one(putCluster(other, func(c *modelv1.Cluster) { c.Root.Certificates = [][]byte{{1}} })), "root certificate 1"},
 		"missing root key":         {one(putCluster(other, func(c *modelv1.Cluster) { c.Root.Key = nil })), "the root's key does not match its certificate"},
 		"service without its revision": {changed(func(s *sample) *logv1.Operation {
-			return putService(s.web, "web", func(v *modelv1.Service) { v.Target, v.LastRevision = 9, 9 })
+			return putService(s.web, "web", func(svc *modelv1.Service) { svc.Target, svc.LastRevision = 9, 9 })
 		}), "service web refers to its revision 9, which does not exist"},
 		"revision above the last one": {changed(func(s *sample) *logv1.Operation { return putRevision(s.web, 8) }), "has a revision 8, but its last revision is 1"},
 		"revision without service":    {one(putRevision(other, 1)), "which does not exist"},
 		"task without revision":       {changed(func(s *sample) *logv1.Operation { return createTask(id.New(), s.web, s.nodes[0], 5) }), "runs revision 5"},
 		"name of another service": {changed(func(s *sample) *logv1.Operation {
-			return putService(other, "web", func(v *modelv1.Service) { v.Current = 0 })
+			return putService(other, "web", func(svc *modelv1.Service) { svc.Current = 0 })
 		}), "has no claim on its name"},
 		"claim without service":        {one(claim(store.ClaimServiceName, "db", other)), `the name "db" belongs to service`},
 		"node name without node":       {one(claim(store.ClaimNodeName, "x", other)), `the name "x" belongs to node`},
@@ -215,7 +215,7 @@ func TestCheckFindsInconsistencies(t *testing.T) {
 		"port that is not published": {changed(func(s *sample) *logv1.Operation { return claim(store.ClaimPort, "tcp/80", s.web) }), "or does not publish it"},
 		"host port without service":  {one(claim(store.ClaimPort, "tcp/80/"+other.String(), other)), "the port tcp/80/"},
 		"port without claim": {changed(func(s *sample) *logv1.Operation {
-			return putService(s.web, "web", func(v *modelv1.Service) { v.Spec.Ports = []*modelv1.PublishedPort{{Published: 80}} })
+			return putService(s.web, "web", func(svc *modelv1.Service) { svc.Spec.Ports = []*modelv1.PublishedPort{{Published: 80}} })
 		}), "service web has no claim on its port tcp/80"},
 		"enrollment key without node":    {one(claim(store.ClaimEnrolmentKey, "00", other)), "does not exist or has another key"},
 		"node without claim on its name": {one(putNode(other, func(n *modelv1.Node) { n.Spec.Name = "first" })), "has no claim on its name"},

@@ -147,18 +147,18 @@ func (c *checker) members() {
 }
 
 func (c *checker) services() {
-	for v := range c.snap.Services() {
-		x, name := asID(v.GetId()), v.GetSpec().GetName()
+	for svc := range c.snap.Services() {
+		x, name := asID(svc.GetId()), svc.GetSpec().GetName()
 		c.require(!x.IsZero() && name != "", "service %s has no name", x.Short())
-		c.checkVersions("service "+name, v.GetMeta())
-		c.require(v.GetSpec().GetMode() != nil, "service %s is neither replicated nor global", name)
-		for _, number := range []uint64{v.GetCurrent(), v.GetPrevious(), v.GetTarget()} {
+		c.checkVersions("service "+name, svc.GetMeta())
+		c.require(svc.GetSpec().GetMode() != nil, "service %s is neither replicated nor global", name)
+		for _, number := range []uint64{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()} {
 			c.require(number == 0 || c.snap.Revision(x, number) != nil, "service %s refers to its revision %d, which does not exist", name, number)
 		}
-		c.require(v.GetCurrent() > 0 || v.GetTarget() > 0, "service %s has no revision", name)
-		if !v.GetRemoving() { // another service may already use the name
+		c.require(svc.GetCurrent() > 0 || svc.GetTarget() > 0, "service %s has no revision", name)
+		if !svc.GetRemoving() { // another service may already use the name
 			c.checkClaim(store.ClaimServiceName, name, x)
-			for _, p := range v.GetSpec().GetPorts() {
+			for _, p := range svc.GetSpec().GetPorts() {
 				holder, ok := c.snap.Holder(store.ClaimPort, store.PortKey(p))
 				c.require(ok && holder == x, "service %s has no claim on its port %s", name, store.PortKey(p))
 			}
@@ -169,11 +169,11 @@ func (c *checker) services() {
 func (c *checker) revisions() {
 	for r := range c.snap.AllRevisions() {
 		x := asID(r.GetService())
-		v := c.snap.Service(x)
+		svc := c.snap.Service(x)
 		c.checkVersions(fmt.Sprintf("revision %d of service %s", r.GetNumber(), x.Short()), r.GetMeta())
-		c.require(v != nil, "revision %d belongs to service %s, which does not exist", r.GetNumber(), x.Short())
-		c.require(v == nil || r.GetNumber() <= v.GetLastRevision(), "service %s has a revision %d, but its last revision is %d",
-			v.GetSpec().GetName(), r.GetNumber(), v.GetLastRevision())
+		c.require(svc != nil, "revision %d belongs to service %s, which does not exist", r.GetNumber(), x.Short())
+		c.require(svc == nil || r.GetNumber() <= svc.GetLastRevision(), "service %s has a revision %d, but its last revision is %d",
+			svc.GetSpec().GetName(), r.GetNumber(), svc.GetLastRevision())
 		c.require(r.GetTemplate().GetContainer() != nil, "revision %d of service %s has no container", r.GetNumber(), x.Short())
 	}
 }
@@ -242,8 +242,8 @@ func (c *checker) claims() {
 		owner := asID(cl.GetOwner())
 		switch cl.GetKind() {
 		case store.ClaimServiceName:
-			v := c.snap.Service(owner)
-			c.require(v != nil && v.GetSpec().GetName() == cl.GetKey(), "the name %q belongs to service %s, which does not exist or has another name", cl.GetKey(), owner.Short())
+			svc := c.snap.Service(owner)
+			c.require(svc != nil && svc.GetSpec().GetName() == cl.GetKey(), "the name %q belongs to service %s, which does not exist or has another name", cl.GetKey(), owner.Short())
 		case store.ClaimNodeName:
 			n := c.snap.Node(owner)
 			c.require(n != nil && n.GetSpec().GetName() == cl.GetKey(), "the name %q belongs to node %s, which does not exist or has another name", cl.GetKey(), owner.Short())
@@ -285,11 +285,11 @@ func (c *checker) claims() {
 
 // publishes reports whether a service can have the claim on a port.
 func (c *checker) publishes(service id.ID, key string) bool {
-	v := c.snap.Service(service)
+	svc := c.snap.Service(service)
 	if strings.HasSuffix(key, "/"+service.String()) { // a host port of a revision, which may have been deleted since
-		return v != nil
+		return svc != nil
 	}
-	return slices.ContainsFunc(v.GetSpec().GetPorts(), func(p *modelv1.PublishedPort) bool { return store.PortKey(p) == key })
+	return slices.ContainsFunc(svc.GetSpec().GetPorts(), func(p *modelv1.PublishedPort) bool { return store.PortKey(p) == key })
 }
 
 // checkClaim checks that owner holds the claim on its name.

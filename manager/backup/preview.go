@@ -86,11 +86,11 @@ func (im *Image) Preview() Preview {
 	slices.SortFunc(p.Nodes, func(a, b NodeView) int {
 		return cmp.Or(strings.Compare(a.Hostname, b.Hostname), bytes.Compare(a.ID, b.ID))
 	})
-	for v := range snap.Services() {
+	for svc := range snap.Services() {
 		p.Services = append(p.Services, ServiceView{
-			ID: v.GetId(), Name: v.GetSpec().GetName(), Spec: v.GetSpec(),
-			Replicas: max(v.GetSpec().GetReplicated().GetReplicas(), v.GetSpec().GetReplicatedJob().GetCompletions()),
-			Image:    snap.Revision(asID(v.GetId()), max(v.GetCurrent(), v.GetTarget())).GetTemplate().GetContainer().GetImage(), Running: running[string(v.GetId())],
+			ID: svc.GetId(), Name: svc.GetSpec().GetName(), Spec: svc.GetSpec(),
+			Replicas: max(svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions()),
+			Image:    snap.Revision(asID(svc.GetId()), max(svc.GetCurrent(), svc.GetTarget())).GetTemplate().GetContainer().GetImage(), Running: running[string(svc.GetId())],
 		})
 	}
 	slices.SortFunc(p.Services, func(a, b ServiceView) int { return strings.Compare(a.Name, b.Name) })

@@ -82,14 +82,14 @@ func putNode(x id.ID, change func(*modelv1.Node)) *logv1.Operation {
 }
 
 func putService(x id.ID, name string, change func(*modelv1.Service)) *logv1.Operation {
-	v := &modelv1.Service{
+	svc := &modelv1.Service{
 		Id: x.Bytes(), Current: 1, LastRevision: 1,
 		Spec: &modelv1.ServiceSpec{Name: name, Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 3}}},
 	}
 	if change != nil {
-		change(v)
+		change(svc)
 	}
-	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}}
+	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}}
 }
 
 func putRevision(service id.ID, number uint64) *logv1.Operation {
@@ -140,7 +140,7 @@ func newSample(t fatal) *sample {
 		putNetwork(s.front, "front", "10.1.0.0/23"), claim(store.ClaimNetworkName, "front", s.front), claim(store.ClaimSubnet, "10.1.0.0/24", s.front),
 		claim(store.ClaimSubnet, "10.1.1.0/24", s.front), claim(store.InUse(store.KindNetwork), store.InUseKey(s.front, s.web), s.web),
 		putSecret(secret, "password", "hunter2"), claim(store.ClaimSecretName, "password", secret), claim(store.InUse(store.KindSecret), store.InUseKey(secret, s.web), s.web),
-		putService(s.web, "web", func(v *modelv1.Service) { v.Spec.Ports = []*modelv1.PublishedPort{{Published: 443, Target: 443}} }),
+		putService(s.web, "web", func(svc *modelv1.Service) { svc.Spec.Ports = []*modelv1.PublishedPort{{Published: 443, Target: 443}} }),
 		claim(store.ClaimServiceName, "web", s.web), claim(store.ClaimPort, "tcp/443", s.web), claim(store.ClaimPort, "tcp/9000/"+s.web.String(), s.web), putRevision(s.web, 1))
 	s.do(t, createTask(s.task, s.web, s.nodes[0], 1))
 	s.do(t, report(s.task, s.nodes[0], modelv1.TaskState_TASK_STATE_RUNNING))
@@ -167,7 +167,7 @@ func randomSample(t *rapid.T) *sample {
 		x, name := id.New(), fmt.Sprintf("service-%d", i)
 		last := rapid.Uint64Range(1, 3).Draw(t, "revisions")
 		ops := []*logv1.Operation{
-			putService(x, name, func(v *modelv1.Service) { v.Current, v.LastRevision = last, last }),
+			putService(x, name, func(svc *modelv1.Service) { svc.Current, svc.LastRevision = last, last }),
 			claim(store.ClaimServiceName, name, x),
 		}
 		for r := range last {

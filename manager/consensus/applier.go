@@ -40,9 +40,9 @@ type Accepted struct {
 
 // NewApplier returns an Applier at index 0. If machine is nil, the Applier is a witness: it
 // follows the log without decrypting it.
-func NewApplier(machine Machine, ring *sealed.Keyring, cluster, history id.ID, fates *PendingProposals) *Applier {
+func NewApplier(machine Machine, ring *sealed.Keyring, cluster, history id.ID, pending *PendingProposals) *Applier {
 	return &Applier{
-		machine: machine, opener: sealed.NewOpener(ring, cluster, history), pending: fates,
+		machine: machine, opener: sealed.NewOpener(ring, cluster, history), pending: pending,
 		witness: machine == nil, conf: &raftpb.ConfState{},
 	}
 }

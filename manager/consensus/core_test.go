@@ -29,7 +29,7 @@ type testGroup struct {
 
 func newTestGroup(t *testing.T, members ...uint64) *testGroup {
 	t.Helper()
-	b := &testGroup{
+	g := &testGroup{
 		t: t, cores: map[uint64]*Core{}, disks: map[uint64]*raft.MemoryStorage{}, apply: map[uint64]*Applier{},
 		hungDisks: map[uint64]bool{}, disconnected: map[uint64]bool{}, todo: map[uint64][]*Append{},
 	}
@@ -40,42 +40,42 @@ func newTestGroup(t *testing.T, members ...uint64) *testGroup {
 		if err := errors.Join(s.ApplySnapshot(snap), s.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Vote: new(uint64(0)), Commit: new(uint64(1))})); err != nil {
 			t.Fatal(err)
 		}
-		fates := &PendingProposals{}
-		a := NewApplier(&testMachine{}, ring, cluster, history, fates)
+		pending := &PendingProposals{}
+		a := NewApplier(&testMachine{}, ring, cluster, history, pending)
 		a.index, a.term, a.conf = 1, 1, proto.CloneOf(snap.GetMetadata().GetConfState())
 		c, err := NewCore(CoreConfig{
 			RaftID: m, Cluster: cluster, History: history, Ring: ring, Storage: s, Applied: 1, ElectionTicks: 12, ContactTicks: 40,
-			Rand: rand.New(rand.NewPCG(m, 1)), Salt: rand.NewChaCha8([32]byte{}), Pending: fates, Log: slog.New(slog.DiscardHandler),
+			Rand: rand.New(rand.NewPCG(m, 1)), Salt: rand.NewChaCha8([32]byte{}), Pending: pending, Log: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.cores[m], b.disks[m], b.apply[m] = c, s, a
+		g.cores[m], g.disks[m], g.apply[m] = c, s, a
 	}
-	return b
+	return g
 }
 
 // settle delivers messages and completes writes until no work is left.
-func (b *testGroup) settle() {
-	b.t.Helper()
+func (g *testGroup) settle() {
+	g.t.Helper()
 	for busy := true; busy; {
 		busy = false
-		for _, m := range b.members() {
-			c := b.cores[m]
+		for _, m := range g.members() {
+			c := g.cores[m]
 			out := c.Flush(1)
-			b.todo[m] = append(b.todo[m], out.Append...)
-			busy = b.deliver(m, out.Send) || busy
+			g.todo[m] = append(g.todo[m], out.Append...)
+			busy = g.deliver(m, out.Send) || busy
 			for _, a := range out.Apply {
-				b.applyAll(m, a)
+				g.applyAll(m, a)
 				busy = true
 			}
-			for len(b.todo[m]) > 0 && !b.hungDisks[m] {
-				a := b.todo[m][0]
-				b.todo[m] = b.todo[m][1:]
-				if err := a.Store(b.disks[m]); err != nil {
-					b.t.Fatal(err)
+			for len(g.todo[m]) > 0 && !g.hungDisks[m] {
+				a := g.todo[m][0]
+				g.todo[m] = g.todo[m][1:]
+				if err := a.Store(g.disks[m]); err != nil {
+					g.t.Fatal(err)
 				}
-				b.deliver(m, a.Replies)
+				g.deliver(m, a.Replies)
 				c.Appended(a)
 				busy = true
 			}
@@ -83,69 +83,69 @@ func (b *testGroup) settle() {
 	}
 }
 
-func (b *testGroup) deliver(from uint64, msgs []*raftpb.Message) bool {
+func (g *testGroup) deliver(from uint64, msgs []*raftpb.Message) bool {
 	for _, m := range msgs {
-		if to := b.cores[m.GetTo()]; to != nil && !b.disconnected[from] && !b.disconnected[m.GetTo()] && (b.delay == nil || !b.delay(m)) {
+		if to := g.cores[m.GetTo()]; to != nil && !g.disconnected[from] && !g.disconnected[m.GetTo()] && (g.delay == nil || !g.delay(m)) {
 			to.Step(proto.CloneOf(m))
 		}
 	}
 	return len(msgs) > 0
 }
 
-func (b *testGroup) applyAll(m uint64, a *Apply) {
-	b.t.Helper()
+func (g *testGroup) applyAll(m uint64, a *Apply) {
+	g.t.Helper()
 	var changes []Accepted
 	for _, e := range a.Entries {
-		accepted, err := b.apply[m].Apply(e)
+		accepted, err := g.apply[m].Apply(e)
 		if err != nil {
-			b.t.Fatal(err)
+			g.t.Fatal(err)
 		}
 		if accepted != nil {
 			changes = append(changes, *accepted)
 		}
 	}
-	b.cores[m].Applied(a, changes)
+	g.cores[m].Applied(a, changes)
 }
 
-func (b *testGroup) members() []uint64 {
+func (g *testGroup) members() []uint64 {
 	var out []uint64
-	for m := range b.cores {
+	for m := range g.cores {
 		out = append(out, m)
 	}
 	slices.Sort(out)
 	return out
 }
 
-func (b *testGroup) tick(n int) {
-	b.t.Helper()
+func (g *testGroup) tick(n int) {
+	g.t.Helper()
 	for range n {
-		for _, m := range b.members() {
-			b.cores[m].Tick()
+		for _, m := range g.members() {
+			g.cores[m].Tick()
 		}
-		b.settle()
+		g.settle()
 	}
 }
 
 // elect makes m the leader.
-func (b *testGroup) elect(m uint64) *Core {
-	b.t.Helper()
-	b.cores[m].campaign()
-	b.settle()
-	if st := b.cores[m].Status(); !st.LeaderReady {
-		b.t.Fatalf("member %d does not lead: %+v", m, st)
+func (g *testGroup) elect(m uint64) *Core {
+	g.t.Helper()
+	g.cores[m].campaign()
+	g.settle()
+	if st := g.cores[m].Status(); !st.LeaderReady {
+		g.t.Fatalf("member %d does not lead: %+v", m, st)
 	}
-	return b.cores[m]
+	return g.cores[m]
 }
 
 func TestALeaderWithAHungDiskTransfersLeadership(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	c := b.elect(1)
-	b.tick(3)
-	b.hungDisks[1] = true
+	g := newTestGroup(t, 1, 2, 3)
+	c := g.elect(1)
+	g.tick(3)
+	g.hungDisks[1] = true
 	p := NewProposal([]byte("x"))
 	c.Propose(p)
-	b.tick(40)
+	g.tick(40)
 	if c.Status().Leading || c.Status().Leader == 0 || c.Status().Leader == 1 {
 		t.Errorf("status after 2 s with a hung disk = %+v, want another leader", c.Status())
 	}
@@ -153,17 +153,17 @@ func TestALeaderWithAHungDiskTransfersLeadership(t *testing.T) {
 		t.Errorf("proposal result = %v while the disk hangs, want none yet", r)
 	}
 	// A member with a hung disk must not campaign, even if all others are unreachable.
-	for m := range b.cores {
-		b.disconnected[m] = m != 1
+	for m := range g.cores {
+		g.disconnected[m] = m != 1
 	}
 	term := c.Status().Term
-	b.tick(100)
+	g.tick(100)
 	if got := c.Status().Term; got != term {
 		t.Errorf("a member with a hung disk went from term %d to %d, want no campaign", term, got)
 	}
-	clear(b.hungDisks)
-	clear(b.disconnected)
-	b.tick(60)
+	clear(g.hungDisks)
+	clear(g.disconnected)
+	g.tick(60)
 	if r, ok := resultOf(p); !ok || r.Err != nil {
 		t.Errorf("proposal result after the disk recovered = %v (done %v), want applied", r, ok)
 	}
@@ -173,60 +173,60 @@ func TestALeaderWithAHungDiskTransfersLeadership(t *testing.T) {
 // isolated leader end with ErrUnknown. The callers can then ask the other members.
 func TestProposalsOfADisconnectedLeaderFail(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	c := b.elect(1)
-	b.tick(3)
-	b.disconnected[1] = true
+	g := newTestGroup(t, 1, 2, 3)
+	c := g.elect(1)
+	g.tick(3)
+	g.disconnected[1] = true
 	p := NewProposal([]byte("x"))
 	c.Propose(p)
-	b.tick(12)
+	g.tick(12)
 	if r, ok := resultOf(p); ok {
 		t.Fatalf("proposal result = %v within the election timeout, want none yet", r)
 	}
-	b.tick(80)
+	g.tick(80)
 	if r, ok := resultOf(p); !ok || !errors.Is(r.Err, ErrUnknown) {
 		t.Errorf("proposal result after 4 s without a network = %v (done %v), want ErrUnknown", r, ok)
 	}
-	b.disconnected[1] = false
-	b.tick(60)
-	if st := c.Status(); st.Leader == 0 || st.Applied != b.cores[2].Status().Applied {
+	g.disconnected[1] = false
+	g.tick(60)
+	if st := c.Status(); st.Leader == 0 || st.Applied != g.cores[2].Status().Applied {
 		t.Errorf("status after the network is back = %+v, want a leader and every entry applied", st)
 	}
 }
 
 func TestPeerGoneSpeedsUpTheElection(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
-	b.disconnected[1] = true
-	b.cores[2].PeerGone(1)
-	b.cores[3].PeerGone(1)
-	b.tick(5)
-	if s := b.cores[2].Status(); s.Leader != 2 && s.Leader != 3 {
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
+	g.disconnected[1] = true
+	g.cores[2].PeerGone(1)
+	g.cores[3].PeerGone(1)
+	g.tick(5)
+	if s := g.cores[2].Status(); s.Leader != 2 && s.Leader != 3 {
 		t.Errorf("status 5 ticks after PeerGone = %+v, want a new leader", s)
 	}
 }
 
 func TestFastCampaignsContinueAfterASplitVote(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
-	b.disconnected[1], b.disconnected[3] = true, true
-	c := b.cores[2]
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
+	g.disconnected[1], g.disconnected[3] = true, true
+	c := g.cores[2]
 	c.PeerGone(1)
-	for ; c.election.fastCampaigns > 1; b.tick(1) {
+	for ; c.election.fastCampaigns > 1; g.tick(1) {
 		if got := c.election.timeout; got > 8 {
 			t.Errorf("with %d short timeouts left the next campaign waits %d ticks, want at most 8", c.election.fastCampaigns, got)
 		}
 	}
 	// A message from a leader ends the short campaigns.
-	clear(b.disconnected)
-	b.disconnected[1] = true
-	b.tick(6)
+	clear(g.disconnected)
+	g.disconnected[1] = true
+	g.tick(6)
 	for m := uint64(2); m <= 3; m++ {
-		if e := b.cores[m].election; e.fastCampaigns != 0 || e.timeout < b.cores[m].cfg.ElectionTicks {
+		if e := g.cores[m].election; e.fastCampaigns != 0 || e.timeout < g.cores[m].cfg.ElectionTicks {
 			t.Errorf("member %d has a leader; its timeout is %d ticks with %d short timeouts left, want a normal timeout", m, e.timeout, e.fastCampaigns)
 		}
 	}
@@ -236,20 +236,20 @@ func TestFastCampaignsContinueAfterASplitVote(t *testing.T) {
 // election. Followers do not tick in step, so others may not have missed the leader yet.
 func TestARefusedVoteIsRequestedAgain(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
-	b.disconnected[1] = true
-	first, other := b.cores[2], b.cores[3]
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
+	g.disconnected[1] = true
+	first, other := g.cores[2], g.cores[3]
 	first.election.timeout, other.election.timeout = first.cfg.ElectionTicks, 2*first.cfg.ElectionTicks
 	first.Tick() // one tick ahead
 	for first.state == raft.StateFollower {
-		b.tick(1)
+		g.tick(1)
 	}
 	if s := other.Status(); s.Leader != 1 {
 		t.Fatalf("status of the other member = %+v, want leader 1 still", s)
 	}
-	b.tick(2)
+	g.tick(2)
 	if s := other.Status(); s.Leader != 2 {
 		t.Errorf("status two ticks later = %+v, want leader 2", s)
 	}
@@ -257,8 +257,8 @@ func TestARefusedVoteIsRequestedAgain(t *testing.T) {
 
 func TestAMemberThatLostAcknowledgedEntriesStops(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	c := b.cores[2]
+	g := newTestGroup(t, 1, 2, 3)
+	c := g.cores[2]
 	c.Step(&raftpb.Message{
 		Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(4)), Commit: new(uint64(9)),
 	})
@@ -269,49 +269,49 @@ func TestAMemberThatLostAcknowledgedEntriesStops(t *testing.T) {
 
 func TestContactEndsTwoSecondsAfterTheLastMessage(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
-	for m, c := range b.cores {
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
+	for m, c := range g.cores {
 		if !c.InContact() {
 			t.Errorf("member %d is not in contact", m)
 		}
 	}
-	b.disconnected[3] = true
-	b.tick(45)
-	if b.cores[3].InContact() || !b.cores[1].InContact() || !b.cores[2].InContact() {
+	g.disconnected[3] = true
+	g.tick(45)
+	if g.cores[3].InContact() || !g.cores[1].InContact() || !g.cores[2].InContact() {
 		t.Error("want only the member without a network out of contact")
 	}
-	b.cores[2].ResetContact()
-	if b.cores[2].InContact() {
+	g.cores[2].ResetContact()
+	if g.cores[2].InContact() {
 		t.Error("InContact = true after Slept and before any message, want false")
 	}
 }
 
 func TestAReadWaitsForAQuorumAndFollowsTheLeader(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
-	b.disconnected[1] = true
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
+	g.disconnected[1] = true
 	r := NewRead()
-	b.cores[1].ReadIndex(r)
-	b.tick(8)
+	g.cores[1].ReadIndex(r)
+	g.tick(8)
 	select {
 	case res := <-r.Done():
 		t.Fatalf("read on a leader without a quorum = %v, want no result", res)
 	default:
 	}
-	b.tick(60) // the others elect a new leader
-	b.disconnected[1] = false
-	b.tick(30)
+	g.tick(60) // the others elect a new leader
+	g.disconnected[1] = false
+	g.tick(30)
 	select {
 	case res := <-r.Done():
 		if res.Err != nil || res.Index == 0 {
 			t.Errorf("read = %v", res)
 		}
 	default:
-		t.Errorf("the read was not requested again: %+v", b.cores[1].Status())
+		t.Errorf("the read was not requested again: %+v", g.cores[1].Status())
 	}
 }
 
@@ -319,26 +319,26 @@ func TestAReadWaitsForAQuorumAndFollowsTheLeader(t *testing.T) {
 // after which a follower repeats its request.
 func TestALateResponseCompletesARead(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	b.elect(1)
-	b.tick(3)
+	g := newTestGroup(t, 1, 2, 3)
+	g.elect(1)
+	g.tick(3)
 	var late []*raftpb.Message
-	b.delay = func(m *raftpb.Message) bool {
+	g.delay = func(m *raftpb.Message) bool {
 		if m.GetType() == raftpb.MsgReadIndexResp {
 			late = append(late, m)
 		}
 		return m.GetType() == raftpb.MsgReadIndexResp
 	}
 	first, second := NewRead(), NewRead()
-	b.cores[2].ReadIndex(first)
-	b.tick(readTicks + 1)
-	b.cores[2].ReadIndex(second)
-	b.tick(2)
+	g.cores[2].ReadIndex(first)
+	g.tick(readTicks + 1)
+	g.cores[2].ReadIndex(second)
+	g.tick(2)
 	if len(late) != 2 {
 		t.Fatalf("the leader answered %d requests, want 2", len(late))
 	}
-	b.cores[2].Step(late[0])
-	b.settle()
+	g.cores[2].Step(late[0])
+	g.settle()
 	select {
 	case res := <-first.Done():
 		if res.Err != nil || res.Index == 0 {
@@ -352,8 +352,8 @@ func TestALateResponseCompletesARead(t *testing.T) {
 		t.Errorf("the second read = %v, want no result from an earlier request", res)
 	default:
 	}
-	b.delay = nil
-	b.tick(readTicks + 1)
+	g.delay = nil
+	g.tick(readTicks + 1)
 	select {
 	case <-second.Done():
 	default:
@@ -363,9 +363,9 @@ func TestALateResponseCompletesARead(t *testing.T) {
 
 func TestOneChangeAtATimeAndNoneThatLosesTheQuorum(t *testing.T) {
 	t.Parallel()
-	b := newTestGroup(t, 1, 2, 3)
-	c := b.elect(1)
-	b.tick(3)
+	g := newTestGroup(t, 1, 2, 3)
+	c := g.elect(1)
+	g.tick(3)
 	change := func(kind ChangeKind, m uint64, nonce string) *Proposal {
 		p := NewProposal([]byte("change"))
 		c.ProposeChange(Change{Kind: kind, RaftID: m}, []byte(nonce), p, 1)
@@ -375,35 +375,35 @@ func TestOneChangeAtATimeAndNoneThatLosesTheQuorum(t *testing.T) {
 	if r, ok := resultOf(second); !ok || !errors.Is(r.Err, ErrChangePending) {
 		t.Errorf("concurrent change: %v %v, want ErrChangePending", r, ok)
 	}
-	b.settle()
+	g.settle()
 	if r, ok := resultOf(first); !ok || r.Err != nil {
 		t.Errorf("the first change: %v %v", r, ok)
 	}
-	if st := b.cores[2].Status(); !slices.Equal(st.Learners, []uint64{4}) {
+	if st := g.cores[2].Status(); !slices.Equal(st.Learners, []uint64{4}) {
 		t.Errorf("learners on the follower = %v, want [4]", st.Learners)
 	}
 	if r, _ := resultOf(change(Promote, 4, "c")); !errors.Is(r.Err, ErrRefused) {
 		t.Errorf("promote a learner that never responded: %v, want ErrRefused", r.Err)
 	}
-	b.disconnected[3] = true
+	g.disconnected[3] = true
 	c.ReportUnreachable(3)
 	if r, _ := resultOf(change(Remove, 2, "d")); !errors.Is(r.Err, ErrWouldLoseQuorum) || !strings.Contains(r.Err.Error(), "of 2 voters after the change, 1 can be reached and 2 are needed for a quorum") {
 		t.Errorf("remove an active voter while another is unreachable: %v, want ErrWouldLoseQuorum with numbers", r.Err)
 	}
 	gone := change(Remove, 3, "e")
-	b.settle()
+	g.settle()
 	if r, ok := resultOf(gone); !ok || r.Err != nil {
 		t.Errorf("remove the unreachable voter: %v %v, want success", r, ok)
 	}
 	// If the transaction of a change conflicts, no member applies the change.
 	refused := NewProposal([]byte("no"))
 	c.ProposeChange(Change{Kind: Remove, RaftID: 4}, []byte("f"), refused, 1)
-	b.settle()
+	g.settle()
 	if r, ok := resultOf(refused); !ok || !errors.Is(r.Err, errConflict) {
 		t.Errorf("change that conflicts: %v %v, want errConflict", r, ok)
 	}
 	for _, m := range []uint64{1, 2} {
-		if st := b.cores[m].Status(); !slices.Equal(st.Learners, []uint64{4}) || !slices.Equal(st.Voters, []uint64{1, 2}) {
+		if st := g.cores[m].Status(); !slices.Equal(st.Learners, []uint64{4}) || !slices.Equal(st.Voters, []uint64{1, 2}) {
 			t.Errorf("member %d has voters %v and learners %v, want [1 2] and [4]", m, st.Voters, st.Learners)
 		}
 	}

@@ -39,12 +39,12 @@ var (
 type logFailure struct{ cause error }
 
 // Error describes the failure and what the operator and this manager do about it.
-func (e *logFailure) Error() string {
-	return fmt.Sprintf("this manager cannot write its log: %v; free space or repair the disk, the manager retries every %v", e.cause, reopenInterval)
+func (f *logFailure) Error() string {
+	return fmt.Sprintf("this manager cannot write its log: %v; free space or repair the disk, the manager retries every %v", f.cause, reopenInterval)
 }
 
 // Unwrap returns ErrLogFailed and the cause.
-func (e *logFailure) Unwrap() []error { return []error{ErrLogFailed, e.cause} }
+func (f *logFailure) Unwrap() []error { return []error{ErrLogFailed, f.cause} }
 
 // ErrNotLeader is returned for a proposal on a member that does not lead. Use errors.As,
 // not errors.Is: callers read the leader from it.

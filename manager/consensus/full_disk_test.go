@@ -25,24 +25,24 @@ type endpoint struct {
 	id      uint64
 }
 
-func (d *endpoint) Run(ctx context.Context, h Handler) error {
-	d.network.mu.Lock()
-	d.network.runners[d.id] = h.(*Runner)
-	d.network.mu.Unlock()
+func (e *endpoint) Run(ctx context.Context, h Handler) error {
+	e.network.mu.Lock()
+	e.network.runners[e.id] = h.(*Runner)
+	e.network.mu.Unlock()
 	<-ctx.Done()
-	d.network.mu.Lock()
-	delete(d.network.runners, d.id)
-	d.network.mu.Unlock()
-	d.wg.Wait()
+	e.network.mu.Lock()
+	delete(e.network.runners, e.id)
+	e.network.mu.Unlock()
+	e.wg.Wait()
 	return nil
 }
 
-func (d *endpoint) Send(msgs []*raftpb.Message) {
-	d.network.mu.Lock()
-	defer d.network.mu.Unlock()
-	from := d.network.runners[d.id]
+func (e *endpoint) Send(msgs []*raftpb.Message) {
+	e.network.mu.Lock()
+	defer e.network.mu.Unlock()
+	from := e.network.runners[e.id]
 	for _, m := range msgs {
-		to := d.network.runners[m.GetTo()]
+		to := e.network.runners[m.GetTo()]
 		if to == nil || from == nil {
 			continue
 		}
@@ -50,7 +50,7 @@ func (d *endpoint) Send(msgs []*raftpb.Message) {
 			_ = to.Step(context.Background(), m) // an error means a lost message, as on any network
 			continue
 		}
-		d.wg.Go(func() {
+		e.wg.Go(func() {
 			file, err := from.OpenSnapshot(m)
 			if err == nil {
 				err = errors.Join(to.ReceiveSnapshot(context.Background(), m, file), file.Close())
@@ -61,11 +61,11 @@ func (d *endpoint) Send(msgs []*raftpb.Message) {
 }
 
 // FetchSnapshot returns the newest snapshot of any other member.
-func (d *endpoint) FetchSnapshot(_ context.Context, after uint64) (*raftpb.Snapshot, io.ReadCloser, error) {
-	d.network.mu.Lock()
-	defer d.network.mu.Unlock()
-	for id, from := range d.network.runners {
-		if id == d.id {
+func (e *endpoint) FetchSnapshot(_ context.Context, after uint64) (*raftpb.Snapshot, io.ReadCloser, error) {
+	e.network.mu.Lock()
+	defer e.network.mu.Unlock()
+	for id, from := range e.network.runners {
+		if id == e.id {
 			continue
 		}
 		if snap, file, err := from.NewestSnapshot(after); snap != nil || err != nil {

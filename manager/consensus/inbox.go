@@ -50,26 +50,26 @@ func newInbox() *inbox {
 	return &inbox{wake: make(chan struct{}, 1), spaceFreed: make(chan struct{})}
 }
 
-func (b *inbox) put(add func(*work)) {
-	b.mu.Lock()
-	add(&b.work)
-	b.mu.Unlock()
-	wait.Notify(b.wake)
+func (i *inbox) put(add func(*work)) {
+	i.mu.Lock()
+	add(&i.work)
+	i.mu.Unlock()
+	wait.Notify(i.wake)
 }
 
 // propose queues p. It blocks while the queue is full.
-func (b *inbox) propose(ctx context.Context, p *Proposal) error {
+func (i *inbox) propose(ctx context.Context, p *Proposal) error {
 	for {
-		b.mu.Lock()
-		if b.count < maxQueuedCount && (b.count == 0 || b.bytes+len(p.tx) <= maxQueuedBytes) {
-			b.work.proposals = append(b.work.proposals, p)
-			b.count, b.bytes = b.count+1, b.bytes+len(p.tx)
-			b.mu.Unlock()
-			wait.Notify(b.wake)
+		i.mu.Lock()
+		if i.count < maxQueuedCount && (i.count == 0 || i.bytes+len(p.tx) <= maxQueuedBytes) {
+			i.work.proposals = append(i.work.proposals, p)
+			i.count, i.bytes = i.count+1, i.bytes+len(p.tx)
+			i.mu.Unlock()
+			wait.Notify(i.wake)
 			return nil
 		}
-		room := b.spaceFreed
-		b.mu.Unlock()
+		room := i.spaceFreed
+		i.mu.Unlock()
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -79,36 +79,36 @@ func (b *inbox) propose(ctx context.Context, p *Proposal) error {
 }
 
 // message queues m. It returns false if the queue is full.
-func (b *inbox) message(m *raftpb.Message) bool {
+func (i *inbox) message(m *raftpb.Message) bool {
 	size := 64
 	for _, e := range m.GetEntries() {
 		size += len(e.GetData()) + 32
 	}
-	b.mu.Lock()
-	defer wait.Notify(b.wake)
-	defer b.mu.Unlock()
-	if len(b.work.messages) >= inboxMessages || b.msgs > 0 && b.msgs+size > inboxBytes {
+	i.mu.Lock()
+	defer wait.Notify(i.wake)
+	defer i.mu.Unlock()
+	if len(i.work.messages) >= inboxMessages || i.msgs > 0 && i.msgs+size > inboxBytes {
 		return false
 	}
-	b.work.messages = append(b.work.messages, m)
-	b.msgs += size
+	i.work.messages = append(i.work.messages, m)
+	i.msgs += size
 	return true
 }
 
 // take removes and returns all work. If full is true, the proposals stay queued.
-func (b *inbox) take(full bool) work {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	w := b.work
-	b.work, b.msgs = work{}, 0
+func (i *inbox) take(full bool) work {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	w := i.work
+	i.work, i.msgs = work{}, 0
 	if full {
-		b.work.proposals, w.proposals = w.proposals, nil
+		i.work.proposals, w.proposals = w.proposals, nil
 		return w
 	}
-	if b.count > 0 {
-		b.count, b.bytes = 0, 0
-		close(b.spaceFreed)
-		b.spaceFreed = make(chan struct{})
+	if i.count > 0 {
+		i.count, i.bytes = 0, 0
+		close(i.spaceFreed)
+		i.spaceFreed = make(chan struct{})
 	}
 	return w
 }
@@ -123,26 +123,26 @@ type workQueue[T any] struct {
 
 func newWorkQueue[T any]() *workQueue[T] { return &workQueue[T]{wake: make(chan struct{}, 1)} }
 
-func (l *workQueue[T]) put(w ...T) {
+func (q *workQueue[T]) put(w ...T) {
 	if len(w) == 0 {
 		return
 	}
-	l.mu.Lock()
-	l.work = append(l.work, w...)
-	l.mu.Unlock()
-	wait.Notify(l.wake)
+	q.mu.Lock()
+	q.work = append(q.work, w...)
+	q.mu.Unlock()
+	wait.Notify(q.wake)
 }
 
-func (l *workQueue[T]) len() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.work)
+func (q *workQueue[T]) len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.work)
 }
 
-func (l *workQueue[T]) take() []T {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	w := l.work
-	l.work = nil
+func (q *workQueue[T]) take() []T {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	w := q.work
+	q.work = nil
 	return w
 }

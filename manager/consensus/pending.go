@@ -46,21 +46,21 @@ type inFlight struct {
 	proposals      []*Proposal
 }
 
-func (f *PendingProposals) add(e inFlight) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.pending = append(f.pending, e)
+func (p *PendingProposals) add(f inFlight) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.pending = append(p.pending, f)
 }
 
 // drop removes the entry with this nonce, which did not enter the log, and completes its
 // proposals with err.
-func (f *PendingProposals) drop(nonce []byte, err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for i := len(f.pending) - 1; i >= 0; i-- {
-		if e := f.pending[i]; e.nonce != nil && bytes.Equal(e.nonce, nonce) {
-			f.pending = append(f.pending[:i:i], f.pending[i+1:]...)
-			e.complete(Result{Err: err}, nil)
+func (p *PendingProposals) drop(nonce []byte, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := len(p.pending) - 1; i >= 0; i-- {
+		if f := p.pending[i]; f.nonce != nil && bytes.Equal(f.nonce, nonce) {
+			p.pending = append(p.pending[:i:i], p.pending[i+1:]...)
+			f.complete(Result{Err: err}, nil)
 			return
 		}
 	}
@@ -68,65 +68,65 @@ func (f *PendingProposals) drop(nonce []byte, err error) {
 
 // applied completes the entry (term, sequence) if this member proposed it, and refuses
 // the entries of earlier terms.
-func (f *PendingProposals) applied(term, sequence uint64, nonce []byte, index uint64, errs []error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.refuseBefore(term)
-	if len(f.pending) == 0 {
+func (p *PendingProposals) applied(term, sequence uint64, nonce []byte, index uint64, errs []error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refuseBefore(term)
+	if len(p.pending) == 0 {
 		return
 	}
-	if e := f.pending[0]; e.term == term && e.sequence == sequence && bytes.Equal(e.nonce, nonce) {
-		f.pop()
-		e.complete(Result{Index: index}, errs)
+	if f := p.pending[0]; f.term == term && f.sequence == sequence && bytes.Equal(f.nonce, nonce) {
+		p.pop()
+		f.complete(Result{Index: index}, errs)
 	}
 }
 
 // termStarted refuses the entries that were proposed before term.
-func (f *PendingProposals) termStarted(term uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.refuseBefore(term)
+func (p *PendingProposals) termStarted(term uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refuseBefore(term)
 }
 
-func (f *PendingProposals) refuseBefore(term uint64) {
-	for len(f.pending) > 0 && f.pending[0].term < term {
-		f.pop().complete(Result{Err: ErrRefused}, nil)
+func (p *PendingProposals) refuseBefore(term uint64) {
+	for len(p.pending) > 0 && p.pending[0].term < term {
+		p.pop().complete(Result{Err: ErrRefused}, nil)
 	}
 }
 
 // snapshotRestored completes with ErrUnknown the entries that an installed snapshot may contain:
 // those of terms before the snapshot's own, and those up to its last header.
-func (f *PendingProposals) snapshotRestored(snapshotTerm, lastTerm, lastSequence uint64) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for len(f.pending) > 0 {
-		e := f.pending[0]
-		if e.term >= snapshotTerm && (e.term != lastTerm || e.sequence > lastSequence) {
+func (p *PendingProposals) snapshotRestored(snapshotTerm, lastTerm, lastSequence uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.pending) > 0 {
+		f := p.pending[0]
+		if f.term >= snapshotTerm && (f.term != lastTerm || f.sequence > lastSequence) {
 			return
 		}
-		f.pop().complete(Result{Err: ErrUnknown}, nil)
+		p.pop().complete(Result{Err: ErrUnknown}, nil)
 	}
 }
 
 // failAll completes all entries with err.
-func (f *PendingProposals) failAll(err error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for len(f.pending) > 0 {
-		f.pop().complete(Result{Err: err}, nil)
+func (p *PendingProposals) failAll(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.pending) > 0 {
+		p.pop().complete(Result{Err: err}, nil)
 	}
 }
 
-func (f *PendingProposals) pop() inFlight {
-	e := f.pending[0]
-	f.pending[0] = inFlight{}
-	f.pending = f.pending[1:]
-	return e
+func (p *PendingProposals) pop() inFlight {
+	f := p.pending[0]
+	p.pending[0] = inFlight{}
+	p.pending = p.pending[1:]
+	return f
 }
 
 // complete completes each proposal of the entry with r, or with its own error from errs.
-func (e inFlight) complete(r Result, errs []error) {
-	for i, p := range e.proposals {
+func (f inFlight) complete(r Result, errs []error) {
+	for i, p := range f.proposals {
 		one := r
 		if i < len(errs) && errs[i] != nil {
 			one.Err = errs[i]

@@ -66,17 +66,17 @@ type stateReader struct {
 	current      func() uint64
 }
 
-func (f stateReader) check() error {
-	if now := f.current(); f.term < now {
-		return fmt.Errorf("receive snapshot: member %016x led in term %d, the current term is %d: %w", f.sender, f.term, now, errdefs.ErrFailedPrecondition)
+func (r stateReader) check() error {
+	if now := r.current(); r.term < now {
+		return fmt.Errorf("receive snapshot: member %016x led in term %d, the current term is %d: %w", r.sender, r.term, now, errdefs.ErrFailedPrecondition)
 	}
 	return nil
 }
 
 // Read reads from the file, or fails if the sender's term is over.
-func (f stateReader) Read(p []byte) (int, error) {
-	if err := f.check(); err != nil {
+func (r stateReader) Read(p []byte) (int, error) {
+	if err := r.check(); err != nil {
 		return 0, err
 	}
-	return f.file.Read(p)
+	return r.file.Read(p)
 }

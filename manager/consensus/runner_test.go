@@ -30,25 +30,25 @@ type testMachine struct {
 
 var errConflict = errors.New("conflict")
 
-func (l *testMachine) Apply(index uint64, clock int64, txs [][]byte) []error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.Index, l.Clock = index, max(l.Clock, clock)
+func (m *testMachine) Apply(index uint64, clock int64, txs [][]byte) []error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Index, m.Clock = index, max(m.Clock, clock)
 	errs := make([]error, len(txs))
 	for i, tx := range txs {
 		if strings.HasPrefix(string(tx), "no") {
 			errs[i] = errConflict
 			continue
 		}
-		l.Lines = append(l.Lines, string(tx))
+		m.Lines = append(m.Lines, string(tx))
 	}
 	return errs
 }
 
-func (l *testMachine) Encode() func(io.Writer) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	data, err := json.Marshal(l)
+func (m *testMachine) Encode() func(io.Writer) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	data, err := json.Marshal(m)
 	return func(w io.Writer) error {
 		if err != nil {
 			return err
@@ -58,23 +58,23 @@ func (l *testMachine) Encode() func(io.Writer) error {
 	}
 }
 
-func (l *testMachine) Restore(r io.Reader) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.Lines = nil
-	return json.NewDecoder(r).Decode(l)
+func (m *testMachine) Restore(r io.Reader) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Lines = nil
+	return json.NewDecoder(r).Decode(m)
 }
 
-func (l *testMachine) lines() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return append([]string(nil), l.Lines...)
+func (m *testMachine) lines() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return append([]string(nil), m.Lines...)
 }
 
-func (l *testMachine) len() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.Lines)
+func (m *testMachine) len() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.Lines)
 }
 
 // counting is a Machine for benchmarks that stores no transactions.

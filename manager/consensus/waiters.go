@@ -15,45 +15,45 @@ type indexWaiter struct {
 }
 
 // raise increases the index and wakes the callers that wait for it.
-func (m *indexWaiter) raise(to uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.at = max(m.at, to)
-	for c, want := range m.waiting {
-		if want <= m.at {
+func (w *indexWaiter) raise(to uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.at = max(w.at, to)
+	for c, want := range w.waiting {
+		if want <= w.at {
 			close(c)
-			delete(m.waiting, c)
+			delete(w.waiting, c)
 		}
 	}
 }
 
 // get returns the index.
-func (m *indexWaiter) get() uint64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.at
+func (w *indexWaiter) get() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.at
 }
 
 // wait blocks until the index is at least want. It returns ctx's error if ctx ends first.
-func (m *indexWaiter) wait(ctx context.Context, want uint64) error {
-	m.mu.Lock()
-	if m.at >= want {
-		m.mu.Unlock()
+func (w *indexWaiter) wait(ctx context.Context, want uint64) error {
+	w.mu.Lock()
+	if w.at >= want {
+		w.mu.Unlock()
 		return nil
 	}
 	c := make(chan struct{})
-	if m.waiting == nil {
-		m.waiting = map[chan struct{}]uint64{}
+	if w.waiting == nil {
+		w.waiting = map[chan struct{}]uint64{}
 	}
-	m.waiting[c] = want
-	m.mu.Unlock()
+	w.waiting[c] = want
+	w.mu.Unlock()
 	select {
 	case <-c:
 		return nil
 	case <-ctx.Done():
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		delete(m.waiting, c)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.waiting, c)
 		return ctx.Err()
 	}
 }
@@ -68,16 +68,16 @@ type statusWatch struct {
 func newStatusWatch() *statusWatch { return &statusWatch{changed: make(chan struct{})} }
 
 // set stores s and notifies the watchers if a field that they watch has changed.
-func (b *statusWatch) set(s Status) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	old := b.status
-	b.status = s
+func (w *statusWatch) set(s Status) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	old := w.status
+	w.status = s
 	if old.same(s) {
 		return
 	}
-	close(b.changed)
-	b.changed = make(chan struct{})
+	close(w.changed)
+	w.changed = make(chan struct{})
 }
 
 // same reports whether t equals s in all fields that Changed covers.
@@ -87,8 +87,8 @@ func (s Status) same(t Status) bool {
 		slices.Equal(s.Voters, t.Voters) && slices.Equal(s.Learners, t.Learners) && maps.Equal(s.Reachable, t.Reachable)
 }
 
-func (b *statusWatch) get() (Status, <-chan struct{}) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.status, b.changed
+func (w *statusWatch) get() (Status, <-chan struct{}) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.status, w.changed
 }

@@ -204,9 +204,9 @@ func (s *Server) exportAudit(snap *store.Snapshot, stream grpc.ServerStreamingSe
 
 // signedCheckpoint returns a signed checkpoint of the trail, or an error if no key can sign it.
 func (s *Server) signedCheckpoint(c *modelv1.Cluster, trail *audit.Trail, at time.Time) (*controlv1.AuditSeal, error) {
-	v := &audit.Seal{Cluster: idOf(c.GetId()).String(), History: idOf(c.GetHistory()).String(), Seq: trail.Last(), Hash: trail.Head(), At: at}
-	if err := s.cfg.SignCheckpoint(c.GetRoot(), audit.ForExport, v); err != nil {
+	seal := &audit.Seal{Cluster: idOf(c.GetId()).String(), History: idOf(c.GetHistory()).String(), Seq: trail.Last(), Hash: trail.Head(), At: at}
+	if err := s.cfg.SignCheckpoint(c.GetRoot(), audit.ForExport, seal); err != nil {
 		return nil, err
 	}
-	return &controlv1.AuditSeal{Seq: v.Seq, Hash: v.Hash[:], At: at.UnixNano(), Root: v.Root[:], Signature: v.Signature, Manager: v.Manager}, nil
+	return &controlv1.AuditSeal{Seq: seal.Seq, Hash: seal.Hash[:], At: at.UnixNano(), Root: seal.Root[:], Signature: seal.Signature, Manager: seal.Manager}, nil
 }

@@ -121,9 +121,9 @@ func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, er
 	if len(refs) > 0 {
 		return services, nil
 	}
-	for v := range snap.Services() {
-		if v.GetSpec().GetReplicated() != nil && !v.GetSpec().GetExclusive() && !v.GetRemoving() {
-			services = append(services, idOf(v.GetId()))
+	for svc := range snap.Services() {
+		if svc.GetSpec().GetReplicated() != nil && !svc.GetSpec().GetExclusive() && !svc.GetRemoving() {
+			services = append(services, idOf(svc.GetId()))
 		}
 	}
 	return services, nil
@@ -132,9 +132,9 @@ func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, er
 // unevenExclusive returns the exclusive services that have tasks with a better place on another node.
 func unevenExclusive(snap *store.Snapshot) (skipped []*controlv1.SkippedService) {
 	var services []id.ID
-	for v := range snap.ExclusiveServices() {
-		if !v.GetRemoving() {
-			services = append(services, idOf(v.GetId()))
+	for svc := range snap.ExclusiveServices() {
+		if !svc.GetRemoving() {
+			services = append(services, idOf(svc.GetId()))
 		}
 	}
 	if len(services) == 0 {
@@ -201,12 +201,12 @@ func startMoves(tx *store.Tx, resp *controlv1.BalanceServicesResponse) error {
 			end = len(all)
 		}
 		own := all[:min(end, maxServiceMoves)]
-		v := proto.CloneOf(tx.Service(idOf(service)))
-		orchestrate.MoveTasks(v, taskMoves(own), now(tx.Snapshot))
-		if size += proto.Size(v); size > maxMovedBytes && len(resp.GetMoves()) > 0 {
+		svc := proto.CloneOf(tx.Service(idOf(service)))
+		orchestrate.MoveTasks(svc, taskMoves(own), now(tx.Snapshot))
+		if size += proto.Size(svc); size > maxMovedBytes && len(resp.GetMoves()) > 0 {
 			break
 		}
-		if err := tx.PutService(v); err != nil {
+		if err := tx.PutService(svc); err != nil {
 			return err
 		}
 		resp.Moves = append(resp.Moves, own...)
@@ -228,9 +228,9 @@ func taskMoves(views []*controlv1.TaskMoveView) []*modelv1.TaskMove {
 // movesInProgress returns the moves that have not ended, for a request that has already started them.
 func movesInProgress(snap *store.Snapshot) *controlv1.BalanceServicesResponse {
 	resp, c := &controlv1.BalanceServicesResponse{}, taskCounter{snap: snap, nodes: make(map[id.ID]map[id.ID]uint64)}
-	for v := range snap.Services() {
-		resp.Tasks += uint64(snap.ServiceCount(idOf(v.GetId())).Wanted)
-		for _, m := range v.GetMoves() {
+	for svc := range snap.Services() {
+		resp.Tasks += uint64(snap.ServiceCount(idOf(svc.GetId())).Wanted)
+		for _, m := range svc.GetMoves() {
 			if t := snap.Task(idOf(m.GetTask())); t != nil {
 				resp.Moves = append(resp.Moves, c.moveView(t, idOf(m.GetNode())))
 			}

@@ -96,13 +96,13 @@ func (b *autoBalancer) step(ctx context.Context, db *store.DB) error {
 	}
 	planned := snap.Service(m.Task.Service)
 	_, err := db.Update(ctx, nil, func(tx *store.Tx) error {
-		v := tx.Service(m.Task.Service)
-		if v.GetMeta().GetVersion() != planned.GetMeta().GetVersion() {
+		svc := tx.Service(m.Task.Service)
+		if svc.GetMeta().GetVersion() != planned.GetMeta().GetVersion() {
 			return nil // an operator was faster
 		}
-		v = proto.CloneOf(v)
-		orchestrate.MoveTasks(v, []*modelv1.TaskMove{{Task: m.Task.ID.Bytes(), Node: m.To.Bytes()}}, now(tx.Snapshot))
-		return tx.PutService(v)
+		svc = proto.CloneOf(svc)
+		orchestrate.MoveTasks(svc, []*modelv1.TaskMove{{Task: m.Task.ID.Bytes(), Node: m.To.Bytes()}}, now(tx.Snapshot))
+		return tx.PutService(svc)
 	})
 	if err == nil {
 		b.last = &m
@@ -155,8 +155,8 @@ func (b *autoBalancer) observe(snap *store.Snapshot) {
 
 // isUpdating reports whether an update of a service is in progress.
 func isUpdating(snap *store.Snapshot) bool {
-	for v := range snap.Services() {
-		switch v.GetUpdate().GetState() {
+	for svc := range snap.Services() {
+		switch svc.GetUpdate().GetState() {
 		case modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
 			return true
 		}

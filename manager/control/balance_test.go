@@ -55,9 +55,9 @@ func TestBalanceServicesStartsTheMovesThatADryRunShows(t *testing.T) {
 		if err != nil || len(started.GetMoves()) != 1 || !proto.Equal(started.GetMoves()[0], want) {
 			t.Fatalf("%s request: %v, %v; want the same move", attempt, started, err)
 		}
-		v := w.View("web").GetService()
-		if v.GetMeta().GetVersion() != started.GetVersion() || v.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING || len(v.GetMoves()) != 1 {
-			t.Errorf("%s request: service %v, want version %d with one move", attempt, v, started.GetVersion())
+		svc := w.View("web").GetService()
+		if svc.GetMeta().GetVersion() != started.GetVersion() || svc.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING || len(svc.GetMoves()) != 1 {
+			t.Errorf("%s request: service %v, want version %d with one move", attempt, svc, started.GetVersion())
 		}
 	}
 	again, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID()})

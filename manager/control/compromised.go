@@ -131,12 +131,12 @@ func nameOf(n *modelv1.Node, x id.ID) string {
 // refuseTokens returns an error during the recovery from a compromised manager. A join token
 // would pin the root whose key that manager knows.
 func refuseTokens(c *modelv1.Cluster) error {
-	x := c.GetCondemnation()
-	if x == nil {
+	condemnation := c.GetCondemnation()
+	if condemnation == nil {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "join tokens are disabled: manager %s may be compromised, and a token would pin the root CA whose key it has",
-		compromise.Names(x.GetNodes())), `wait until the root CA is replaced; "ctl swarm ca" shows the progress`)
+		compromise.Names(condemnation.GetNodes())), `wait until the root CA is replaced; "ctl swarm ca" shows the progress`)
 }
 
 // checkPromotion returns an error if the node may be compromised.
@@ -153,12 +153,12 @@ func checkPromotion(c *modelv1.Cluster, x id.ID, ref string) error {
 // refuseAbort returns an error for the abort of a root rotation during the recovery from a
 // compromised manager, because that manager knows the key of the previous root.
 func refuseAbort(c *modelv1.Cluster) error {
-	x := c.GetCondemnation()
-	if x == nil {
+	condemnation := c.GetCondemnation()
+	if condemnation == nil {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the rotation of the root CA cannot be aborted: manager %s may be compromised, and it has the key of the previous root CA",
-		compromise.Names(x.GetNodes())), "follow the rotation with: ctl swarm ca --rotate; --deadline and --on-straggler set when and how it ends")
+		compromise.Names(condemnation.GetNodes())), "follow the rotation with: ctl swarm ca --rotate; --deadline and --on-straggler set when and how it ends")
 }
 
 // RevokeToken ends a join token on behalf of the swarm, not of a user.

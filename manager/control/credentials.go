@@ -54,39 +54,39 @@ func printable(text string) bool {
 	return true
 }
 
-// updateAuths updates the registry credentials of v. fresh, if not nil, replaces the
+// updateAuths updates the registry credentials of svc. fresh, if not nil, replaces the
 // credentials for its registry. Credentials stay while the current, previous or target
 // revision uses their registry, so a rollback can still pull its image, or the run of a job that is
 // in progress.
-func updateAuths(tx *store.Tx, v *modelv1.Service, fresh *modelv1.RegistryAuth) error {
-	if fresh == nil && len(v.GetRegistryAuths()) == 0 {
+func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth) error {
+	if fresh == nil && len(svc.GetRegistryAuths()) == 0 {
 		return nil
 	}
 	registry := func(number uint64) string {
-		return registryOf(tx.Revision(idOf(v.GetId()), number).GetTemplate().GetContainer().GetImage())
+		return registryOf(tx.Revision(idOf(svc.GetId()), number).GetTemplate().GetContainer().GetImage())
 	}
-	if err := validateCredentials(v.GetSpec(), fresh, registry(v.GetTarget())); err != nil {
+	if err := validateCredentials(svc.GetSpec(), fresh, registry(svc.GetTarget())); err != nil {
 		return err
 	}
-	auths := slices.Clone(v.GetRegistryAuths())
+	auths := slices.Clone(svc.GetRegistryAuths())
 	if fresh != nil {
 		auths = slices.DeleteFunc(auths, func(a *modelv1.RegistryAuth) bool { return a.GetRegistry() == fresh.GetRegistry() })
 		auths = append(auths, fresh)
 	}
-	used := []string{registry(v.GetCurrent()), registry(v.GetPrevious()), registry(v.GetTarget())}
-	if run := orchestrate.LastRun(v); run.GetEndedAt() == 0 {
+	used := []string{registry(svc.GetCurrent()), registry(svc.GetPrevious()), registry(svc.GetTarget())}
+	if run := orchestrate.LastRun(svc); run.GetEndedAt() == 0 {
 		used = append(used, registry(run.GetRevision()))
 	}
-	v.RegistryAuths = slices.DeleteFunc(auths, func(a *modelv1.RegistryAuth) bool { return !slices.Contains(used, a.GetRegistry()) })
+	svc.RegistryAuths = slices.DeleteFunc(auths, func(a *modelv1.RegistryAuth) bool { return !slices.Contains(used, a.GetRegistry()) })
 	return nil
 }
 
-// withoutAuths returns v without its registry credentials, which no answer may contain.
-func withoutAuths(v *modelv1.Service) *modelv1.Service {
-	if len(v.GetRegistryAuths()) == 0 {
-		return v
+// withoutAuths returns svc without its registry credentials, which no answer may contain.
+func withoutAuths(svc *modelv1.Service) *modelv1.Service {
+	if len(svc.GetRegistryAuths()) == 0 {
+		return svc
 	}
-	v = proto.CloneOf(v)
-	v.RegistryAuths = nil
-	return v
+	svc = proto.CloneOf(svc)
+	svc.RegistryAuths = nil
+	return svc
 }

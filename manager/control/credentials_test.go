@@ -24,12 +24,12 @@ func registryAuth(registry, password string) *modelv1.RegistryAuth {
 // auths returns the registries and passwords of a service, in stored order.
 func (w *world) auths(ref string) string {
 	w.Helper()
-	v, err := lookup.Service(w.snapshot(), ref)
+	svc, err := lookup.Service(w.snapshot(), ref)
 	if err != nil {
 		w.Fatal(err)
 	}
 	var out []string
-	for _, a := range v.GetRegistryAuths() {
+	for _, a := range svc.GetRegistryAuths() {
 		out = append(out, a.GetRegistry()+"="+string(a.GetPassword()))
 	}
 	return strings.Join(out, " ")
@@ -85,9 +85,9 @@ func TestNewRegistryCredentialsCreateNoRevision(t *testing.T) {
 // completeUpdate completes the update of web.
 func (w *world) completeUpdate(t *testing.T) {
 	t.Helper()
-	v := proto.CloneOf(w.snapshot().ServiceByName("web"))
-	v.Current = v.GetTarget()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	svc := proto.CloneOf(w.snapshot().ServiceByName("web"))
+	svc.Current = svc.GetTarget()
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 }
 
 func TestAnswersContainNoRegistryCredentials(t *testing.T) {

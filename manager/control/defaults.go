@@ -43,13 +43,13 @@ func swarmDefaults(snap *store.Snapshot) uint32 {
 }
 
 // defaultsWarnings returns a warning for an update that asks for the latest defaults, if the swarm withholds them.
-func defaultsWarnings(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceRequest) []string {
-	has := defaultsOf(tx, v)
+func defaultsWarnings(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) []string {
+	has := defaultsOf(tx, svc)
 	if !msg.GetLatestDefaults() || tx.FeatureLevel() < featurelevel.Third || has == clusterspec.LatestDefaults {
 		return nil
 	}
 	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,
-		v.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
+		svc.GetSpec().GetName(), has, clusterspec.LatestDefaults)}
 }
 
 // withContainerDefaults returns the settings to store for a request. Clients that do not know the container defaults
@@ -81,6 +81,6 @@ func changesSince(old, now uint32) []string {
 }
 
 // defaultsOf returns the version of the defaults in the target revision of a service.
-func defaultsOf(tx *store.Tx, v *modelv1.Service) uint32 {
-	return tx.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate().GetDefaults()
+func defaultsOf(tx *store.Tx, svc *modelv1.Service) uint32 {
+	return tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetDefaults()
 }

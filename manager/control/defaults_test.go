@@ -27,9 +27,9 @@ func (w *world) setContainerDefaults(n uint32) error {
 // askForLatestDefaults updates a service as --defaults latest does.
 func (w *world) askForLatestDefaults(ref string) *controlv1.UpdateServiceResponse {
 	w.Helper()
-	v := w.View(ref).GetService()
+	svc := w.View(ref).GetService()
 	resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
-		RequestId: newRequestID(), Ref: ref, Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), LatestDefaults: true,
+		RequestId: newRequestID(), Ref: ref, Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec(), LatestDefaults: true,
 	})
 	if err != nil {
 		w.Fatal(err)
@@ -60,8 +60,8 @@ func TestAnUpgradedSwarmKeepsItsContainerDefaultsUntilTheyAreSet(t *testing.T) {
 	}
 	want := func(name string, defaults, level uint32) {
 		t.Helper()
-		v := w.snapshot().ServiceByName(name)
-		if r := w.snapshot().Revision(idOf(v.GetId()), v.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
+		svc := w.snapshot().ServiceByName(name)
+		if r := w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()); r.GetTemplate().GetDefaults() != defaults || r.GetFeatureLevel() != level {
 			t.Errorf("%s has defaults %d for agents of level %d, want %d and %d", name, r.GetTemplate().GetDefaults(), r.GetFeatureLevel(), defaults, level)
 		}
 	}

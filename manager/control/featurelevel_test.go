@@ -52,8 +52,8 @@ func TestAServiceKeepsItsDefaultsUntilTheLatestAreRequested(t *testing.T) {
 		t.Errorf("a second request for the latest defaults reports the changes %q, want none", resp.GetDefaultsChanged())
 	}
 	snap := w.snapshot()
-	v := snap.ServiceByName("web")
-	if got := snap.Revision(idOf(v.GetId()), v.GetTarget()).GetFeatureLevel(); got != 2 {
+	svc := snap.ServiceByName("web")
+	if got := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetFeatureLevel(); got != 2 {
 		t.Errorf("the revision needs feature level %d, want 2", got)
 	}
 }

@@ -60,60 +60,60 @@ var (
 )
 
 // storeKind returns the kind of the objects in the store.
-func (k fileType) storeKind() logv1.Kind { return store.KindOfFile(k.kind) }
+func (ft fileType) storeKind() logv1.Kind { return store.KindOfFile(ft.kind) }
 
 // checkLevel returns an error if the cluster has not reached the feature level of secrets and
 // configs.
-func (k fileType) checkLevel(snap *store.Snapshot) error {
+func (ft fileType) checkLevel(snap *store.Snapshot) error {
 	if has := snap.FeatureLevel(); has < featurelevel.Second {
-		return request.RefuseLevel(k.name+"s need", featurelevel.Second, has)
+		return request.RefuseLevel(ft.name+"s need", featurelevel.Second, has)
 	}
 	return nil
 }
 
 // find returns the secret or config to which ref refers. One that was removed has no name, but its
 // id is valid until it is deleted.
-func (k fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) {
-	if err := k.checkLevel(snap); err != nil {
+func (ft fileType) find(snap *store.Snapshot, ref string) (*modelv1.File, error) {
+	if err := ft.checkLevel(snap); err != nil {
 		return nil, err
 	}
 	if ref == "" {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a %s must be named", k.name)
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a %s must be named", ft.name)
 	}
 	if x, err := id.Parse(ref); err == nil {
-		if f := snap.File(x); f.GetKind() == k.kind {
+		if f := snap.File(x); f.GetKind() == ft.kind {
 			return f, nil
 		}
 	}
-	if x, held := snap.Holder(k.claim, ref); held {
+	if x, held := snap.Holder(ft.claim, ref); held {
 		return snap.File(x), nil
 	}
 	var matches lookup.Matches[*modelv1.File]
 	similar := ""
-	for f := range snap.Files(k.kind) {
+	for f := range snap.Files(ft.kind) {
 		matches.Add(f, idOf(f.GetId()), ref)
 		if name := f.GetSpec().GetName(); strings.EqualFold(name, ref) && !f.GetRemoving() {
 			similar = name
 		}
 	}
-	f, err := matches.Single(snap, k.name, ref)
+	f, err := matches.Single(snap, ft.name, ref)
 	if errdefs.IsNotFound(err) && similar != "" {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", k.name, ref), fmt.Sprintf("there is a %s %s", k.name, similar))
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "%s %s not found", ft.name, ref), fmt.Sprintf("there is a %s %s", ft.name, similar))
 	}
 	return f, err
 }
 
 // list returns the secrets or configs that match the filter, by id and without their data, and the
 // start of the next page. users are the services that use them.
-func (k fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv1.Page) (files []*modelv1.File, users []*controlv1.FileUser, next []byte, err error) {
-	if err := lookup.CheckFilter(k.name+"s", f, "ids", "names", "labels"); err != nil {
+func (ft fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv1.Page) (files []*modelv1.File, users []*controlv1.FileUser, next []byte, err error) {
+	if err := lookup.CheckFilter(ft.name+"s", f, "ids", "names", "labels"); err != nil {
 		return nil, nil, nil, err
 	}
-	if err := k.checkLevel(snap); err != nil {
+	if err := ft.checkLevel(snap); err != nil {
 		return nil, nil, nil, err
 	}
-	p, later := pager{page: page}, k.laterVersions(snap)
-	for v := range snap.Files(k.kind) {
+	p, later := pager{page: page}, ft.laterVersions(snap)
+	for v := range snap.Files(ft.kind) {
 		if p.skips(v.GetId()) || v.GetRemoving() || len(v.GetReplaces()) > 0 || !lookup.IDPasses(idOf(v.GetId()), f.GetIds()) || !lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) ||
 			!lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) {
 			continue
@@ -123,41 +123,41 @@ func (k fileType) list(snap *store.Snapshot, f *controlv1.Filter, page *controlv
 			break
 		}
 		files = append(files, v)
-		users = append(users, k.userViews(snap, v, append(later[firstVersion(v)], firstVersion(v)))...)
+		users = append(users, ft.userViews(snap, v, append(later[firstVersion(v)], firstVersion(v)))...)
 	}
 	return files, users, p.next, nil
 }
 
 // createFile creates a secret or config. Its errors never contain the data.
-func (s *Server) createFile(ctx context.Context, k fileType, msg request.Message, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
+func (s *Server) createFile(ctx context.Context, ft fileType, msg request.Message, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
 	check := func(snap *store.Snapshot) (id.ID, error) {
-		if err := k.checkLevel(snap); err != nil {
+		if err := ft.checkLevel(snap); err != nil {
 			return id.ID{}, err
 		}
-		return id.New(), k.check(spec, data)
+		return id.New(), ft.check(spec, data)
 	}
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
 		name := spec.GetName()
-		if _, held := tx.Holder(k.claim, name); held {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", k.name, name),
-				fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", k.name, name))
+		if _, held := tx.Holder(ft.claim, name); held {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", ft.name, name),
+				fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", ft.name, name))
 		}
 		if err := checkTotal(tx.Snapshot, len(data)); err != nil {
 			return err
 		}
-		return errors.Join(tx.Claim(k.claim, name, x), tx.PutFile(&modelv1.File{Id: x.Bytes(), Kind: k.kind, Spec: spec, Data: data}))
+		return errors.Join(tx.Claim(ft.claim, name, x), tx.PutFile(&modelv1.File{Id: x.Bytes(), Kind: ft.kind, Spec: spec, Data: data}))
 	})
 	return a.Object.Bytes(), err
 }
 
 // check returns one error with all faults of a new secret or config.
-func (k fileType) check(spec *modelv1.FileSpec, data []byte) error {
+func (ft fileType) check(spec *modelv1.FileSpec, data []byte) error {
 	var f faults.List
 	name := spec.GetName()
 	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
 		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
 	f.Check(len(data) > 0, "the data is empty")
-	f.Check(len(data) <= k.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), k.maxBytes, k.maxBytes>>10)
+	f.Check(len(data) <= ft.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), ft.maxBytes, ft.maxBytes>>10)
 	validateFileLabels(&f, spec.GetLabels())
 	switch driver := spec.GetTemplateDriver(); driver {
 	case "":
@@ -167,7 +167,7 @@ func (k fileType) check(spec *modelv1.FileSpec, data []byte) error {
 	default:
 		f.Check(false, "template driver %q: want %s", faults.Truncate(driver), templateDriver)
 	}
-	return f.Err(strings.TrimSpace(k.name + " " + faults.Truncate(name)))
+	return f.Err(strings.TrimSpace(ft.name + " " + faults.Truncate(name)))
 }
 
 func validateFileLabels(f *faults.List, labels map[string]string) {
@@ -182,8 +182,8 @@ func validateFileLabels(f *faults.List, labels map[string]string) {
 // checkTotal returns an error if the managers cannot store another secret or config of this size.
 func checkTotal(snap *store.Snapshot, size int) error {
 	count, total := 1, size
-	for _, k := range []fileType{secrets, configs} {
-		for f := range snap.Files(k.kind) {
+	for _, ft := range []fileType{secrets, configs} {
+		for f := range snap.Files(ft.kind) {
 			count, total = count+1, total+len(f.GetData())
 		}
 	}
@@ -196,26 +196,26 @@ func checkTotal(snap *store.Snapshot, size int) error {
 
 // updateFile replaces the labels of a secret or config. version is the one on which the change is
 // based. sameData must be empty or the present data.
-func (s *Server) updateFile(ctx context.Context, k fileType, msg request.Message, ref string, version uint64, spec *modelv1.FileSpec, sameData []byte) ([]byte, error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(k.find(snap, ref)) }
+func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Message, ref string, version uint64, spec *modelv1.FileSpec, sameData []byte) ([]byte, error) {
+	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(ft.find(snap, ref)) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		f := tx.File(x)
 		switch {
 		case f == nil || f.GetRemoving():
-			return lookup.NotFound(k.name, ref)
+			return lookup.NotFound(ft.name, ref)
 		case f.GetMeta().GetVersion() != version:
-			return outOfSequence(k.name+" "+ref, f.GetMeta().GetVersion(), version)
+			return outOfSequence(ft.name+" "+ref, f.GetMeta().GetVersion(), version)
 		case len(f.GetReplaces()) > 0:
-			return k.refuseRotating(f)
+			return ft.refuseRotating(f)
 		case len(sameData) > 0 && subtle.ConstantTimeCompare(sameData, f.GetData()) == 0:
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s %s: only its labels can change, and its data differs", k.name, ref),
-				fmt.Sprintf("replace its data in all services with: ctl %s rotate %s FILE", k.name, f.GetSpec().GetName()))
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%s %s: only its labels can change, and its data differs", ft.name, ref),
+				fmt.Sprintf("replace its data in all services with: ctl %s rotate %s FILE", ft.name, f.GetSpec().GetName()))
 		case spec.GetName() != "" && spec.GetName() != f.GetSpec().GetName():
-			return rpc.Errorf(errdefs.ErrNotImplemented, "%s %s: only its labels can change", k.name, ref)
+			return rpc.Errorf(errdefs.ErrNotImplemented, "%s %s: only its labels can change", ft.name, ref)
 		}
 		var fs faults.List
 		validateFileLabels(&fs, spec.GetLabels())
-		if err := fs.Err(k.name + " " + ref); err != nil {
+		if err := fs.Err(ft.name + " " + ref); err != nil {
 			return err
 		}
 		if maps.Equal(f.GetSpec().GetLabels(), spec.GetLabels()) {
@@ -231,57 +231,57 @@ func (s *Server) updateFile(ctx context.Context, k fileType, msg request.Message
 
 // removeFile removes a secret or config that no service uses. Its name is free at once. While a
 // rollback or the tasks of a removed service can need its data, the store keeps the data.
-func (s *Server) removeFile(ctx context.Context, k fileType, msg request.Message, ref string) (object []byte, warnings []string, err error) {
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(k.find(snap, ref)) }
+func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Message, ref string) (object []byte, warnings []string, err error) {
+	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(ft.find(snap, ref)) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		warnings = nil
 		f := tx.File(x)
 		if f == nil || f.GetRemoving() {
 			return nil // already removed
 		}
-		if err := k.refuseRotating(f); err != nil {
+		if err := ft.refuseRotating(f); err != nil {
 			return err
 		}
 		name := f.GetSpec().GetName()
-		used, err := servicesUsing(tx, k.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(k.references(t), x) })
+		used, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(ft.references(t), x) })
 		if err != nil {
 			return err
 		}
-		if users := k.users(tx.Snapshot, k.versions(tx.Snapshot, f)); len(users) > 0 {
-			return refuseUsed(k, name, users)
+		if users := ft.users(tx.Snapshot, ft.versions(tx.Snapshot, f)); len(users) > 0 {
+			return refuseUsed(ft, name, users)
 		}
 		if len(used.previously) > 0 {
-			warnings = []string{fmt.Sprintf("%s %s: its data is kept for a rollback of %s, until the next update", k.name, name, display.ServiceNames(used.previously))}
+			warnings = []string{fmt.Sprintf("%s %s: its data is kept for a rollback of %s, until the next update", ft.name, name, display.ServiceNames(used.previously))}
 		}
 		if len(used.oldTasks) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for tasks of %s that have an older revision, until an update replaces them", k.name, name, display.ServiceNames(used.oldTasks)))
+			warnings = append(warnings, fmt.Sprintf("%s %s: its data is kept for tasks of %s that have an older revision, until an update replaces them", ft.name, name, display.ServiceNames(used.oldTasks)))
 		}
-		return errors.Join(tx.Release(k.claim, name, x), k.retire(tx, f))
+		return errors.Join(tx.Release(ft.claim, name, x), ft.retire(tx, f))
 	})
 	return a.Object.Bytes(), warnings, err
 }
 
 // retire deletes a secret or config without a name that no service should run with. While a rollback
 // or old tasks can need its data, the store keeps it.
-func (k fileType) retire(tx *store.Tx, f *modelv1.File) error {
+func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
 	x := idOf(f.GetId())
-	if _, err := servicesUsing(tx, k.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(k.references(t), x) }); err != nil {
+	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(ft.references(t), x) }); err != nil {
 		return err
 	}
-	for range tx.ClaimsOn(store.InUse(k.storeKind()), x.String()+"/") {
+	for range tx.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 		f = store.WithoutData(f)
 		f.Removing = true
 		return tx.PutFile(f)
 	}
-	return tx.Delete(k.storeKind(), x.Bytes())
+	return tx.Delete(ft.storeKind(), x.Bytes())
 }
 
 // refuseUsed returns the error for the removal of a secret or config that services use.
-func refuseUsed(k fileType, name string, users []fileUser) error {
+func refuseUsed(ft fileType, name string, users []fileUser) error {
 	services := make([]string, 0, len(users))
 	for _, u := range users {
 		services = append(services, u.service.GetSpec().GetName())
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is in use by %s", k.name, name, display.ServiceNames(services)),
-		fmt.Sprintf("remove it from the service with: ctl service update --%s-rm %s %s", k.name, name, services[0]))
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is in use by %s", ft.name, name, display.ServiceNames(services)),
+		fmt.Sprintf("remove it from the service with: ctl service update --%s-rm %s %s", ft.name, name, services[0]))
 }

@@ -71,8 +71,8 @@ func (w *world) serviceWith(name string, t *modelv1.TaskTemplate) id.ID {
 // replaceTemplate updates a service to another template.
 func (w *world) replaceTemplate(x id.ID, t *modelv1.TaskTemplate) {
 	w.Helper()
-	v := w.snapshot().Service(x)
-	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: x.String(), Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: t}); err != nil {
+	svc := w.snapshot().Service(x)
+	if _, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: x.String(), Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec(), Template: t}); err != nil {
 		w.Fatal(err)
 	}
 }

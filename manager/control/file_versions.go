@@ -23,9 +23,9 @@ func firstVersion(f *modelv1.File) id.ID {
 func fileNumber(f *modelv1.File) uint64 { return max(f.GetNumber(), 1) }
 
 // laterVersions returns the stored versions after the first one, by the id of the first one.
-func (k fileType) laterVersions(snap *store.Snapshot) map[id.ID][]id.ID {
+func (ft fileType) laterVersions(snap *store.Snapshot) map[id.ID][]id.ID {
 	out := make(map[id.ID][]id.ID)
-	for f := range snap.Files(k.kind) {
+	for f := range snap.Files(ft.kind) {
 		if len(f.GetFirst()) > 0 {
 			out[firstVersion(f)] = append(out[firstVersion(f)], idOf(f.GetId()))
 		}
@@ -34,8 +34,8 @@ func (k fileType) laterVersions(snap *store.Snapshot) map[id.ID][]id.ID {
 }
 
 // versions returns the ids of all stored versions of f, and that of the first one.
-func (k fileType) versions(snap *store.Snapshot, f *modelv1.File) []id.ID {
-	return append(k.laterVersions(snap)[firstVersion(f)], firstVersion(f))
+func (ft fileType) versions(snap *store.Snapshot, f *modelv1.File) []id.ID {
+	return append(ft.laterVersions(snap)[firstVersion(f)], firstVersion(f))
 }
 
 // A fileUser is a service whose template refers to versions of a secret or config.
@@ -47,18 +47,18 @@ type fileUser struct {
 
 // users returns the services that should run with one of the versions, by name. Services that are
 // being removed do not count.
-func (k fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser) {
+func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser) {
 	seen := make(map[id.ID]bool)
 	for _, x := range versions {
-		for c := range snap.ClaimsOn(store.InUse(k.storeKind()), x.String()+"/") {
+		for c := range snap.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {
 			owner := idOf(c.GetOwner())
-			v := snap.Service(owner)
-			if seen[owner] || v.GetRemoving() {
+			svc := snap.Service(owner)
+			if seen[owner] || svc.GetRemoving() {
 				continue
 			}
 			seen[owner] = true
-			u := fileUser{service: v}
-			for _, r := range k.references(snap.Revision(owner, v.GetTarget()).GetTemplate()) {
+			u := fileUser{service: svc}
+			for _, r := range ft.references(snap.Revision(owner, svc.GetTarget()).GetTemplate()) {
 				if used := idOf(r.GetFile()); slices.Contains(versions, used) && !slices.Contains(u.versions, used) {
 					u.versions = append(u.versions, used)
 				}
@@ -75,8 +75,8 @@ func (k fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser)
 }
 
 // userViews returns the services that use the versions of f, as the API shows them.
-func (k fileType) userViews(snap *store.Snapshot, f *modelv1.File, versions []id.ID) (out []*controlv1.FileUser) {
-	for _, u := range k.users(snap, versions) {
+func (ft fileType) userViews(snap *store.Snapshot, f *modelv1.File, versions []id.ID) (out []*controlv1.FileUser) {
+	for _, u := range ft.users(snap, versions) {
 		for _, x := range u.versions {
 			out = append(out, &controlv1.FileUser{
 				File: f.GetId(), Service: u.service.GetId(), Name: u.service.GetSpec().GetName(), Number: fileNumber(snap.File(x)),

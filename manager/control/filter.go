@@ -37,11 +37,11 @@ type taskFilter struct {
 func (s *Server) resolve(ctx context.Context, snap *store.Snapshot, f *controlv1.Filter) (taskFilter, error) {
 	out := taskFilter{Filter: f}
 	for _, ref := range f.GetServices() {
-		v, err := lookup.Service(snap, ref)
+		svc, err := lookup.Service(snap, ref)
 		if err != nil {
 			return out, err
 		}
-		out.services = append(out.services, idOf(v.GetId()))
+		out.services = append(out.services, idOf(svc.GetId()))
 	}
 	for _, ref := range f.GetNodes() {
 		n, err := lookup.Node(ctx, snap, s.cfg.Self, ref)

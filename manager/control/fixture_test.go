@@ -35,8 +35,8 @@ func emptyWorld(t *testing.T) *world {
 	w.Store.Observe(buffer)
 	w.serve(Config{Self: num(1), DB: w.DB, Group: w.Group, Events: buffer, Users: newFakeUserCA(t), Roots: &fakeRootRotator{},
 		Managers: func(s *store.Snapshot) *cav1.ManagerList { return &cav1.ManagerList{Index: s.Index()} },
-		SignCheckpoint: func(root *modelv1.RootCA, p audit.Purpose, v *audit.Seal) error {
-			return v.Sign(p, root.GetCertificates(), sealed.NewSecret(root.GetKey()))
+		SignCheckpoint: func(root *modelv1.RootCA, p audit.Purpose, s *audit.Seal) error {
+			return s.Sign(p, root.GetCertificates(), sealed.NewSecret(root.GetKey()))
 		},
 		RecordUse: func(context.Context, rpc.Caller, *logv1.AuditEvent) error { return nil }})
 	return w
@@ -100,8 +100,8 @@ func TestARetryGetsTheFirstAnswer(t *testing.T) {
 	w.MarkDown(4, 1)
 	req := web()
 	x := w.Create(req)
-	v := w.View("web").GetService()
-	update := &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(),
+	svc := w.View("web").GetService()
+	update := &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "web", Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec(),
 		Template: &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "alpine:2"}}}
 	drain := &controlv1.UpdateNodeRequest{RequestId: newRequestID(), Ref: "dev04", Availability: modelv1.Availability_AVAILABILITY_DRAIN.Enum()}
 	rotate := &controlv1.RotateJoinTokenRequest{RequestId: newRequestID(), Role: worker}

@@ -63,7 +63,7 @@ func (o outage) lasts(n *modelv1.Node) bool {
 type outages map[id.ID]outage
 
 // next returns the outages one gonePause later.
-func (before outages) next(snap *store.Snapshot) outages {
+func (outs outages) next(snap *store.Snapshot) outages {
 	now := outages{}
 	for n := range snap.Nodes() {
 		if n.GetGoneAfter() <= 0 || !lookup.IsDown(n) {
@@ -71,7 +71,7 @@ func (before outages) next(snap *store.Snapshot) outages {
 		}
 		x := idOf(n.GetId())
 		o := outage{lostSince: n.GetStatus().GetLostSince(), session: n.GetStatus().GetSession()}
-		if was, known := before[x]; known && was.lasts(n) {
+		if was, known := outs[x]; known && was.lasts(n) {
 			o.counted = was.counted + gonePause
 		}
 		now[x] = o

@@ -63,11 +63,11 @@ func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.Registr
 	if msg.GetRegistryAuth() != nil || msg.GetService() == "" {
 		return nil
 	}
-	v, err := lookup.Service(s.snapshot(), msg.GetService())
+	svc, err := lookup.Service(s.snapshot(), msg.GetService())
 	if err != nil { // the update that follows reports it
 		return nil
 	}
-	for _, auth := range v.GetRegistryAuths() {
+	for _, auth := range svc.GetRegistryAuths() {
 		if auth.GetRegistry() == registryOf(msg.GetImage()) {
 			return auth
 		}

@@ -219,22 +219,22 @@ func marksOf(snap *store.Snapshot) (marks []string) {
 			marks = append(marks, fmt.Sprintf("%s %s: %s", kind, name, mark))
 		}
 	}
-	for v := range snap.Services() {
-		name := v.GetSpec().GetName()
-		add(v.GetRemoving(), "service", name, "removing")
-		add(len(v.GetMoves()) > 0, "service", name, "moves")
-		add(v.GetCurrent() != v.GetTarget(), "service", name, "target")
-		add(v.GetUpdate() != nil && v.GetUpdate().GetCompletedAt() == 0, "service", name, "update")
-		add(slices.ContainsFunc(v.GetJob().GetRuns(), func(r *modelv1.JobRun) bool { return r.GetEndedAt() == 0 }), "service", name, "run")
+	for svc := range snap.Services() {
+		name := svc.GetSpec().GetName()
+		add(svc.GetRemoving(), "service", name, "removing")
+		add(len(svc.GetMoves()) > 0, "service", name, "moves")
+		add(svc.GetCurrent() != svc.GetTarget(), "service", name, "target")
+		add(svc.GetUpdate() != nil && svc.GetUpdate().GetCompletedAt() == 0, "service", name, "update")
+		add(slices.ContainsFunc(svc.GetJob().GetRuns(), func(r *modelv1.JobRun) bool { return r.GetEndedAt() == 0 }), "service", name, "run")
 	}
 	for n := range snap.Networks() {
 		add(n.GetRemoving(), "network", n.GetSpec().GetName(), "removing")
 	}
-	for _, k := range []fileType{secrets, configs} {
-		for f := range snap.Files(k.kind) {
-			add(f.GetRemoving() && !isInRevision(snap, f), k.name, f.GetSpec().GetName(), "removing")
-			add(isRotating(f), k.name, f.GetSpec().GetName(), "rotation")
-			add(len(f.GetReplaces()) > 0, k.name, f.GetSpec().GetName(), "replaces")
+	for _, ft := range []fileType{secrets, configs} {
+		for f := range snap.Files(ft.kind) {
+			add(f.GetRemoving() && !isInRevision(snap, f), ft.name, f.GetSpec().GetName(), "removing")
+			add(isRotating(f), ft.name, f.GetSpec().GetName(), "rotation")
+			add(len(f.GetReplaces()) > 0, ft.name, f.GetSpec().GetName(), "replaces")
 		}
 	}
 	for c := range snap.ClaimsOn(store.ClaimRotation, "") {

@@ -23,21 +23,21 @@ type users struct {
 // usedRevisions returns the revisions that a service may run: those of its record and those of its
 // tasks. While an update is paused, a new task has the revision of the task that it replaces. After
 // several failed updates, this can be a revision that is not in the record any more.
-func usedRevisions(snap *store.Snapshot, v *modelv1.Service) []uint64 {
-	return append(taskRevisions(snap, v), v.GetCurrent(), v.GetPrevious(), v.GetTarget())
+func usedRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
+	return append(taskRevisions(snap, svc), svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget())
 }
 
 // taskRevisions returns the revisions of the tasks that should run. During an update, it includes
 // those of tasks that are stopping, because the update can pause before they are replaced. The run
 // of a job in progress still creates tasks of its revision.
-func taskRevisions(snap *store.Snapshot, v *modelv1.Service) (out []uint64) {
-	if run := orchestrate.LastRun(v); run != nil && run.GetEndedAt() == 0 {
+func taskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
+	if run := orchestrate.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
 		out = append(out, run.GetRevision())
 	}
 	// The rollback of an update that was not completed has the current revision as its target.
-	state := v.GetUpdate().GetState()
-	updating := v.GetCurrent() != v.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-	for t := range snap.TasksByService(idOf(v.GetId())) {
+	state := svc.GetUpdate().GetState()
+	updating := svc.GetCurrent() != svc.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	for t := range snap.TasksByService(idOf(svc.GetId())) {
 		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
 		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
 			out = append(out, t.Revision)
@@ -52,18 +52,18 @@ func taskRevisions(snap *store.Snapshot, v *modelv1.Service) (out []uint64) {
 func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.TaskTemplate) bool) (u users, err error) {
 	for _, c := range slices.Collect(tx.ClaimsOn(store.InUse(kind), x.String()+"/")) {
 		owner := idOf(c.GetOwner())
-		v := tx.Service(owner)
+		svc := tx.Service(owner)
 		usedBy := func(number uint64) bool { return uses(tx.Revision(owner, number).GetTemplate()) }
 		switch {
-		case v.GetRemoving():
-		case usedBy(v.GetTarget()):
-			u.now = append(u.now, v.GetSpec().GetName())
-		case usedBy(v.GetCurrent()), usedBy(v.GetPrevious()):
-			u.previously = append(u.previously, v.GetSpec().GetName())
-		case slices.ContainsFunc(taskRevisions(tx.Snapshot, v), usedBy):
-			u.oldTasks = append(u.oldTasks, v.GetSpec().GetName())
+		case svc.GetRemoving():
+		case usedBy(svc.GetTarget()):
+			u.now = append(u.now, svc.GetSpec().GetName())
+		case usedBy(svc.GetCurrent()), usedBy(svc.GetPrevious()):
+			u.previously = append(u.previously, svc.GetSpec().GetName())
+		case slices.ContainsFunc(taskRevisions(tx.Snapshot, svc), usedBy):
+			u.oldTasks = append(u.oldTasks, svc.GetSpec().GetName())
 		default: // an update failed and was rolled back
-			tx.Expect(store.KindService, owner.Bytes(), v.GetMeta().GetVersion())
+			tx.Expect(store.KindService, owner.Bytes(), svc.GetMeta().GetVersion())
 			if err := tx.Release(c.GetKind(), c.GetKey(), owner); err != nil {
 				return users{}, err
 			}

@@ -17,11 +17,11 @@ import (
 // pausedAt stores that an update of a service is paused, and task x of its target revision in slot 1.
 func (w *world) pausedAt(service id.ID, x byte) {
 	w.Helper()
-	v := proto.CloneOf(w.snapshot().Service(service))
-	v.Update.State = modelv1.UpdateState_UPDATE_STATE_PAUSED
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}},
+	svc := proto.CloneOf(w.snapshot().Service(service))
+	svc.Update.State = modelv1.UpdateState_UPDATE_STATE_PAUSED
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}},
 		&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
-			Id: num(x).Bytes(), Service: service.Bytes(), Revision: v.GetTarget(), Slot: 1, Node: num(1).Bytes(), Desired: taskstate.Running,
+			Id: num(x).Bytes(), Service: service.Bytes(), Revision: svc.GetTarget(), Slot: 1, Node: num(1).Bytes(), Desired: taskstate.Running,
 		}}})
 }
 

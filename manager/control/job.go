@@ -20,37 +20,37 @@ func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	return nil
 }
 
-// updateJob prepares v, a job whose spec replaces old, for its next runs. A new schedule counts
+// updateJob prepares svc, a job whose spec replaces old, for its next runs. A new schedule counts
 // from now. forced requests a run; without a schedule, each new template does. now is Unix
 // nanoseconds of log time.
-func updateJob(v *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forced bool, now int64) {
-	if !orchestrate.IsJob(v.GetSpec()) {
+func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forced bool, now int64) {
+	if !orchestrate.IsJob(svc.GetSpec()) {
 		return
 	}
-	is, was := v.GetSpec().GetSchedule(), old.GetSchedule()
+	is, was := svc.GetSpec().GetSchedule(), old.GetSchedule()
 	if is.GetCron() != was.GetCron() || is.GetTimezone() != was.GetTimezone() {
-		if v.Job == nil {
-			v.Job = &modelv1.JobStatus{}
+		if svc.Job == nil {
+			svc.Job = &modelv1.JobStatus{}
 		}
-		v.Job.ScheduledUntil = time.Now().UnixNano() // schedules follow the clock, and log time can be ahead of it
+		svc.Job.ScheduledUntil = time.Now().UnixNano() // schedules follow the clock, and log time can be ahead of it
 	}
 	// A scheduled run does not continue with more completions, so more of them need a new run.
-	last := orchestrate.LastRun(v)
-	more := v.GetSpec().GetReplicatedJob().GetCompletions() > old.GetReplicatedJob().GetCompletions()
+	last := orchestrate.LastRun(svc)
+	more := svc.GetSpec().GetReplicatedJob().GetCompletions() > old.GetReplicatedJob().GetCompletions()
 	ended := last == nil || last.GetScheduledAt() != 0 && last.GetEndedAt() != 0
 	if forced || is == nil && (newTemplate || more && ended) {
-		orchestrate.StartRun(v, 0, now)
+		orchestrate.StartRun(svc, 0, now)
 	}
 }
 
 // countRun sets the counts of view for the last run of its job.
 func countRun(snap *store.Snapshot, view *controlv1.ServiceView) {
-	v := view.GetService()
-	spec, run := v.GetSpec(), orchestrate.LastRun(v)
+	svc := view.GetService()
+	spec, run := svc.GetSpec(), orchestrate.LastRun(svc)
 	if !orchestrate.IsJob(spec) {
 		return
 	}
-	for t := range snap.TasksByService(idOf(v.GetId())) {
+	for t := range snap.TasksByService(idOf(svc.GetId())) {
 		if t.Run == run.GetNumber() && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running {
 			view.Completed++
 		}

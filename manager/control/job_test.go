@@ -87,12 +87,12 @@ func TestWhatStartsARun(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				v := w.View("backup").GetService()
-				if got := len(v.GetJob().GetRuns()); got != tt.want[i] {
+				svc := w.View("backup").GetService()
+				if got := len(svc.GetJob().GetRuns()); got != tt.want[i] {
 					t.Errorf("%d runs after change %d, want %d", got, i, tt.want[i])
 				}
-				if v.GetCurrent() != v.GetTarget() || v.GetPrevious() != 0 || v.GetUpdate() != nil {
-					t.Errorf("a job has a rolling update: current %d, previous %d, target %d, %v", v.GetCurrent(), v.GetPrevious(), v.GetTarget(), v.GetUpdate())
+				if svc.GetCurrent() != svc.GetTarget() || svc.GetPrevious() != 0 || svc.GetUpdate() != nil {
+					t.Errorf("a job has a rolling update: current %d, previous %d, target %d, %v", svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget(), svc.GetUpdate())
 				}
 			}
 		})

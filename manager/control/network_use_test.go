@@ -49,9 +49,9 @@ func TestAServiceHoldsTheNetworksOfItsRevisions(t *testing.T) {
 	}
 	// finish completes the update of the service, as the reconcile loop does.
 	finish := func() {
-		v := proto.CloneOf(w.snapshot().Service(x))
-		v.Current, v.Update.State = v.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		svc := proto.CloneOf(w.snapshot().Service(x))
+		svc.Current, svc.Update.State = svc.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	}
 	networks := func(remove string, add ...string) func() error {
 		return func() error {
@@ -106,9 +106,9 @@ func TestAnUpdateWarnsOfANetworkThatItCannotRemove(t *testing.T) {
 	for _, tt := range []struct{ remove, want string }{
 		{"back", "service web was not connected to network back"}, {back.String(), "service web was not connected to network back"}, {"host", ""}, {"front", ""},
 	} {
-		v := w.View("web").GetService()
+		svc := w.View("web").GetService()
 		resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
-			RequestId: newRequestID(), Ref: "web", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), NetworksRm: []string{tt.remove},
+			RequestId: newRequestID(), Ref: "web", Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec(), NetworksRm: []string{tt.remove},
 		})
 		if got := strings.Join(resp.GetWarnings(), "; "); err != nil || got != tt.want {
 			t.Errorf("removal of %s: warnings %q, %v; want %q", tt.remove, got, err, tt.want)
@@ -132,12 +132,12 @@ func TestANetworkInUseIsNotRemoved(t *testing.T) {
 	}
 	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by service web", "--network-rm front web")
 
-	v := proto.CloneOf(w.snapshot().Service(services["web"]))
+	svc := proto.CloneOf(w.snapshot().Service(services["web"]))
 	put := func(current, previous, target uint64) {
-		v.Current, v.Previous, v.Target, v.LastRevision = current, previous, target, 2
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: proto.CloneOf(v)}})
+		svc.Current, svc.Previous, svc.Target, svc.LastRevision = current, previous, target, 2
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: proto.CloneOf(svc)}})
 	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: v.GetId(), Number: 2, Template: &modelv1.TaskTemplate{}}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: svc.GetId(), Number: 2, Template: &modelv1.TaskTemplate{}}}})
 	put(2, 1, 2)
 	w.WantRefusal(w.removeNetwork("front"), errdefs.IsFailedPrecondition, "network front is in use by the previous revision of service web, which a rollback restores", "ctl service update --force web")
 	put(2, 0, 2) // after a rollback that the reconcile loop started

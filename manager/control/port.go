@@ -69,29 +69,29 @@ func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
 	}
 }
 
-// publishPorts checks and claims the ports of a service that the request changes from old to v. old
+// publishPorts checks and claims the ports of a service that the request changes from old to svc. old
 // is nil for a new service. hint states how a service whose containers share the network of their
 // host can still publish its ports.
-func publishPorts(tx *store.Tx, old, v *modelv1.Service, hint string) error {
+func publishPorts(tx *store.Tx, old, svc *modelv1.Service, hint string) error {
 	// A failed update can return to a template that does not fit the ports. Such a service can
 	// still be scaled.
-	unchanged := old.GetTarget() == v.GetTarget() && slices.EqualFunc(old.GetSpec().GetPorts(), v.GetSpec().GetPorts(),
+	unchanged := old.GetTarget() == svc.GetTarget() && slices.EqualFunc(old.GetSpec().GetPorts(), svc.GetSpec().GetPorts(),
 		func(a, b *modelv1.PublishedPort) bool { return proto.Equal(a, b) })
 	if !unchanged {
-		if err := checkPorts(tx, v, hint); err != nil {
+		if err := checkPorts(tx, svc, hint); err != nil {
 			return err
 		}
 	}
-	if err := checkPortBackends(tx.Snapshot, old.GetSpec(), v.GetSpec()); err != nil {
+	if err := checkPortBackends(tx.Snapshot, old.GetSpec(), svc.GetSpec()); err != nil {
 		return err
 	}
-	return claimPorts(tx, v)
+	return claimPorts(tx, svc)
 }
 
 // checkPorts returns an error if the service cannot publish its ports together with those of its
 // target revision.
-func checkPorts(tx *store.Tx, v *modelv1.Service, hint string) error {
-	spec, tpl := v.GetSpec(), tx.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate()
+func checkPorts(tx *store.Tx, svc *modelv1.Service, hint string) error {
+	spec, tpl := svc.GetSpec(), tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
 	var f faults.List
 	validatePublishedPorts(&f, spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
 	if err := f.Err("service " + spec.GetName()); err != nil {
@@ -186,23 +186,23 @@ func PortUse(p *modelv1.PublishedPort, networks *modelv1.NetworkSettings, manage
 
 // claimPorts makes the claims of a service equal to its ports and the host ports of the revisions
 // that it may run. It chooses the published ports that the request has left open.
-func claimPorts(tx *store.Tx, v *modelv1.Service) error {
-	x := idOf(v.GetId())
+func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
+	x := idOf(svc.GetId())
 	keys := make(map[string]bool)
-	for _, p := range v.GetSpec().GetPorts() {
+	for _, p := range svc.GetSpec().GetPorts() {
 		if p.GetPublished() != 0 {
 			keys[store.PortKey(p)] = true
-			if err := refuseTakenPort(tx, v, p, true); err != nil {
+			if err := refuseTakenPort(tx, svc, p, true); err != nil {
 				return err
 			}
 		}
 	}
-	for _, number := range usedRevisions(tx.Snapshot, v) {
+	for _, number := range usedRevisions(tx.Snapshot, svc) {
 		for _, p := range tx.Revision(x, number).GetTemplate().GetHostPorts() {
-			switch err := refuseTakenPort(tx, v, p, false); {
+			switch err := refuseTakenPort(tx, svc, p, false); {
 			case err == nil:
 				keys[store.HostPortKey(p, x)] = true
-			case number == v.GetTarget():
+			case number == svc.GetTarget():
 				return err
 			} // otherwise tasks that are stopping have no claim on the port any more, see claimUsed
 		}
@@ -210,7 +210,7 @@ func claimPorts(tx *store.Tx, v *modelv1.Service) error {
 	if err := setClaims(tx, store.ClaimPort, x, keys); err != nil {
 		return err
 	}
-	for _, p := range v.GetSpec().GetPorts() {
+	for _, p := range svc.GetSpec().GetPorts() {
 		if p.GetPublished() == 0 {
 			if err := choosePort(tx, p, nil); err != nil {
 				return err
@@ -223,10 +223,10 @@ func claimPorts(tx *store.Tx, v *modelv1.Service) error {
 	return nil
 }
 
-// refuseTakenPort returns an error if another service has published p in a way that excludes v.
+// refuseTakenPort returns an error if another service has published p in a way that excludes svc.
 // It releases the claims of services that no longer use p.
-func refuseTakenPort(tx *store.Tx, v *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
-	x, name, port := idOf(v.GetId()), v.GetSpec().GetName(), schedule.PortOf(p)
+func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
+	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), schedule.PortOf(p)
 	const hint = "choose another port"
 	if owner, held := tx.Holder(store.ClaimPort, store.PortKey(p)); held && owner != x {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s", name, port, tx.Service(owner).GetSpec().GetName()), hint)
@@ -259,9 +259,9 @@ func refuseTakenPort(tx *store.Tx, v *modelv1.Service, p *modelv1.PublishedPort,
 
 // usesHostPort reports whether one of these revisions of a service publishes the port in mode
 // host.
-func usesHostPort(snap *store.Snapshot, v *modelv1.Service, port schedule.Port, revisions ...uint64) bool {
+func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port schedule.Port, revisions ...uint64) bool {
 	return slices.ContainsFunc(revisions, func(number uint64) bool {
-		return slices.ContainsFunc(snap.Revision(idOf(v.GetId()), number).GetTemplate().GetHostPorts(),
+		return slices.ContainsFunc(snap.Revision(idOf(svc.GetId()), number).GetTemplate().GetHostPorts(),
 			func(p *modelv1.PublishedPort) bool { return schedule.PortOf(p) == port })
 	})
 }
@@ -306,22 +306,22 @@ func choosePort(tx *store.Tx, p *modelv1.PublishedPort, others []*modelv1.Publis
 // the packets between hosts.
 func checkDataPathPort(snap *store.Snapshot, s *modelv1.NetworkSettings) error {
 	p := &modelv1.PublishedPort{Published: clusterspec.DataPathPort(s), Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}
-	if v := snap.Publisher(p); v != nil {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "swarm: data path port %d is already published by service %s", p.GetPublished(), v.GetSpec().GetName()),
-			otherPortHint(snap, v, schedule.PortOf(p)))
+	if svc := snap.Publisher(p); svc != nil {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "swarm: data path port %d is already published by service %s", p.GetPublished(), svc.GetSpec().GetName()),
+			otherPortHint(snap, svc, schedule.PortOf(p)))
 	}
 	return nil
 }
 
 // otherPortHint returns the command with which a service releases a UDP port.
-func otherPortHint(snap *store.Snapshot, v *modelv1.Service, port schedule.Port) string {
-	name := v.GetSpec().GetName()
+func otherPortHint(snap *store.Snapshot, svc *modelv1.Service, port schedule.Port) string {
+	name := svc.GetSpec().GetName()
 	is := func(p *modelv1.PublishedPort) bool { return schedule.PortOf(p) == port }
-	if all := v.GetSpec().GetPorts(); slices.ContainsFunc(all, is) {
+	if all := svc.GetSpec().GetPorts(); slices.ContainsFunc(all, is) {
 		target := all[slices.IndexFunc(all, is)].GetTarget()
 		return fmt.Sprintf("let the service publish another port: ctl service update --publish-rm %d/udp --publish-add PORT:%[1]d/udp %s", target, name)
 	}
-	if all := snap.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate().GetHostPorts(); slices.ContainsFunc(all, is) {
+	if all := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts(); slices.ContainsFunc(all, is) {
 		target := all[slices.IndexFunc(all, is)].GetTarget()
 		return fmt.Sprintf("let the service publish another port: ctl service update --publish-rm %d/udp --publish-add published=PORT,target=%[1]d,protocol=udp,mode=host %s", target, name)
 	}

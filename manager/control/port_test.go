@@ -236,9 +236,9 @@ func TestPortClaimsFollowTheService(t *testing.T) {
 	req.Template.HostPorts = ports("9000:9000")
 	x := w.Create(req)
 	finish := func() {
-		v := proto.CloneOf(w.snapshot().Service(x))
-		v.Current, v.Update.State = v.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		svc := proto.CloneOf(w.snapshot().Service(x))
+		svc.Current, svc.Update.State = svc.GetTarget(), modelv1.UpdateState_UPDATE_STATE_COMPLETED
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	}
 	publish := func(everyNode, host []string) func() error {
 		return func() error {
@@ -282,9 +282,9 @@ func TestAPortOfAPreviousRevisionIsKeptForARollback(t *testing.T) {
 	}
 	_, err := w.CreateService(w.Ctx(), publishing("api", "9000:80"))
 	w.WantRefusal(err, errdefs.IsAlreadyExists, "port 9000 is published by the previous revision of service web, which a rollback restores", "ctl service update --force web")
-	v := proto.CloneOf(w.snapshot().Service(x))
-	v.Current, v.Previous = v.GetTarget(), 0 // after a rollback that the reconcile loop started
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	svc := proto.CloneOf(w.snapshot().Service(x))
+	svc.Current, svc.Previous = svc.GetTarget(), 0 // after a rollback that the reconcile loop started
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	w.Create(publishing("api", "9000:80"))
 	if got := w.portClaims(x); got != "" {
 		t.Errorf("web still has the claims %s", got)
@@ -300,9 +300,9 @@ func TestAnUpdateAfterARollbackNamesThePortInTheWay(t *testing.T) {
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports, r.Template.HostPorts = ports("9000:80"), nil }); err != nil {
 		t.Fatal(err)
 	}
-	v := proto.CloneOf(w.snapshot().Service(x))
-	v.Target, v.Previous = v.GetCurrent(), 0
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	svc := proto.CloneOf(w.snapshot().Service(x))
+	svc.Target, svc.Previous = svc.GetCurrent(), 0
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	again := func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }
 	w.WantRefusal(w.Update("web", again), errdefs.IsInvalidArgument, "port 9000: it is published twice, on every node and in mode host; --publish-rm target=80,mode=host removes", "")
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { again(r); r.Template.HostPorts = nil }); err != nil {
@@ -373,9 +373,9 @@ func TestAServiceInTheNetworkOfItsHostsPublishesNoPortOfEveryNode(t *testing.T) 
 	w.WantRefusal(w.rollBack("web"), errdefs.IsFailedPrecondition, "cannot be published on every node", "--publish-rm")
 
 	// The reconcile loop rolls a failed update back without asking.
-	v := proto.CloneOf(w.snapshot().Service(idOf(w.View("web").GetService().GetId())))
-	v.Target, v.Previous = v.GetCurrent(), 0
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	svc := proto.CloneOf(w.snapshot().Service(idOf(w.View("web").GetService().GetId())))
+	svc.Target, svc.Previous = svc.GetCurrent(), 0
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = 3 }); err != nil {
 		t.Errorf("scaling after the rollback: %v", err)
 	}

@@ -23,11 +23,11 @@ import (
 // reconcile loop on a copy of the state.
 func (s *Server) PreviewService(_ context.Context, msg *controlv1.PreviewServiceRequest) (*controlv1.PreviewServiceResponse, error) {
 	snap := s.snapshot()
-	v, err := lookup.Service(snap, msg.GetUpdate().GetRef())
+	svc, err := lookup.Service(snap, msg.GetUpdate().GetRef())
 	if err != nil {
 		return nil, err
 	}
-	x := idOf(v.GetId())
+	x := idOf(svc.GetId())
 	after, err := snap.Try(func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, x, msg.GetUpdate())
 		return err
@@ -57,8 +57,8 @@ func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequ
 		return nil, err
 	}
 	var services []id.ID
-	for v := range after.Services() {
-		services = append(services, idOf(v.GetId()))
+	for svc := range after.Services() {
+		services = append(services, idOf(svc.GetId()))
 	}
 	onNode := func(step reconcile.Step) bool { return step.Node == x || step.Stopped != nil && step.Stopped.Node == x }
 	return &controlv1.PreviewNodeResponse{Effects: effectsOf(after, services, onNode)}, nil

@@ -31,11 +31,11 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
 		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
 	}
-	if x := c.GetCondemnation(); x != nil {
+	if condemnation := c.GetCondemnation(); condemnation != nil {
 		out.Condemnation = &modelv1.Condemnation{
-			Id: x.GetId(), Nodes: x.GetNodes(), Step: x.GetStep(), StartedAt: x.GetStartedAt(), StepAt: x.GetStepAt(),
-			Deadline: x.GetDeadline(), OnStraggler: x.GetOnStraggler(), DataKey: x.GetDataKey(), Roots: x.GetRoots(),
-			Rotation: x.GetRotation(), Relocked: x.GetRelocked(),
+			Id: condemnation.GetId(), Nodes: condemnation.GetNodes(), Step: condemnation.GetStep(), StartedAt: condemnation.GetStartedAt(), StepAt: condemnation.GetStepAt(),
+			Deadline: condemnation.GetDeadline(), OnStraggler: condemnation.GetOnStraggler(), DataKey: condemnation.GetDataKey(), Roots: condemnation.GetRoots(),
+			Rotation: condemnation.GetRotation(), Relocked: condemnation.GetRelocked(),
 		}
 	}
 	if x := c.GetCondemned(); x != nil {

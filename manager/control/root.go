@@ -69,8 +69,8 @@ func rootFor(ctx context.Context, snap *store.Snapshot) *controlv1.RootView {
 		v.Last = proto.CloneOf(v.GetLast())
 		v.Last.Stragglers = slices.DeleteFunc(v.Last.GetStragglers(), isUser)
 	}
-	if x := v.GetCondemnation(); x != nil {
-		x.By = ""
+	if c := v.GetCondemnation(); c != nil {
+		c.By = ""
 	}
 	if x := v.GetCondemned(); x != nil {
 		x.Stragglers = slices.DeleteFunc(x.GetStragglers(), isUser)

@@ -156,9 +156,9 @@ type rootWatcher struct {
 	views []*controlv1.RootView
 }
 
-func (s *rootWatcher) Context() context.Context { return s.ctx }
-func (s *rootWatcher) Send(m *controlv1.WatchRootResponse) error {
-	s.views = append(s.views, m.GetRoot())
+func (w *rootWatcher) Context() context.Context { return w.ctx }
+func (w *rootWatcher) Send(m *controlv1.WatchRootResponse) error {
+	w.views = append(w.views, m.GetRoot())
 	return nil
 }
 
@@ -166,9 +166,9 @@ func TestWatchRootSendsOnlyChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		ctx, stop := context.WithCancel(w.Ctx())
-		s := &rootWatcher{ctx: ctx}
+		r := &rootWatcher{ctx: ctx}
 		ended := make(chan error, 1)
-		go func() { ended <- w.WatchRoot(&controlv1.WatchRootRequest{}, s) }()
+		go func() { ended <- w.WatchRoot(&controlv1.WatchRootRequest{}, r) }()
 		time.Sleep(10 * time.Second)
 		if _, err := w.RotateRoot(w.Ctx(), &controlv1.RotateRootRequest{RequestId: newRequestID()}); err != nil {
 			t.Fatal(err)
@@ -181,8 +181,8 @@ func TestWatchRootSendsOnlyChanges(t *testing.T) {
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Errorf("WatchRoot = %v, want Canceled", err)
 		}
-		if len(s.views) != 2 || s.views[0].GetRotation() != nil || s.views[1].GetRotation() == nil {
-			t.Errorf("got messages %v, want one before and one after the start of the rotation", s.views)
+		if len(r.views) != 2 || r.views[0].GetRotation() != nil || r.views[1].GetRotation() == nil {
+			t.Errorf("got messages %v, want one before and one after the start of the rotation", r.views)
 		}
 	})
 }

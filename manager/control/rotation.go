@@ -23,19 +23,19 @@ import (
 
 // rotateFile stores the next version of a secret or config and starts its rotation. The leader does
 // the rest, see continueRotations. The errors never contain the data.
-func (s *Server) rotateFile(ctx context.Context, k fileType, msg request.Message, ref string, data []byte) ([]byte, []*controlv1.FileUser, error) {
+func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Message, ref string, data []byte) ([]byte, []*controlv1.FileUser, error) {
 	var x id.ID // of the version that has the name
 	find := func(snap *store.Snapshot) (next id.ID, err error) {
-		f, err := k.find(snap, ref)
+		f, err := ft.find(snap, ref)
 		if err != nil {
 			return id.ID{}, err
 		}
 		x = idOf(f.GetId())
-		return id.New(), k.check(f.GetSpec(), data)
+		return id.New(), ft.check(f.GetSpec(), data)
 	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, next id.ID) error {
 		f := tx.File(x)
-		if err := k.checkRotation(tx.Snapshot, f, ref); err != nil {
+		if err := ft.checkRotation(tx.Snapshot, f, ref); err != nil {
 			return err
 		}
 		if err := checkTotal(tx.Snapshot, len(data)); err != nil {
@@ -46,7 +46,7 @@ func (s *Server) rotateFile(ctx context.Context, k fileType, msg request.Message
 		spec.Labels = nil // it gets them with the name, and the entry stays small
 		f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
 		return errors.Join(tx.Claim(store.ClaimRotation, x.String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
-			Id: next.Bytes(), Kind: k.kind, Spec: spec, Data: data, Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: x.Bytes(),
+			Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: data, Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: x.Bytes(),
 		}))
 	})
 	if err != nil {
@@ -54,20 +54,20 @@ func (s *Server) rotateFile(ctx context.Context, k fileType, msg request.Message
 	}
 	snap := s.snapshot()
 	next := snap.File(a.Object)
-	return a.Object.Bytes(), k.userViews(snap, next, k.versions(snap, next)), nil
+	return a.Object.Bytes(), ft.userViews(snap, next, ft.versions(snap, next)), nil
 }
 
 // checkRotation returns an error if f cannot be rotated now.
-func (k fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref string) error {
+func (ft fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref string) error {
 	if f == nil || f.GetRemoving() {
-		return lookup.NotFound(k.name, ref)
+		return lookup.NotFound(ft.name, ref)
 	}
-	if err := k.refuseRotating(f); err != nil {
+	if err := ft.refuseRotating(f); err != nil {
 		return err
 	}
-	for _, s := range k.rotatedServices(snap, f, id.ID{}) {
+	for _, s := range ft.rotatedServices(snap, f, id.ID{}) {
 		if s.paused() {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s cannot be rotated: the update of service %s, which uses it, is paused", k.name, f.GetSpec().GetName(), s.name),
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s cannot be rotated: the update of service %s, which uses it, is paused", ft.name, f.GetSpec().GetName(), s.name),
 				fmt.Sprintf("continue the update with: ctl service update %s; or go back with: ctl service rollback %s", s.name, s.name))
 		}
 	}
@@ -75,13 +75,13 @@ func (k fileType) checkRotation(snap *store.Snapshot, f *modelv1.File, ref strin
 }
 
 // refuseRotating returns an error if f is being rotated, or is the next version of another one.
-func (k fileType) refuseRotating(f *modelv1.File) error {
+func (ft fileType) refuseRotating(f *modelv1.File) error {
 	if len(f.GetReplaces()) == 0 && !isRotating(f) {
 		return nil
 	}
 	name := f.GetSpec().GetName()
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is being rotated", k.name, name),
-		fmt.Sprintf(`try again after the rotation; "ctl %s inspect --pretty %s" shows its progress`, k.name, name))
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s %s is being rotated", ft.name, name),
+		fmt.Sprintf(`try again after the rotation; "ctl %s inspect --pretty %s" shows its progress`, ft.name, name))
 }
 
 // isRotating reports whether the rotation of f is in progress.
@@ -91,8 +91,8 @@ func isRotating(f *modelv1.File) bool {
 }
 
 // rotatedServices returns the services that use a version of f. next is the id of the next version.
-func (k fileType) rotatedServices(snap *store.Snapshot, f *modelv1.File, next id.ID) (out []rotatedService) {
-	for _, u := range k.users(snap, k.versions(snap, f)) {
+func (ft fileType) rotatedServices(snap *store.Snapshot, f *modelv1.File, next id.ID) (out []rotatedService) {
+	for _, u := range ft.users(snap, ft.versions(snap, f)) {
 		usesNext := slices.Contains(u.versions, next)
 		out = append(out, rotatedService{
 			id: idOf(u.service.GetId()), name: u.service.GetSpec().GetName(), update: u.service.GetUpdate(),
@@ -113,12 +113,12 @@ func RotateConfigs(ctx context.Context, db *store.DB, log *slog.Logger) error {
 	return configs.continueRotations(ctx, db, log)
 }
 
-func (k fileType) continueRotations(ctx context.Context, db *store.DB, log *slog.Logger) error {
+func (ft fileType) continueRotations(ctx context.Context, db *store.DB, log *slog.Logger) error {
 	var errs []error
 	snap := db.Snapshot()
 	for c := range snap.ClaimsOn(store.ClaimRotation, "") {
 		next := idOf(c.GetOwner())
-		if snap.File(next).GetKind() != k.kind {
+		if snap.File(next).GetKind() != ft.kind {
 			continue
 		}
 		for waits := false; !waits; {
@@ -126,14 +126,14 @@ func (k fileType) continueRotations(ctx context.Context, db *store.DB, log *slog
 			var step rotationStep
 			_, err := db.Update(ctx, nil, func(tx *store.Tx) error {
 				step = rotationStep{}
-				if r = newRotation(tx, k, next); r.next == nil {
+				if r = newRotation(tx, ft, next); r.next == nil {
 					return nil // it has ended
 				}
-				step = planRotation(r.named.GetRotation(), k.rotatedServices(tx.Snapshot, r.next, next))
+				step = planRotation(r.named.GetRotation(), ft.rotatedServices(tx.Snapshot, r.next, next))
 				return r.run(step)
 			})
 			if err != nil {
-				errs = append(errs, fmt.Errorf("rotate %s %s: %w", k.name, r.next.GetSpec().GetName(), err))
+				errs = append(errs, fmt.Errorf("rotate %s %s: %w", ft.name, r.next.GetSpec().GetName(), err))
 			}
 			r.log(ctx, log, step, err)
 			waits = err != nil || step.action == rotationWaits
@@ -151,8 +151,8 @@ type rotation struct {
 	named, next *modelv1.File
 }
 
-func newRotation(tx *store.Tx, k fileType, next id.ID) rotation {
-	r := rotation{tx: tx, kind: k, next: store.WithoutData(tx.File(next))}
+func newRotation(tx *store.Tx, ft fileType, next id.ID) rotation {
+	r := rotation{tx: tx, kind: ft, next: store.WithoutData(tx.File(next))}
 	r.named = store.WithoutData(tx.File(idOf(r.next.GetReplaces())))
 	if holder, held := tx.Holder(store.ClaimRotation, idOf(r.next.GetReplaces()).String()); !held || holder != next {
 		r.next = nil
@@ -218,31 +218,31 @@ func (r rotation) moveName() error {
 // setVersion makes a new revision of a service, in which all references to the secret or config refer
 // to one version.
 func (r rotation) setVersion(service id.ID, to *modelv1.File) error {
-	v := proto.CloneOf(r.tx.Service(service))
-	number := v.GetLastRevision() + 1
-	tpl := r.withVersion(r.tx.Revision(service, v.GetTarget()).GetTemplate(), to)
-	orchestrate.Revise(v, number, now(r.tx.Snapshot))
-	previous := r.tx.Revision(service, v.GetPrevious()).GetTemplate()
-	if to == r.named && v.GetUpdate() != nil && refersTo(r.kind.references(previous), idOf(r.next.GetId())) {
+	svc := proto.CloneOf(r.tx.Service(service))
+	number := svc.GetLastRevision() + 1
+	tpl := r.withVersion(r.tx.Revision(service, svc.GetTarget()).GetTemplate(), to)
+	orchestrate.Revise(svc, number, now(r.tx.Snapshot))
+	previous := r.tx.Revision(service, svc.GetPrevious()).GetTemplate()
+	if to == r.named && svc.GetUpdate() != nil && refersTo(r.kind.references(previous), idOf(r.next.GetId())) {
 		// As in restore: a rollback must not lead to the failed version.
-		v.Previous, v.Update.State, v.Update.Message = 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, "rollback in progress"
+		svc.Previous, svc.Update.State, svc.Update.Message = 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, "rollback in progress"
 	}
-	return errors.Join(putRevision(r.tx, service, number, tpl), claimFiles(r.tx, v), r.tx.PutService(v))
+	return errors.Join(putRevision(r.tx, service, number, tpl), claimFiles(r.tx, svc), r.tx.PutService(svc))
 }
 
 // restore lets a service return to its previous revision, so that tasks that have not been replaced
 // stay. If the service has changed in other ways since, it gets a new revision instead.
 func (r rotation) restore(service id.ID) error {
-	v := proto.CloneOf(r.tx.Service(service))
-	previous, target := r.tx.Revision(service, v.GetPrevious()).GetTemplate(), r.tx.Revision(service, v.GetTarget()).GetTemplate()
+	svc := proto.CloneOf(r.tx.Service(service))
+	previous, target := r.tx.Revision(service, svc.GetPrevious()).GetTemplate(), r.tx.Revision(service, svc.GetTarget()).GetTemplate()
 	if previous == nil || refersTo(r.kind.references(previous), idOf(r.next.GetId())) || !proto.Equal(r.withVersion(previous, r.named), r.withVersion(target, r.named)) {
 		return r.setVersion(service, r.named)
 	}
-	if err := orchestrate.RollBack(v, now(r.tx.Snapshot)); err != nil {
+	if err := orchestrate.RollBack(svc, now(r.tx.Snapshot)); err != nil {
 		return err
 	}
-	v.Previous = 0 // a rollback must not lead to the failed version
-	return errors.Join(claimFiles(r.tx, v), r.tx.PutService(v))
+	svc.Previous = 0 // a rollback must not lead to the failed version
+	return errors.Join(claimFiles(r.tx, svc), r.tx.PutService(svc))
 }
 
 // withVersion returns a copy of the template that refers to one version of the secret or config.

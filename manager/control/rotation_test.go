@@ -43,12 +43,12 @@ func (w *world) continueRotations() {
 // endUpdate ends the update of a service as the reconcile loop does, and continues the rotations.
 func (w *world) endUpdate(service id.ID, state modelv1.UpdateState) {
 	w.Helper()
-	v := proto.CloneOf(w.snapshot().Service(service))
-	v.Update.State, v.Update.Message = state, "task 7 failed"
+	svc := proto.CloneOf(w.snapshot().Service(service))
+	svc.Update.State, svc.Update.Message = state, "task 7 failed"
 	if state != updatePaused {
-		v.Current = v.GetTarget()
+		svc.Current = svc.GetTarget()
 	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	w.continueRotations()
 }
 
@@ -126,8 +126,8 @@ func TestAFailedUpdateReturnsAllServicesToTheFormerVersion(t *testing.T) {
 	w.endUpdate(b, updatePaused)
 	for _, x := range []id.ID{a, b} {
 		w.wantSecret(first, x, first)
-		if v := w.snapshot().Service(x); v.GetTarget() != 1 || v.GetPrevious() != 0 {
-			t.Errorf("service %v, want it back at its first revision, without one for a rollback", v)
+		if svc := w.snapshot().Service(x); svc.GetTarget() != 1 || svc.GetPrevious() != 0 {
+			t.Errorf("service %v, want it back at its first revision, without one for a rollback", svc)
 		}
 	}
 	w.endUpdate(a, rollbackCompleted)
@@ -161,9 +161,9 @@ func TestAFailedRotationKeepsOtherChanges(t *testing.T) {
 	w.endUpdate(b, updatePaused)
 	w.wantSecret(first, a, first)
 	snap := w.snapshot()
-	v := snap.Service(a)
-	if dir := snap.Revision(a, v.GetTarget()).GetTemplate().GetContainer().GetDir(); dir != "/srv" || v.GetPrevious() != 0 {
-		t.Errorf("service %v works in %q, want /srv and no way back to the failed version", v, dir)
+	svc := snap.Service(a)
+	if dir := snap.Revision(a, svc.GetTarget()).GetTemplate().GetContainer().GetDir(); dir != "/srv" || svc.GetPrevious() != 0 {
+		t.Errorf("service %v works in %q, want /srv and no way back to the failed version", svc, dir)
 	}
 }
 
@@ -207,8 +207,8 @@ func TestARotationChangesOnlyWhatItMust(t *testing.T) {
 	if n := len(w.snapshot().Service(job).GetJob().GetRuns()); n != runs {
 		t.Errorf("the job has %d runs after the rotation, want %d", n, runs)
 	}
-	if v := w.snapshot().Service(other); v.GetTarget() != 1 {
-		t.Errorf("service %v was updated, want it unchanged", v)
+	if svc := w.snapshot().Service(other); svc.GetTarget() != 1 {
+		t.Errorf("service %v was updated, want it unchanged", svc)
 	}
 	if f := w.snapshot().File(second); f.GetSpec().GetLabels()["tier"] != "web" {
 		t.Errorf("the next version has the labels %v, want those of the former one", f.GetSpec().GetLabels())

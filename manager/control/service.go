@@ -29,22 +29,22 @@ import (
 
 // serviceView returns a service with its templates and the number of running tasks. lost
 // is the number of tasks that count as running in the store but are on a lost node.
-func serviceView(snap *store.Snapshot, v *modelv1.Service, lost int) *controlv1.ServiceView {
-	x := idOf(v.GetId())
+func serviceView(snap *store.Snapshot, svc *modelv1.Service, lost int) *controlv1.ServiceView {
+	x := idOf(svc.GetId())
 	count := snap.ServiceCount(x)
 	view := &controlv1.ServiceView{
-		Service:          withoutAuths(v),
-		Template:         exec.VisibleTemplate(snap.Revision(x, v.GetTarget()).GetTemplate()),
-		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, v.GetPrevious()).GetTemplate()),
-		Desired:          v.GetSpec().GetReplicated().GetReplicas(),
+		Service:          withoutAuths(svc),
+		Template:         exec.VisibleTemplate(snap.Revision(x, svc.GetTarget()).GetTemplate()),
+		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, svc.GetPrevious()).GetTemplate()),
+		Desired:          svc.GetSpec().GetReplicated().GetReplicas(),
 		Running:          uint64(count.Running - lost), //nolint:gosec // lost is at most count.Running
 	}
-	view.Networks = networkSummaries(snap, v, view.GetTemplate())
-	if orchestrate.HasNodeSlots(v.GetSpec()) {
+	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
+	if orchestrate.HasNodeSlots(svc.GetSpec()) {
 		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
 	}
 	countRun(snap, view)
-	if v.GetRemoving() {
+	if svc.GetRemoving() {
 		view.Desired = 0
 	}
 	return view
@@ -83,11 +83,11 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 		return nil, err
 	}
 	lost := countLostTasks(snap)
-	resp.Services, resp.NextPage = listPage(msg.GetPage(), snap.Services(), func(v *modelv1.Service) (*controlv1.ServiceView, bool) {
-		if !servicePasses(v, f) || !usesOneOf(snap, idOf(v.GetId()), networks) {
+	resp.Services, resp.NextPage = listPage(msg.GetPage(), snap.Services(), func(svc *modelv1.Service) (*controlv1.ServiceView, bool) {
+		if !servicePasses(svc, f) || !usesOneOf(snap, idOf(svc.GetId()), networks) {
 			return nil, false
 		}
-		view := serviceView(snap, v, lost[idOf(v.GetId())])
+		view := serviceView(snap, svc, lost[idOf(svc.GetId())])
 		if mayOnlyDiscover(ctx) {
 			view = discoveredService(view)
 		}
@@ -96,19 +96,19 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 	return resp, nil
 }
 
-func servicePasses(v *modelv1.Service, f *controlv1.Filter) bool {
-	return lookup.IDPasses(idOf(v.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), v.GetSpec().GetName()) &&
-		lookup.LabelsPass(v.GetSpec().GetLabels(), f.GetLabels()) && modePasses(v.GetSpec(), f.GetModes())
+func servicePasses(svc *modelv1.Service, f *controlv1.Filter) bool {
+	return lookup.IDPasses(idOf(svc.GetId()), f.GetIds()) && lookup.NamePasses(f.GetNames(), svc.GetSpec().GetName()) &&
+		lookup.LabelsPass(svc.GetSpec().GetLabels(), f.GetLabels()) && modePasses(svc.GetSpec(), f.GetModes())
 }
 
 // GetService returns one service.
 func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceRequest) (*controlv1.GetServiceResponse, error) {
 	snap := s.snapshot()
-	v, err := lookup.Service(snap, msg.GetRef())
+	svc, err := lookup.Service(snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
-	view := serviceView(snap, v, countLostTasks(snap)[idOf(v.GetId())])
+	view := serviceView(snap, svc, countLostTasks(snap)[idOf(svc.GetId())])
 	if mayOnlyDiscover(ctx) {
 		view = discoveredService(view)
 	}
@@ -162,41 +162,41 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	if err := checkEndpointMode(tx.FeatureLevel(), spec); err != nil {
 		return err
 	}
-	v := &modelv1.Service{Id: x.Bytes(), Spec: spec}
-	orchestrate.Revise(v, 1, now(tx.Snapshot))
-	updateJob(v, nil, true, false, now(tx.Snapshot))
+	svc := &modelv1.Service{Id: x.Bytes(), Spec: spec}
+	orchestrate.Revise(svc, 1, now(tx.Snapshot))
+	updateJob(svc, nil, true, false, now(tx.Snapshot))
 	if err := tx.Claim(store.ClaimServiceName, name, x); err != nil {
 		return err
 	}
 	tpl.Defaults = swarmDefaults(tx.Snapshot)
 	omitNoNewPrivileges(tx.FeatureLevel(), tpl, nil)
-	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, v, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
+	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, svc, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
 	}
 	if err := putRevision(tx, x, 1, tpl); err != nil {
 		return err
 	}
-	if err := errors.Join(claimNetworks(tx, v), claimFiles(tx, v)); err != nil {
+	if err := errors.Join(claimNetworks(tx, svc), claimFiles(tx, svc)); err != nil {
 		return err
 	}
-	if err := publishPorts(tx, nil, v, "omit --network host, or publish a port of the task's own node: --publish mode=host,published=PORT,target=PORT"); err != nil {
+	if err := publishPorts(tx, nil, svc, "omit --network host, or publish a port of the task's own node: --publish mode=host,published=PORT,target=PORT"); err != nil {
 		return err
 	}
-	if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil {
+	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil {
 		return err
 	}
-	return tx.PutService(v)
+	return tx.PutService(svc)
 }
 
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
 // also roll back to the previous revision.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) {
-		v, err := lookup.Service(snap, msg.GetRef())
+		svc, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
-			err = s.CheckOptions(ctx, snap, v, templateToCheck(snap, v, msg))
+			err = s.CheckOptions(ctx, snap, svc, templateToCheck(snap, svc, msg))
 		}
-		return idOf(v.GetId()), err
+		return idOf(svc.GetId()), err
 	}
 	var changed, warnings []string
 	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
@@ -218,73 +218,73 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (ch
 	if err != nil {
 		return nil, nil, err
 	}
-	v := proto.CloneOf(old)
-	if err := editService(tx, v, msg); err != nil {
+	svc := proto.CloneOf(old)
+	if err := editService(tx, svc, msg); err != nil {
 		return nil, nil, err
 	}
-	if err := errors.Join(claimNetworks(tx, v), claimFiles(tx, v)); err != nil {
+	if err := errors.Join(claimNetworks(tx, svc), claimFiles(tx, svc)); err != nil {
 		return nil, nil, err
 	}
-	hint := "connect the service to a network: ctl service update --network-add isolated " + v.GetSpec().GetName()
+	hint := "connect the service to a network: ctl service update --network-add isolated " + svc.GetSpec().GetName()
 	if msg.GetRollback() {
-		hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + v.GetSpec().GetName()
+		hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + svc.GetSpec().GetName()
 	}
-	if err := publishPorts(tx, old, v, hint); err != nil {
+	if err := publishPorts(tx, old, svc, hint); err != nil {
 		return nil, nil, err
 	}
-	changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, v))
-	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, v, msg))
-	if v.GetTarget() != old.GetTarget() {
-		warnings = append(warnings, dockerSocketWarnings(v.GetSpec().GetName(), tx.Revision(x, v.GetTarget()).GetTemplate())...)
+	changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, svc))
+	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, svc, msg))
+	if svc.GetTarget() != old.GetTarget() {
+		warnings = append(warnings, dockerSocketWarnings(svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate())...)
 	}
-	if err := errors.Join(setSpelling(tx, v, msg.GetDockerSpelling()), updateAuths(tx, v, msg.GetRegistryAuth())); err != nil || proto.Equal(v, old) {
+	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil || proto.Equal(svc, old) {
 		return changed, warnings, err
 	}
-	return changed, warnings, tx.PutService(v)
+	return changed, warnings, tx.PutService(svc)
 }
 
 // editable returns the service, or an error if msg may not change it.
 func editable(snap *store.Snapshot, x id.ID, msg *controlv1.UpdateServiceRequest) (*modelv1.Service, error) {
-	v := snap.Service(x)
-	have := v.GetMeta().GetVersion()
+	svc := snap.Service(x)
+	have := svc.GetMeta().GetVersion()
 	switch {
-	case v == nil:
+	case svc == nil:
 		return nil, lookup.NotFound("service", msg.GetRef())
-	case v.GetRemoving():
+	case svc.GetRemoving():
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s is being removed", msg.GetRef())
 	case msg.GetVersion() == 0 && !msg.GetRollback():
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: the version that the change is based on is missing", msg.GetRef())
-	case msg.GetVersion() != 0 && !hasSettingsOf(v, msg.GetVersion()):
+	case msg.GetVersion() != 0 && !hasSettingsOf(svc, msg.GetVersion()):
 		return nil, outOfSequence("service "+msg.GetRef(), have, msg.GetVersion())
 	}
-	return v, nil
+	return svc, nil
 }
 
 // hasSettingsOf reports whether a service has the settings that it had at a version. The runs of a job change its version,
 // and no client can avoid them.
-func hasSettingsOf(v *modelv1.Service, version uint64) bool {
-	have := v.GetMeta().GetVersion()
-	return version == have || v.GetEditedAfter() != 0 && v.GetEditedAfter() < version && version < have
+func hasSettingsOf(svc *modelv1.Service, version uint64) bool {
+	have := svc.GetMeta().GetVersion()
+	return version == have || svc.GetEditedAfter() != 0 && svc.GetEditedAfter() < version && version < have
 }
 
-// editService applies msg to v, a copy of the service.
-func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceRequest) error {
+// editService applies msg to svc, a copy of the service.
+func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) error {
 	if msg.GetRollback() {
-		return rollBack(v, now(tx.Snapshot))
+		return rollBack(svc, now(tx.Snapshot))
 	}
-	running := tx.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate()
+	running := tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
 	next, badTemplate := nextTemplate(tx, msg, running)
-	restorePasswords(next, running, tx.Revision(idOf(v.GetId()), v.GetPrevious()).GetTemplate())
+	restorePasswords(next, running, tx.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate())
 	// This follows the change of the networks, because the valid settings of a container
 	// depend on them.
 	spec, next, err := template.Complete(msg.GetSpec(), next)
 	if err := joinRefusals(badTemplate, err); err != nil {
 		return err
 	}
-	if err := checkImmutableFields(v.GetSpec(), spec); err != nil {
+	if err := checkImmutableFields(svc.GetSpec(), spec); err != nil {
 		return err
 	}
-	if err := fillWaitModes(tx.FeatureLevel(), spec, v.GetSpec()); err != nil {
+	if err := fillWaitModes(tx.FeatureLevel(), spec, svc.GetSpec()); err != nil {
 		return err
 	}
 	if err := checkEndpointMode(tx.FeatureLevel(), spec); err != nil {
@@ -293,39 +293,39 @@ func editService(tx *store.Tx, v *modelv1.Service, msg *controlv1.UpdateServiceR
 	if err := checkPortLevel(tx.FeatureLevel(), spec, next); err != nil {
 		return err
 	}
-	keepChosenPorts(v.GetSpec().GetPorts(), spec.GetPorts())
-	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, v, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
+	keepChosenPorts(svc.GetSpec().GetPorts(), spec.GetPorts())
+	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, svc, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
 		return err
 	}
 	omitNoNewPrivileges(tx.FeatureLevel(), next, running)
-	same, old := proto.Equal(v.GetSpec(), spec), v.GetSpec()
-	v.Spec = spec
+	same, old := proto.Equal(svc.GetSpec(), spec), svc.GetSpec()
+	svc.Spec = spec
 	if next == nil || proto.Equal(running, next) {
-		updateJob(v, old, false, false, now(tx.Snapshot))
+		updateJob(svc, old, false, false, now(tx.Snapshot))
 		if same { // an unchanged request resumes a paused update
-			orchestrate.Resume(v, now(tx.Snapshot))
+			orchestrate.Resume(svc, now(tx.Snapshot))
 		} else {
-			clearUpdateResult(tx, v)
+			clearUpdateResult(tx, svc)
 		}
 		return nil
 	}
-	number := v.GetLastRevision() + 1
-	orchestrate.Revise(v, number, now(tx.Snapshot))
-	updateJob(v, old, true, next.GetForce() != running.GetForce(), now(tx.Snapshot))
-	return putRevision(tx, idOf(v.GetId()), number, next)
+	number := svc.GetLastRevision() + 1
+	orchestrate.Revise(svc, number, now(tx.Snapshot))
+	updateJob(svc, old, true, next.GetForce() != running.GetForce(), now(tx.Snapshot))
+	return putRevision(tx, idOf(svc.GetId()), number, next)
 }
 
-// clearUpdateResult removes the result of an earlier update from v, a service that changes without an
+// clearUpdateResult removes the result of an earlier update from svc, a service that changes without an
 // update. Docker's clients would take it for the result of this change.
-func clearUpdateResult(tx *store.Tx, v *modelv1.Service) {
-	switch v.GetUpdate().GetState() {
+func clearUpdateResult(tx *store.Tx, svc *modelv1.Service) {
+	switch svc.GetUpdate().GetState() {
 	case modelv1.UpdateState_UPDATE_STATE_COMPLETED:
-		v.Update = nil
+		svc.Update = nil
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		for range tx.ClaimsOn(store.ClaimRotation, "") {
 			return // the rotation of a secret fails if a service was rolled back
 		}
-		v.Update = nil
+		svc.Update = nil
 	}
 }
 
@@ -354,13 +354,13 @@ func nextTemplate(tx *store.Tx, msg *controlv1.UpdateServiceRequest, running *mo
 	return next, joinRefusals(err, resolveFiles(tx, msg.GetSpec().GetName(), next, running))
 }
 
-func rollBack(v *modelv1.Service, now int64) error {
-	name := v.GetSpec().GetName()
-	if v.GetPrevious() == 0 {
+func rollBack(svc *modelv1.Service, now int64) error {
+	name := svc.GetSpec().GetName()
+	if svc.GetPrevious() == 0 {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s does not have a previous revision to roll back to", name),
 			"change it with: ctl service update "+name)
 	}
-	return orchestrate.RollBack(v, now)
+	return orchestrate.RollBack(svc, now)
 }
 
 // checkImmutableFields returns an error for a change that a service does not support: that of its name, its mode, or
@@ -384,18 +384,18 @@ func checkImmutableFields(old, spec *modelv1.ServiceSpec) error {
 func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveServiceRequest) (*controlv1.RemoveServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(lookup.Service(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
-		v := tx.Service(x)
-		if v == nil || v.GetRemoving() {
+		svc := tx.Service(x)
+		if svc == nil || svc.GetRemoving() {
 			return nil // already removed
 		}
-		v = proto.CloneOf(v)
-		v.Removing = true
-		if !v.GetSpec().GetExclusive() {
-			if err := tx.Release(store.ClaimServiceName, v.GetSpec().GetName(), x); err != nil {
+		svc = proto.CloneOf(svc)
+		svc.Removing = true
+		if !svc.GetSpec().GetExclusive() {
+			if err := tx.Release(store.ClaimServiceName, svc.GetSpec().GetName(), x); err != nil {
 				return err
 			}
 		}
-		return errors.Join(tx.PutService(v), setClaims(tx, store.ClaimPort, x, nil))
+		return errors.Join(tx.PutService(svc), setClaims(tx, store.ClaimPort, x, nil))
 	})
 	return &controlv1.RemoveServiceResponse{Id: a.Object.Bytes()}, err
 }

@@ -25,8 +25,8 @@ const (
 )
 
 // references returns the secrets or configs of a template.
-func (k fileType) references(t *modelv1.TaskTemplate) []*modelv1.FileReference {
-	if k.kind == modelv1.FileKind_FILE_KIND_SECRET {
+func (ft fileType) references(t *modelv1.TaskTemplate) []*modelv1.FileReference {
+	if ft.kind == modelv1.FileKind_FILE_KIND_SECRET {
 		return t.GetSecrets()
 	}
 	return t.GetConfigs()
@@ -40,7 +40,7 @@ func refersTo(all []*modelv1.FileReference, x id.ID) bool {
 // own tpl. before is the template that the service has now, nil for a new service. The transaction
 // then depends on the secrets and configs, so that no other one removes them.
 func resolveFiles(tx *store.Tx, service string, tpl, before *modelv1.TaskTemplate) error {
-	return checkFiles(service, tpl, func(k fileType, r *modelv1.FileReference) error { return k.resolve(tx, r, k.references(before)) })
+	return checkFiles(service, tpl, func(ft fileType, r *modelv1.FileReference) error { return ft.resolve(tx, r, ft.references(before)) })
 }
 
 // checkFiles validates the references of a template to secrets and configs, after resolve has completed each.
@@ -53,16 +53,16 @@ func checkFiles(service string, tpl *modelv1.TaskTemplate, resolve func(fileType
 	for _, m := range tpl.GetContainer().GetMounts() {
 		targets[path.Clean(m.GetTarget())] = "a mount"
 	}
-	for _, k := range []fileType{secrets, configs} {
-		for _, r := range k.references(tpl) {
-			if err := resolve(k, r); err != nil {
+	for _, ft := range []fileType{secrets, configs} {
+		for _, r := range ft.references(tpl) {
+			if err := resolve(ft, r); err != nil {
 				missing = append(missing, err)
 				continue
 			}
-			validateFileReference(&f, k, r)
+			validateFileReference(&f, ft, r)
 			other := targets[r.GetTarget()]
-			f.Check(other == "", "%s and %s %s have the same target %s", other, k.name, r.GetName(), r.GetTarget())
-			targets[r.GetTarget()] = k.name + " " + r.GetName()
+			f.Check(other == "", "%s and %s %s have the same target %s", other, ft.name, r.GetName(), r.GetTarget())
+			targets[r.GetTarget()] = ft.name + " " + r.GetName()
 		}
 	}
 	return joinRefusals(append(missing, f.Err("service "+service))...)
@@ -70,58 +70,58 @@ func checkFiles(service string, tpl *modelv1.TaskTemplate, resolve func(fileType
 
 // resolve fills in the id and the name of the secret or config to which r refers. before are the
 // references that the service has now: it can keep one that was removed.
-func (k fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*modelv1.FileReference) error {
+func (ft fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*modelv1.FileReference) error {
 	ref := r.GetName()
 	if len(r.GetFile()) > 0 {
 		ref = idOf(r.GetFile()).String()
 	}
-	f, err := k.find(tx.Snapshot, ref)
+	f, err := ft.find(tx.Snapshot, ref)
 	if err != nil {
 		return err
 	}
 	x := idOf(f.GetId())
 	if f.GetRemoving() && !refersTo(before, x) {
-		return rpc.Errorf(errdefs.ErrNotFound, "%s %s was removed", k.name, f.GetSpec().GetName())
+		return rpc.Errorf(errdefs.ErrNotFound, "%s %s was removed", ft.name, f.GetSpec().GetName())
 	}
 	r.File, r.Name, r.Template = f.GetId(), f.GetSpec().GetName(), f.GetSpec().GetTemplateDriver() != ""
-	tx.Expect(k.storeKind(), x.Bytes(), tx.Base().Version(k.storeKind(), x.Bytes()))
+	tx.Expect(ft.storeKind(), x.Bytes(), tx.Base().Version(ft.storeKind(), x.Bytes()))
 	return nil
 }
 
 // validateFileReference validates r, whose name is known, and fills in the defaults.
-func validateFileReference(f *faults.List, k fileType, r *modelv1.FileReference) {
+func validateFileReference(f *faults.List, ft fileType, r *modelv1.FileReference) {
 	if r.GetTarget() == "" {
 		r.Target = r.GetName()
 	}
 	typed := r.GetTarget()
 	if !path.IsAbs(typed) {
-		r.Target = path.Join(k.dir, typed)
+		r.Target = path.Join(ft.dir, typed)
 	}
 	r.Target = path.Clean(r.GetTarget())
-	below := strings.TrimSuffix(k.dir, "/") + "/"
+	below := strings.TrimSuffix(ft.dir, "/") + "/"
 	_, last := path.Split(typed)
 	isDir := last == "" || last == "." || last == ".."
-	f.Check(!isDir, "%s %s: target %q is a directory: add the name of the file", k.name, r.GetName(), faults.Truncate(typed))
+	f.Check(!isDir, "%s %s: target %q is a directory: add the name of the file", ft.name, r.GetName(), faults.Truncate(typed))
 	f.Check(isDir || (path.IsAbs(typed) || strings.HasPrefix(r.GetTarget(), below)) && !strings.ContainsRune(typed, 0),
-		"%s %s: target %q: want the path of a file, absolute or below %s", k.name, r.GetName(), faults.Truncate(typed), k.dir)
+		"%s %s: target %q: want the path of a file, absolute or below %s", ft.name, r.GetName(), faults.Truncate(typed), ft.dir)
 	if r.Mode == nil {
 		r.Mode = new(uint32(defaultFileMode))
 	}
-	f.Check(r.GetMode() <= maxFileMode, "%s %s: mode %o: want at most %o", k.name, r.GetName(), r.GetMode(), maxFileMode)
+	f.Check(r.GetMode() <= maxFileMode, "%s %s: mode %o: want at most %o", ft.name, r.GetName(), r.GetMode(), maxFileMode)
 }
 
 // claimFiles makes the claims of a service equal to the secrets and configs of the revisions that
 // it may run. While such a claim exists, the store keeps their data.
-func claimFiles(tx *store.Tx, v *modelv1.Service) error {
-	x, revisions := idOf(v.GetId()), usedRevisions(tx.Snapshot, v)
-	for _, k := range []fileType{secrets, configs} {
+func claimFiles(tx *store.Tx, svc *modelv1.Service) error {
+	x, revisions := idOf(svc.GetId()), usedRevisions(tx.Snapshot, svc)
+	for _, ft := range []fileType{secrets, configs} {
 		var used []id.ID
 		for _, number := range revisions {
-			for _, r := range k.references(tx.Revision(x, number).GetTemplate()) {
+			for _, r := range ft.references(tx.Revision(x, number).GetTemplate()) {
 				used = append(used, idOf(r.GetFile()))
 			}
 		}
-		if err := claimUsed(tx, k.storeKind(), x, used); err != nil {
+		if err := claimUsed(tx, ft.storeKind(), x, used); err != nil {
 			return err
 		}
 	}

@@ -182,10 +182,10 @@ func connectedTo(all []*modelv1.NetworkMembership, x id.ID) bool {
 
 // claimNetworks makes the claims of a service equal to the networks of the revisions that it
 // may run. While such a claim exists, the leader does not delete the network.
-func claimNetworks(tx *store.Tx, v *modelv1.Service) error {
-	x := idOf(v.GetId())
+func claimNetworks(tx *store.Tx, svc *modelv1.Service) error {
+	x := idOf(svc.GetId())
 	var used []id.ID
-	for _, number := range usedRevisions(tx.Snapshot, v) {
+	for _, number := range usedRevisions(tx.Snapshot, svc) {
 		for _, m := range tx.Revision(x, number).GetTemplate().GetNetworks() {
 			used = append(used, idOf(m.GetNetwork()))
 		}
@@ -241,7 +241,7 @@ func tasksIn(snap *store.Snapshot, network id.ID) iter.Seq[*store.Task] {
 }
 
 // networkSummaries returns the networks to which a service and its template refer.
-func networkSummaries(snap *store.Snapshot, v *modelv1.Service, tpl *modelv1.TaskTemplate) (out []*controlv1.NetworkSummary) {
+func networkSummaries(snap *store.Snapshot, svc *modelv1.Service, tpl *modelv1.TaskTemplate) (out []*controlv1.NetworkSummary) {
 	add := func(x []byte) {
 		n := snap.Network(idOf(x))
 		if n != nil && !slices.ContainsFunc(out, func(s *controlv1.NetworkSummary) bool { return bytes.Equal(s.GetId(), x) }) {
@@ -251,7 +251,7 @@ func networkSummaries(snap *store.Snapshot, v *modelv1.Service, tpl *modelv1.Tas
 	for _, m := range tpl.GetNetworks() {
 		add(m.GetNetwork())
 	}
-	for _, a := range v.GetVirtualAddresses() {
+	for _, a := range svc.GetVirtualAddresses() {
 		add(a.GetNetwork())
 	}
 	return out

@@ -21,8 +21,8 @@ func TestASpellingIsStoredFromLevelThreeAndReplacesNoTask(t *testing.T) {
 		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.DockerSpelling = []byte(sent) }); err != nil {
 			t.Fatal(err)
 		}
-		if v := w.View("web").GetService(); string(v.GetDockerSpelling()) != want || v.GetTarget() != 1 {
-			t.Errorf("after %q: spelling %q and revision %d, want %q and 1", sent, v.GetDockerSpelling(), v.GetTarget(), want)
+		if svc := w.View("web").GetService(); string(svc.GetDockerSpelling()) != want || svc.GetTarget() != 1 {
+			t.Errorf("after %q: spelling %q and revision %d, want %q and 1", sent, svc.GetDockerSpelling(), svc.GetTarget(), want)
 		}
 	}
 	step("one", "")

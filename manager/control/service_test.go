@@ -165,9 +165,9 @@ func TestAnUnchangedRequestResumesAPausedUpdate(t *testing.T) {
 	w := newWorld(t, 1)
 	x := w.Create(web())
 	pause := func() {
-		v := proto.CloneOf(w.snapshot().Service(x))
-		v.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		svc := proto.CloneOf(w.snapshot().Service(x))
+		svc.Update = &modelv1.UpdateStatus{State: modelv1.UpdateState_UPDATE_STATE_PAUSED}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	}
 	pause()
 	if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Labels = map[string]string{"a": "b"} }); err != nil {
@@ -190,9 +190,9 @@ func TestScalingRemovesTheResultOfAnEarlierUpdate(t *testing.T) {
 	x := w.Create(web())
 	replicas := uint64(1)
 	scale := func(state modelv1.UpdateState) modelv1.UpdateState {
-		v := proto.CloneOf(w.snapshot().Service(x))
-		v.Update = &modelv1.UpdateStatus{State: state}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+		svc := proto.CloneOf(w.snapshot().Service(x))
+		svc.Update = &modelv1.UpdateStatus{State: state}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 		replicas++
 		if err := w.Update("web", func(r *controlv1.UpdateServiceRequest) {
 			r.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: replicas}}

@@ -25,8 +25,8 @@ func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
 		created, err := w.CreateService(w.Ctx(), req)
 		check("create", created.GetWarnings(), err, want)
 		update := func(tpl *modelv1.TaskTemplate) ([]string, error) {
-			v := w.View("proxy").GetService()
-			resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "proxy", Version: v.GetMeta().GetVersion(), Spec: v.GetSpec(), Template: tpl})
+			svc := w.View("proxy").GetService()
+			resp, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{RequestId: newRequestID(), Ref: "proxy", Version: svc.GetMeta().GetVersion(), Spec: svc.GetSpec(), Template: tpl})
 			return resp.GetWarnings(), err
 		}
 		warnings, err := update(nil)

@@ -33,16 +33,16 @@ func TestCreateTokenIsIdempotentAndHidesTheHash(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := made.GetToken()
-	if ttl := v.GetExpiresAt() - v.GetMeta().GetCreatedAt(); v.GetUses() != 1 || ttl < int64(defaultTokenTTL) || v.GetSecretHash() != nil ||
-		v.GetCreatedBy() != "user:uid:0" || made.GetAddress() != "dev01:2377" || len(v.GetRoot()) != 32 {
+	jt := made.GetToken()
+	if ttl := jt.GetExpiresAt() - jt.GetMeta().GetCreatedAt(); jt.GetUses() != 1 || ttl < int64(defaultTokenTTL) || jt.GetSecretHash() != nil ||
+		jt.GetCreatedBy() != "user:uid:0" || made.GetAddress() != "dev01:2377" || len(jt.GetRoot()) != 32 {
 		t.Errorf("created token = %v, want defaults and no hash", made)
 	}
 	again, err := w.CreateToken(asRoot(t), req)
-	if err != nil || !bytes.Equal(again.GetToken().GetId(), v.GetId()) || w.snapshot().CountTokens() != 1 {
+	if err != nil || !bytes.Equal(again.GetToken().GetId(), jt.GetId()) || w.snapshot().CountTokens() != 1 {
 		t.Errorf("retry: got %v, error %v; want the same token", again, err)
 	}
-	got, err := w.GetToken(t.Context(), &controlv1.GetTokenRequest{Ref: idOf(v.GetId()).Short()})
+	got, err := w.GetToken(t.Context(), &controlv1.GetTokenRequest{Ref: idOf(jt.GetId()).Short()})
 	if err != nil || got.GetToken().GetSecretHash() != nil {
 		t.Errorf("GetToken = %v, %v; want no hash", got, err)
 	}
@@ -76,11 +76,11 @@ func (w *world) newPendingNode(n byte) (ref string) {
 	if err != nil {
 		w.Fatal(err)
 	}
-	v := w.snapshot().Token(idOf(made.GetToken().GetId()))
-	used := &modelv1.JoinToken{Id: v.GetId(), SecretHash: v.GetSecretHash(), Role: v.GetRole(), Uses: v.GetUses(), ExpiresAt: v.GetExpiresAt(),
+	jt := w.snapshot().Token(idOf(made.GetToken().GetId()))
+	used := &modelv1.JoinToken{Id: jt.GetId(), SecretHash: jt.GetSecretHash(), Role: jt.GetRole(), Uses: jt.GetUses(), ExpiresAt: jt.GetExpiresAt(),
 		Used: []*modelv1.TokenUse{{Node: num(n).Bytes(), Hostname: "new", Verdict: modelv1.TokenVerdict_TOKEN_VERDICT_PENDING}}}
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: used}},
-		&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: num(n).Bytes(), TokenHash: v.GetSecretHash(),
+		&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: num(n).Bytes(), TokenHash: jt.GetSecretHash(),
 			Membership: membershipPending, Spec: &modelv1.NodeSpec{Role: worker}, Role: worker}}})
 	return num(n).String()
 }
@@ -121,16 +121,16 @@ func TestRevokingATokenRejectsPendingNodes(t *testing.T) {
 	w := newWorld(t, 1)
 	w.newPendingNode(50)
 	hash := sha256.Sum256([]byte{50})
-	v := w.snapshot().TokenByHash(hash[:])
+	jt := w.snapshot().TokenByHash(hash[:])
 	for n := range byte(2) { // a second revocation changes nothing
-		req := &controlv1.RevokeTokenRequest{RequestId: bytes.Repeat([]byte{90 + n}, 16), Ref: idOf(v.GetId()).String()}
+		req := &controlv1.RevokeTokenRequest{RequestId: bytes.Repeat([]byte{90 + n}, 16), Ref: idOf(jt.GetId()).String()}
 		if _, err := w.RevokeToken(asRoot(t), req); err != nil {
 			t.Fatal(err)
 		}
 	}
-	v = w.snapshot().TokenByHash(hash[:])
-	if v.GetEnd() != modelv1.TokenEnd_TOKEN_END_REVOKED || w.verdict(50) != modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED || w.snapshot().Node(num(50)) != nil {
-		t.Errorf("revoked token = %v, want its pending node rejected and deleted", v)
+	jt = w.snapshot().TokenByHash(hash[:])
+	if jt.GetEnd() != modelv1.TokenEnd_TOKEN_END_REVOKED || w.verdict(50) != modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED || w.snapshot().Node(num(50)) != nil {
+		t.Errorf("revoked token = %v, want its pending node rejected and deleted", jt)
 	}
 }
 

@@ -120,10 +120,10 @@ func givenTwice(snap *store.Snapshot) string {
 		}
 	}
 	services := map[schedule.Port]string{} // by the ports of every node
-	for v := range snap.Services() {
-		for _, p := range v.GetSpec().GetPorts() {
-			port, name := schedule.PortOf(p), v.GetSpec().GetName()
-			if v.GetRemoving() {
+	for svc := range snap.Services() {
+		for _, p := range svc.GetSpec().GetPorts() {
+			port, name := schedule.PortOf(p), svc.GetSpec().GetName()
+			if svc.GetRemoving() {
 				continue
 			}
 			if other, taken := services[port]; taken || port.Number == 0 {
@@ -132,10 +132,10 @@ func givenTwice(snap *store.Snapshot) string {
 			services[port] = name
 		}
 	}
-	for v := range snap.Services() {
-		for _, p := range snap.Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate().GetHostPorts() {
-			if other, taken := services[schedule.PortOf(p)]; taken && !v.GetRemoving() {
-				return fmt.Sprintf("service %s publishes port %s on the hosts of its tasks, and service %s on every node", v.GetSpec().GetName(), schedule.PortOf(p), other)
+	for svc := range snap.Services() {
+		for _, p := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts() {
+			if other, taken := services[schedule.PortOf(p)]; taken && !svc.GetRemoving() {
+				return fmt.Sprintf("service %s publishes port %s on the hosts of its tasks, and service %s on every node", svc.GetSpec().GetName(), schedule.PortOf(p), other)
 			}
 		}
 	}

@@ -29,21 +29,21 @@ func newFakeUserCA(t *testing.T) *fakeUserCA {
 	if err != nil {
 		t.Fatal(err)
 	}
-	is, err := issue.New([][]byte{root}, key)
+	i, err := issue.New([][]byte{root}, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &fakeUserCA{Issuer: is}
+	return &fakeUserCA{Issuer: i}
 }
 
-func (s *fakeUserCA) PrepareUser(_ context.Context, p ca.UserProfile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
-	return s.Issuer.PrepareUser(p, key, now)
+func (c *fakeUserCA) PrepareUser(_ context.Context, p ca.UserProfile, key ca.PublicKey, now time.Time) (*modelv1.Certificate, error) {
+	return c.Issuer.PrepareUser(p, key, now)
 }
 
-func (s *fakeUserCA) SignUser(_ context.Context, p ca.UserProfile, record *modelv1.Certificate, csr []byte) (chain, roots [][]byte, err error) {
-	s.signed++
-	chain, err = s.Issuer.SignUser(p, record, csr)
-	return chain, s.Roots().DER(), err
+func (c *fakeUserCA) SignUser(_ context.Context, p ca.UserProfile, record *modelv1.Certificate, csr []byte) (chain, roots [][]byte, err error) {
+	c.signed++
+	chain, err = c.Issuer.SignUser(p, record, csr)
+	return chain, c.Roots().DER(), err
 }
 
 // newKeyAndCSR returns a new key and a certificate request for it.

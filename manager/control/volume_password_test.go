@@ -33,9 +33,9 @@ func shareWorld(t *testing.T) *world {
 // shareOptions returns the stored options of the mounts of web.
 func (w *world) shareOptions() string {
 	w.Helper()
-	v := w.snapshot().ServiceByName("web")
+	svc := w.snapshot().ServiceByName("web")
 	var out []string
-	for _, m := range w.snapshot().Revision(idOf(v.GetId()), v.GetTarget()).GetTemplate().GetContainer().GetMounts() {
+	for _, m := range w.snapshot().Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts() {
 		out = append(out, m.GetTarget()+" "+m.GetVolumeOptions()["o"])
 	}
 	return strings.Join(out, "; ")

@@ -21,11 +21,11 @@ import (
 // one index. Changes during a send are in the next message. The stream ends if this
 // manager loses contact with the quorum, so that the caller tries another manager.
 func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.ServerStreamingServer[controlv1.WatchServiceResponse]) error {
-	v, err := lookup.Service(s.snapshot(), msg.GetRef())
+	svc, err := lookup.Service(s.snapshot(), msg.GetRef())
 	if err != nil {
 		return err
 	}
-	x := idOf(v.GetId())
+	x := idOf(svc.GetId())
 	// The view of a task contains the name of its node and the time at which the contact
 	// to the node was lost, so changes of nodes matter too.
 	w := s.cfg.DB.Store().Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode})
@@ -95,12 +95,12 @@ const contactInterval = time.Second
 // fullUpdate returns the first message, or the one after a reset.
 func fullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResponse {
 	resp := &controlv1.WatchServiceResponse{Index: snap.Index(), Now: now(snap)}
-	v := snap.Service(service)
-	if v == nil {
+	svc := snap.Service(service)
+	if svc == nil {
 		resp.Removed = true
 		return resp
 	}
-	resp.Service, resp.Complete = serviceView(snap, v, countLostTasks(snap)[service]), true
+	resp.Service, resp.Complete = serviceView(snap, svc, countLostTasks(snap)[service]), true
 	for t := range snap.TasksByService(service) {
 		resp.Tasks = append(resp.Tasks, display.Task(snap, t))
 	}
@@ -123,13 +123,13 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 			nodes[c.ID()] = true
 		}
 	}
-	v := snap.Service(service)
-	if v == nil {
+	svc := snap.Service(service)
+	if svc == nil {
 		resp.Removed = true
 		return resp
 	}
 	if touched {
-		resp.Service = serviceView(snap, v, countLostTasks(snap)[service])
+		resp.Service = serviceView(snap, svc, countLostTasks(snap)[service])
 	}
 	if len(nodes) > 0 {
 		for t := range snap.TasksByService(service) {

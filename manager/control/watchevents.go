@@ -34,28 +34,28 @@ func (s *Server) WatchEvents(msg *controlv1.WatchEventsRequest, stream grpc.Serv
 	if err := checkEvents(msg); err != nil {
 		return err
 	}
-	t := &eventStream{Server: s, msg: msg, stream: stream, mayListUsers: isAdmin(stream.Context())}
-	if i := slices.IndexFunc(msg.GetFilter().GetTypes(), events.ForAdmins); i >= 0 && !t.mayListUsers {
+	e := &eventStream{Server: s, msg: msg, stream: stream, mayListUsers: isAdmin(stream.Context())}
+	if i := slices.IndexFunc(msg.GetFilter().GetTypes(), events.ForAdmins); i >= 0 && !e.mayListUsers {
 		kind := msg.GetFilter().GetTypes()[i]
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "only admins may watch events of type %s", kind), "omit the type "+kind)
 	}
-	if err := t.sendStart(); err != nil {
+	if err := e.sendStart(); err != nil {
 		return err
 	}
 	ticker := time.NewTicker(contactInterval)
 	defer ticker.Stop()
 	for {
-		page := s.cfg.Events.After(t.lastIndex)
+		page := s.cfg.Events.After(e.lastIndex)
 		over := msg.GetUntil() != 0 && now(s.snapshot()) > msg.GetUntil()
-		if err := t.sendPage(page); err != nil || t.done {
+		if err := e.sendPage(page); err != nil || e.done {
 			return err
 		}
 		switch {
 		case len(page.Entries) > 0 || page.Floor != 0:
 		case over:
-			return t.sendPosition(false)
+			return e.sendPosition(false)
 		default:
-			if err := t.wait(stream.Context(), page.Changed, ticker.C); err != nil {
+			if err := e.wait(stream.Context(), page.Changed, ticker.C); err != nil {
 				return err
 			}
 		}
@@ -101,85 +101,85 @@ type eventStream struct {
 }
 
 // sendStart determines the start position and sends it.
-func (t *eventStream) sendStart() error {
-	snap, whole := t.snapshot(), true
-	t.lastIndex = snap.Index()
-	if t.msg.After == nil && t.msg.GetSince() == 0 {
+func (s *eventStream) sendStart() error {
+	snap, whole := s.snapshot(), true
+	s.lastIndex = snap.Index()
+	if s.msg.After == nil && s.msg.GetSince() == 0 {
 		// If this manager installed a snapshot in the meantime, the stream starts after
 		// it.
-		t.lastIndex, t.empty = max(t.lastIndex, t.cfg.Events.After(t.lastIndex).Floor), snap.Cluster() == nil
-		return t.sendPosition(false)
+		s.lastIndex, s.empty = max(s.lastIndex, s.cfg.Events.After(s.lastIndex).Floor), snap.Cluster() == nil
+		return s.sendPosition(false)
 	}
 	switch {
-	case t.msg.After != nil && t.msg.GetAfter() > snap.Index():
+	case s.msg.After != nil && s.msg.GetAfter() > snap.Index():
 		whole = false // the index belongs to another history, so the caller's state is invalid
-	case t.msg.After != nil:
-		t.lastIndex = t.msg.GetAfter()
+	case s.msg.After != nil:
+		s.lastIndex = s.msg.GetAfter()
 	default:
-		t.lastIndex, whole = t.cfg.Events.Since(t.msg.GetSince(), snap.Index())
+		s.lastIndex, whole = s.cfg.Events.Since(s.msg.GetSince(), snap.Index())
 	}
-	return t.sendPosition(!whole)
+	return s.sendPosition(!whole)
 }
 
 // sendPosition sends the current position.
-func (t *eventStream) sendPosition(reset bool) error {
-	t.sentIndex = t.lastIndex
-	return t.stream.Send(&controlv1.WatchEventsResponse{Index: t.lastIndex, At: now(t.snapshot()), Last: true, Reset_: reset})
+func (s *eventStream) sendPosition(reset bool) error {
+	s.sentIndex = s.lastIndex
+	return s.stream.Send(&controlv1.WatchEventsResponse{Index: s.lastIndex, At: now(s.snapshot()), Last: true, Reset_: reset})
 }
 
 // sendPage sends the events of a page that the caller may see.
-func (t *eventStream) sendPage(page events.Page) error {
+func (s *eventStream) sendPage(page events.Page) error {
 	if page.Floor != 0 {
-		t.lastIndex = page.Floor
-		missed := !t.empty // the first state of a new manager is its starting point, not a gap
-		t.empty = false
-		return t.sendPosition(missed)
+		s.lastIndex = page.Floor
+		missed := !s.empty // the first state of a new manager is its starting point, not a gap
+		s.empty = false
+		return s.sendPosition(missed)
 	}
 	for len(page.Entries) > 0 {
 		index, n := page.Entries[0].Index, 1
 		for n < len(page.Entries) && page.Entries[n].Index == index {
 			n++
 		}
-		if until := t.msg.GetUntil(); until != 0 && page.Entries[0].At > until {
-			t.done = true
-			return t.sendPosition(false)
+		if until := s.msg.GetUntil(); until != 0 && page.Entries[0].At > until {
+			s.done = true
+			return s.sendPosition(false)
 		}
-		if err := t.sendIndex(page.Entries[:n]); err != nil {
+		if err := s.sendIndex(page.Entries[:n]); err != nil {
 			return err
 		}
-		t.lastIndex, page.Entries = index, page.Entries[n:]
+		s.lastIndex, page.Entries = index, page.Entries[n:]
 	}
-	if t.lastIndex >= t.sentIndex+positionInterval {
-		return t.sendPosition(false)
+	if s.lastIndex >= s.sentIndex+positionInterval {
+		return s.sendPosition(false)
 	}
 	return nil
 }
 
 // sendIndex sends the matching events of one index. The last message has Last set.
-func (t *eventStream) sendIndex(entries []events.Entry) error {
+func (s *eventStream) sendIndex(entries []events.Entry) error {
 	m := &controlv1.WatchEventsResponse{Index: entries[0].Index, At: entries[0].At}
 	var pass []*controlv1.Event
 	for i := range entries {
-		if visible := t.mayListUsers || !events.ForAdmins(entries[i].Event.GetType()); visible && entries[i].Passes(t.msg.GetFilter()) {
-			pass = append(pass, t.visible(entries[i].Event))
+		if visible := s.mayListUsers || !events.ForAdmins(entries[i].Event.GetType()); visible && entries[i].Passes(s.msg.GetFilter()) {
+			pass = append(pass, s.visible(entries[i].Event))
 		}
 	}
 	for len(pass) > 0 {
 		n := min(maxEventsPerMessage, len(pass))
 		m.Events, pass = pass[:n], pass[n:]
 		m.Last = len(pass) == 0
-		if err := t.stream.Send(m); err != nil {
+		if err := s.stream.Send(m); err != nil {
 			return err
 		}
-		t.sentIndex = m.GetIndex()
+		s.sentIndex = m.GetIndex()
 		m = &controlv1.WatchEventsResponse{Index: m.GetIndex(), At: m.GetAt()}
 	}
 	return nil
 }
 
 // visible returns an event without what the caller may not see.
-func (t *eventStream) visible(e *controlv1.Event) *controlv1.Event {
-	if e.GetBy() != "" && !t.mayListUsers {
+func (s *eventStream) visible(e *controlv1.Event) *controlv1.Event {
+	if e.GetBy() != "" && !s.mayListUsers {
 		e = proto.CloneOf(e)
 		e.By = ""
 	}
@@ -189,10 +189,10 @@ func (t *eventStream) visible(e *controlv1.Event) *controlv1.Event {
 // wait returns when new events can exist or the requested end time has come. It returns
 // an error if this manager loses contact with the quorum, so that the caller tries
 // another manager.
-func (t *eventStream) wait(ctx context.Context, changed <-chan struct{}, tick <-chan time.Time) error {
+func (s *eventStream) wait(ctx context.Context, changed <-chan struct{}, tick <-chan time.Time) error {
 	var due <-chan time.Time
-	if until := t.msg.GetUntil(); until != 0 {
-		timer := time.NewTimer(time.Duration(max(0, until-now(t.snapshot()))) + time.Millisecond)
+	if until := s.msg.GetUntil(); until != 0 {
+		timer := time.NewTimer(time.Duration(max(0, until-now(s.snapshot()))) + time.Millisecond)
 		defer timer.Stop()
 		due = timer.C
 	}
@@ -202,7 +202,7 @@ func (t *eventStream) wait(ctx context.Context, changed <-chan struct{}, tick <-
 	case <-changed:
 	case <-due:
 	case <-tick:
-		return t.cfg.Group.Contact()
+		return s.cfg.Group.Contact()
 	}
 	return nil
 }

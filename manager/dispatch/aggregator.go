@@ -67,7 +67,7 @@ type aggregator struct {
 func newAggregator(cfg Config) *aggregator {
 	watch := cfg.Store.Watch(store.Key{Kind: logv1.Kind_KIND_NODE}, store.Key{Kind: logv1.Kind_KIND_CLUSTER})
 	snap := cfg.Store.Snapshot() // after Watch, so that no change is missed
-	d := &aggregator{
+	agg := &aggregator{
 		cfg:               cfg,
 		watch:             watch,
 		leases:            newLeases(defaultLease, true),
@@ -80,27 +80,27 @@ func newAggregator(cfg Config) *aggregator {
 		toConfirm:         make(chan struct{}, 1),
 		intervalShortened: make(chan struct{}, 1),
 	}
-	d.applySettings(snap)
-	d.syncNodes(snap)
-	return d
+	agg.applySettings(snap)
+	agg.syncNodes(snap)
+	return agg
 }
 
 // applySettings applies the cluster's settings.
-func (d *aggregator) applySettings(snap *store.Snapshot) {
+func (agg *aggregator) applySettings(snap *store.Snapshot) {
 	spec := snap.Cluster().GetSpec()
-	d.leases.leaseTicks = ticks(orDefault(spec.GetLease(), defaultLease))
-	d.leases.massFailureGuard = !spec.GetMassExpiryGuardOff()
-	d.cluster = snap.Cluster()
+	agg.leases.leaseTicks = ticks(orDefault(spec.GetLease(), defaultLease))
+	agg.leases.massFailureGuard = !spec.GetMassExpiryGuardOff()
+	agg.cluster = snap.Cluster()
 	// This version of the cluster can wait for nodes whose removal the watch has not delivered yet.
-	d.exclusive.Retain(func(node id.ID) bool { return snap.Node(node) != nil })
-	d.exclusive.SetCluster(d.cluster)
+	agg.exclusive.Retain(func(node id.ID) bool { return snap.Node(node) != nil })
+	agg.exclusive.SetCluster(agg.cluster)
 	interval := confirmIntervalOf(orDefault(spec.GetHeartbeatPeriod(), defaultHeartbeat), orDefault(spec.GetLease(), defaultLease))
-	if interval < d.interval {
-		notify(d.intervalShortened)
+	if interval < agg.interval {
+		notify(agg.intervalShortened)
 	}
-	d.interval = interval
+	agg.interval = interval
 	if snap.FeatureLevel() >= featurelevel.Second {
-		d.leases.enableConditions(d.now())
+		agg.leases.enableConditions(agg.now())
 	}
 }
 
@@ -112,15 +112,15 @@ func orDefault(nanos int64, d time.Duration) time.Duration {
 }
 
 // syncNodes adds leases for new nodes in the store, and removes those of deleted nodes.
-func (d *aggregator) syncNodes(snap *store.Snapshot) {
-	for node := range d.leases.nodes {
+func (agg *aggregator) syncNodes(snap *store.Snapshot) {
+	for node := range agg.leases.nodes {
 		if snap.Node(node) == nil {
-			d.removeNode(node)
+			agg.removeNode(node)
 		}
 	}
 	for n := range snap.Nodes() {
 		if node, err := id.FromBytes(n.GetId()); err == nil && isAccepted(n) {
-			d.leases.add(node, n.GetStatus())
+			agg.leases.add(node, n.GetStatus())
 		}
 	}
 }
@@ -132,15 +132,15 @@ func isAccepted(n *modelv1.Node) bool {
 }
 
 // run updates the leases and commits reports until ctx ends.
-func (d *aggregator) run(ctx context.Context) error {
+func (agg *aggregator) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return d.tick(ctx) })
-	g.Go(func() error { return d.commit(ctx) })
-	g.Go(func() error { return d.confirm(ctx) })
-	g.Go(func() error { return d.watchStore(ctx) })
-	g.Go(func() error { return d.watchClock(ctx) })
+	g.Go(func() error { return agg.tick(ctx) })
+	g.Go(func() error { return agg.commit(ctx) })
+	g.Go(func() error { return agg.confirm(ctx) })
+	g.Go(func() error { return agg.watchStore(ctx) })
+	g.Go(func() error { return agg.watchClock(ctx) })
 	err := g.Wait()
-	d.close()
+	agg.close()
 	if ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)) {
 		return nil
 	}
@@ -148,32 +148,32 @@ func (d *aggregator) run(ctx context.Context) error {
 }
 
 // watchStore updates the leases when nodes or the cluster's settings change.
-func (d *aggregator) watchStore(ctx context.Context) error {
-	defer d.watch.Close()
+func (agg *aggregator) watchStore(ctx context.Context) error {
+	defer agg.watch.Close()
 	for {
-		changes, reset := d.watch.Take()
-		snap := d.cfg.Store.Snapshot()
-		d.mu.Lock()
+		changes, reset := agg.watch.Take()
+		snap := agg.cfg.Store.Snapshot()
+		agg.mu.Lock()
 		if reset {
-			d.applySettings(snap)
-			d.syncNodes(snap)
+			agg.applySettings(snap)
+			agg.syncNodes(snap)
 		}
 		for _, c := range changes {
-			d.applyChange(snap, c)
+			agg.applyChange(snap, c)
 		}
-		d.mu.Unlock()
+		agg.mu.Unlock()
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-d.watch.C():
+		case <-agg.watch.C():
 		}
 	}
 }
 
 // applyChange applies one change of a node or of the cluster's settings.
-func (d *aggregator) applyChange(snap *store.Snapshot, c store.Change) {
+func (agg *aggregator) applyChange(snap *store.Snapshot, c store.Change) {
 	if c.Kind == logv1.Kind_KIND_CLUSTER {
-		d.applySettings(snap)
+		agg.applySettings(snap)
 		return
 	}
 	node, err := id.FromBytes(c.Key)
@@ -181,22 +181,22 @@ func (d *aggregator) applyChange(snap *store.Snapshot, c store.Change) {
 		return
 	}
 	if n := snap.Node(node); isAccepted(n) {
-		d.leases.add(node, n.GetStatus())
+		agg.leases.add(node, n.GetStatus())
 	} else {
-		d.removeNode(node)
+		agg.removeNode(node)
 	}
 }
 
-// removeNode removes a node without a record. The caller holds d.mu.
-func (d *aggregator) removeNode(node id.ID) {
-	d.leases.remove(node)
-	delete(d.bySession, node)
-	if d.cfg.Store.Snapshot().Node(node) == nil { // not only revoked
-		d.exclusive.Forget(node)
+// removeNode removes a node without a record. The caller holds agg.mu.
+func (agg *aggregator) removeNode(node id.ID) {
+	agg.leases.remove(node)
+	delete(agg.bySession, node)
+	if agg.cfg.Store.Snapshot().Node(node) == nil { // not only revoked
+		agg.exclusive.Forget(node)
 	}
 }
 
-func (d *aggregator) tick(ctx context.Context) error {
+func (agg *aggregator) tick(ctx context.Context) error {
 	t := time.NewTicker(leaseTick)
 	defer t.Stop()
 	for {
@@ -205,142 +205,142 @@ func (d *aggregator) tick(ctx context.Context) error {
 			return ctx.Err()
 		case <-t.C:
 		}
-		d.mu.Lock()
-		deferred := d.leases.tick(d.now())
-		d.exclusive.Tick()
-		d.endLeases(d.cfg.Store.Snapshot())
-		d.keys.share(d.cfg.Store.Snapshot(), d.leases, d.now())
+		agg.mu.Lock()
+		deferred := agg.leases.tick(agg.now())
+		agg.exclusive.Tick()
+		agg.endLeases(agg.cfg.Store.Snapshot())
+		agg.keys.share(agg.cfg.Store.Snapshot(), agg.leases, agg.now())
 		if deferred > 0 {
-			d.events = append(d.events, &logv1.Event{Type: "swarm", Action: "losses-deferred",
+			agg.events = append(agg.events, &logv1.Event{Type: "swarm", Action: "losses-deferred",
 				Reason:     "most nodes stopped responding at the same time: their tasks are replaced one lease later",
 				Attributes: map[string]string{"nodes": strconv.Itoa(deferred)}})
 		}
-		d.mu.Unlock()
+		agg.mu.Unlock()
 		if deferred > 0 {
-			d.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "most nodes stopped responding at the same time, waiting one more lease before replacing their tasks",
+			agg.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "most nodes stopped responding at the same time, waiting one more lease before replacing their tasks",
 				slog.Int("nodes", deferred))
 		}
-		notify(d.wake)
+		notify(agg.wake)
 	}
 }
 
 // now returns the time for statuses. It is never behind log time.
-func (d *aggregator) now() time.Time { return d.cfg.Store.Now() }
+func (agg *aggregator) now() time.Time { return agg.cfg.Store.Now() }
 
 // connect registers a relay connection of manager.
-func (d *aggregator) connect(manager id.ID) (*relayConn, error) {
-	l := &relayConn{manager: manager, confirmed: make(map[id.ID]*dispatchv1.HeartbeatAck), wake: make(chan struct{}, 1)}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed {
+func (agg *aggregator) connect(manager id.ID) (*relayConn, error) {
+	c := &relayConn{manager: manager, confirmed: make(map[id.ID]*dispatchv1.HeartbeatAck), wake: make(chan struct{}, 1)}
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	if agg.closed {
 		return nil, errClosed
 	}
-	d.relayConns[l] = struct{}{}
-	return l, nil
+	agg.relayConns[c] = struct{}{}
+	return c, nil
 }
 
-func (d *aggregator) disconnect(l *relayConn) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	delete(d.relayConns, l)
-	maps.DeleteFunc(d.bySession, func(_ id.ID, of *relayConn) bool { return of == l })
+func (agg *aggregator) disconnect(c *relayConn) {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	delete(agg.relayConns, c)
+	maps.DeleteFunc(agg.bySession, func(_ id.ID, of *relayConn) bool { return of == c })
 }
 
-func (d *aggregator) close() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.closed = true
-	for l := range d.relayConns {
-		notify(l.wake)
+func (agg *aggregator) close() {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	agg.closed = true
+	for c := range agg.relayConns {
+		notify(c.wake)
 	}
 }
 
 // isClosed reports whether the aggregator is closed.
-func (d *aggregator) isClosed() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.closed
+func (agg *aggregator) isClosed() bool {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	return agg.closed
 }
 
 // handle handles one message from a relay connection.
-func (d *aggregator) handle(l *relayConn, req *dispatchv1.RelayRequest) error {
-	now := d.now()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed {
+func (agg *aggregator) handle(c *relayConn, req *dispatchv1.RelayRequest) error {
+	now := agg.now()
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	if agg.closed {
 		return errClosed
 	}
 	if req.GetClock() != 0 {
-		l.offset = time.Until(time.Unix(0, req.GetClock()))
+		c.offset = time.Until(time.Unix(0, req.GetClock()))
 	}
-	for _, v := range req.GetLiveness() {
-		if err := d.handleLiveness(l, v, now); err != nil {
+	for _, l := range req.GetLiveness() {
+		if err := agg.handleLiveness(c, l, now); err != nil {
 			return err
 		}
 	}
 	if len(req.GetReports()) > 0 {
-		d.queueReports(l, req)
+		agg.queueReports(c, req)
 	}
-	notify(d.wake)
+	notify(agg.wake)
 	return nil
 }
 
-func (d *aggregator) handleLiveness(l *relayConn, v *dispatchv1.Liveness, now time.Time) error {
-	node, err := id.FromBytes(v.GetNode())
+func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now time.Time) error {
+	node, err := id.FromBytes(l.GetNode())
 	if err != nil {
-		return fmt.Errorf("liveness from manager %s: %w", l.manager, err)
+		return fmt.Errorf("liveness from manager %s: %w", c.manager, err)
 	}
-	if d.leases.nodes[node] == nil {
+	if agg.leases.nodes[node] == nil {
 		// The node has just enrolled, and the watch has not delivered its record yet.
-		if n := d.cfg.Store.Snapshot().Node(node); n != nil {
-			d.leases.add(node, n.GetStatus())
+		if n := agg.cfg.Store.Snapshot().Node(node); n != nil {
+			agg.leases.add(node, n.GetStatus())
 		}
 	}
-	h := livenessReport{
-		node: node, boot: v.GetBoot(), session: v.GetSession(), age: time.Duration(max(0, v.GetAge())),
-		ended: v.GetEnded(), farewell: v.GetFarewell(), stopping: v.GetStopping(), address: v.GetObservedAddress(), certGeneration: v.GetShown(),
-		opening: v.GetHeartbeat() <= 1, applied: v.GetApplied(),
+	r := livenessReport{
+		node: node, boot: l.GetBoot(), session: l.GetSession(), age: time.Duration(max(0, l.GetAge())),
+		ended: l.GetEnded(), farewell: l.GetFarewell(), stopping: l.GetStopping(), address: l.GetObservedAddress(), certGeneration: l.GetShown(),
+		opening: l.GetHeartbeat() <= 1, applied: l.GetApplied(),
 	}
-	if v.GetClockAhead() != 0 { // convert the difference to this manager's clock
-		h.clockAhead, h.clockBy = time.Duration(v.GetClockAhead())+l.offset, d.cfg.Self
+	if l.GetClockAhead() != 0 { // convert the difference to this manager's clock
+		r.clockAhead, r.clockBy = time.Duration(l.GetClockAhead())+c.offset, agg.cfg.Self
 	}
-	newest := d.leases.handle(h, now)
-	if h.ended && h.farewell != 0 { // also if there is a newer session
-		a := committedAnnouncement{conn: l, node: node, session: h.session}
+	newest := agg.leases.handle(r, now)
+	if r.ended && r.farewell != 0 { // also if there is a newer session
+		a := committedAnnouncement{conn: c, node: node, session: r.session}
 		if newest {
-			a.lease = d.restartLease(h)
+			a.lease = agg.restartLease(r)
 		}
-		d.announcements = append(d.announcements, a)
+		agg.announcements = append(agg.announcements, a)
 	}
 	if !newest {
 		return nil
 	}
-	if desc := v.GetDescription(); desc != nil {
+	if desc := l.GetDescription(); desc != nil {
 		// A new session writes the status anyway. The store may still lack a recent
 		// description from another machine with the same identity, so it cannot show that
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
-		snap := d.cfg.Store.Snapshot()
+		snap := agg.cfg.Store.Snapshot()
 		n := snap.Node(node)
-		if _, written := d.leases.dirty[node]; written || snap.AwaitsVolumes(n) || !proto.Equal(desc, n.GetDescription()) {
-			d.descriptions[node] = desc
+		if _, written := agg.leases.dirty[node]; written || snap.AwaitsVolumes(n) || !proto.Equal(desc, n.GetDescription()) {
+			agg.descriptions[node] = desc
 		} else {
-			delete(d.descriptions, node)
+			delete(agg.descriptions, node)
 		}
 	}
-	if h.ended {
-		delete(d.bySession, node)
+	if r.ended {
+		delete(agg.bySession, node)
 		return nil
 	}
-	d.bySession[node] = l
-	n := d.leases.nodes[node]
-	if v.GetConditions() != nil {
-		d.leases.report(n, v.GetConditions().GetConditions(), now)
+	agg.bySession[node] = c
+	ls := agg.leases.nodes[node]
+	if l.GetConditions() != nil {
+		agg.leases.report(ls, l.GetConditions().GetConditions(), now)
 	}
-	if !d.leases.stalled(n) {
-		l.addUnconfirmed(node, &dispatchv1.HeartbeatAck{
-			Node: v.GetNode(), Session: v.GetSession(), Heartbeat: v.GetHeartbeat(), Exclusive: d.renewExclusive(node, h.age),
+	if !agg.leases.stalled(ls) {
+		c.addUnconfirmed(node, &dispatchv1.HeartbeatAck{
+			Node: l.GetNode(), Session: l.GetSession(), Heartbeat: l.GetHeartbeat(), Exclusive: agg.renewExclusive(node, r.age),
 		})
-		notify(d.toConfirm)
+		notify(agg.toConfirm)
 	}
 	return nil
 }

@@ -17,18 +17,18 @@ import (
 
 func TestTheAggregatorAppliesClusterSettings(t *testing.T) {
 	r := newReplica(t)
-	d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
-	if d.leases.leaseTicks != ticks(defaultLease) || !d.leases.massFailureGuard {
-		t.Fatalf("a lease of %d ticks, guard %v; want the defaults", d.leases.leaseTicks, d.leases.massFailureGuard)
+	agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
+	if agg.leases.leaseTicks != ticks(defaultLease) || !agg.leases.massFailureGuard {
+		t.Fatalf("a lease of %d ticks, guard %v; want the defaults", agg.leases.leaseTicks, agg.leases.massFailureGuard)
 	}
 	cluster := r.Snapshot().Cluster()
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
 		Id: cluster.GetId(), History: cluster.GetHistory(),
 		Spec: &modelv1.ClusterSpec{Lease: int64(time.Minute), MassExpiryGuardOff: true},
 	}}})
-	d.applyChange(r.Snapshot(), store.Change{Kind: logv1.Kind_KIND_CLUSTER})
-	if d.leases.leaseTicks != ticks(time.Minute) || d.leases.massFailureGuard {
-		t.Errorf("a lease of %d ticks, guard %v; want the configured values", d.leases.leaseTicks, d.leases.massFailureGuard)
+	agg.applyChange(r.Snapshot(), store.Change{Kind: logv1.Kind_KIND_CLUSTER})
+	if agg.leases.leaseTicks != ticks(time.Minute) || agg.leases.massFailureGuard {
+		t.Errorf("a lease of %d ticks, guard %v; want the configured values", agg.leases.leaseTicks, agg.leases.massFailureGuard)
 	}
 }
 
@@ -38,20 +38,20 @@ func TestSettingsThatChangeWhileALeaderBeginsApply(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newReplica(t)
-		d := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
+		agg := newAggregator(Config{Store: r.Store, Commit: r.commit, Raft: &fakeRaft{self: true}, Log: slog.New(slog.DiscardHandler)})
 		c := proto.CloneOf(r.Snapshot().Cluster())
 		c.Spec = &modelv1.ClusterSpec{HeartbeatPeriod: int64(12 * time.Second), Lease: int64(time.Minute)}
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 		ctx, stop := context.WithCancel(t.Context())
 		over := make(chan error, 1)
-		go func() { over <- d.run(ctx) }()
+		go func() { over <- agg.run(ctx) }()
 		synctest.Wait()
-		l, err := d.connect(nodeN(2))
+		rc, err := agg.connect(nodeN(2))
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Boot: []byte("boot"), Session: 1, Heartbeat: 2}
-		if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+		l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Boot: []byte("boot"), Session: 1, Heartbeat: 2}
+		if err := agg.handle(rc, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(12 * time.Second)
@@ -70,10 +70,10 @@ func TestSettingsThatChangeWhileALeaderBeginsApply(t *testing.T) {
 // for the mass failure guard.
 func TestTheAggregatorRemovesDeletedNodesAfterAWatchReset(t *testing.T) {
 	r := newReplica(t)
-	d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
+	agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
 	r.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_NODE, Key: nodeN(2).Bytes()}}})
-	d.syncNodes(r.Snapshot())
-	if d.leases.nodes[nodeN(2)] != nil || len(d.leases.nodes) != 2 {
-		t.Errorf("%d nodes have leases, want 2", len(d.leases.nodes))
+	agg.syncNodes(r.Snapshot())
+	if agg.leases.nodes[nodeN(2)] != nil || len(agg.leases.nodes) != 2 {
+		t.Errorf("%d nodes have leases, want 2", len(agg.leases.nodes))
 	}
 }

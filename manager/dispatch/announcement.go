@@ -29,49 +29,49 @@ type stopAnnouncement struct {
 	sent    bool // to the current leader
 }
 
-// announceStop records the announcement of x's agent. For the leader the session has ended,
+// announceStop records the announcement of sess's agent. For the leader the session has ended,
 // but the stream stays open for the acknowledgement. If a newer session, which the leader
-// has not counted yet, is to replace x, that session gets the announcement.
-func (s *sessions) announceStop(x *session, why modelv1.Farewell, now time.Time) {
+// has not counted yet, is to replace sess, that session gets the announcement.
+func (s *sessions) announceStop(sess *session, why modelv1.Farewell, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x.farewell = why
-	newest := s.byNode[x.node]
-	if newest != x {
-		if newest != nil && newest.previous == x {
+	sess.farewell = why
+	newest := s.byNode[sess.node]
+	if newest != sess {
+		if newest != nil && newest.previous == sess {
 			newest.farewell = why // the announcement is about the node
 		}
 		return
 	}
-	x.leaving = true
-	s.endPrevious(x)
-	s.remove(x)
-	s.keepAnnouncement(x, now)
+	sess.leaving = true
+	s.endPrevious(sess)
+	s.remove(sess)
+	s.keepAnnouncement(sess, now)
 	time.AfterFunc(announcementTimeout, func() {
-		x.end(dispatchv1.SessionEnd_REASON_STOPPING, "no leader has committed the stop announcement")
+		sess.end(dispatchv1.SessionEnd_REASON_STOPPING, "no leader has committed the stop announcement")
 	})
 }
 
-// keepAnnouncement stores the announcement of x, which is no longer registered. The caller
+// keepAnnouncement stores the announcement of sess, which is no longer registered. The caller
 // holds s.mu.
-func (s *sessions) keepAnnouncement(x *session, now time.Time) {
-	x.heartbeatAt = now // the node was alive when it sent the farewell
-	s.announcements[x.node] = &stopAnnouncement{session: x, at: now}
+func (s *sessions) keepAnnouncement(sess *session, now time.Time) {
+	sess.heartbeatAt = now // the node was alive when it sent the farewell
+	s.announcements[sess.node] = &stopAnnouncement{session: sess, at: now}
 	notify(s.wake)
 }
 
-// isLeaving reports whether x's agent waits for the acknowledgement of its announcement.
-func (s *sessions) isLeaving(x *session) bool {
+// isLeaving reports whether sess's agent waits for the acknowledgement of its announcement.
+func (s *sessions) isLeaving(sess *session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return x.leaving
+	return sess.leaving
 }
 
 // hasUnsentAnnouncement reports whether there is an announcement to send to the current leader.
 // The caller holds s.mu.
 func (s *sessions) hasUnsentAnnouncement() bool {
-	for _, f := range s.announcements {
-		if !f.sent {
+	for _, a := range s.announcements {
+		if !a.sent {
 			return true
 		}
 	}
@@ -81,14 +81,14 @@ func (s *sessions) hasUnsentAnnouncement() bool {
 // attachAnnouncements adds the announcements that the current leader has not received. The
 // caller holds s.mu.
 func (s *sessions) attachAnnouncements(req *dispatchv1.RelayRequest, now time.Time) {
-	for node, f := range s.announcements {
-		if now.Sub(f.at) > announcementMaxAge {
+	for node, a := range s.announcements {
+		if now.Sub(a.at) > announcementMaxAge {
 			delete(s.announcements, node)
 			continue
 		}
-		if !f.sent {
-			f.sent = true
-			req.Liveness = append(req.Liveness, f.session.endLiveness(now))
+		if !a.sent {
+			a.sent = true
+			req.Liveness = append(req.Liveness, a.session.endLiveness(now))
 		}
 	}
 }
@@ -96,19 +96,19 @@ func (s *sessions) attachAnnouncements(req *dispatchv1.RelayRequest, now time.Ti
 // announcementCommitted ends the session whose announcement is committed. lease is the lease of the node for the
 // restart of its daemon, or nil. The caller holds s.mu.
 func (s *sessions) announcementCommitted(node id.ID, session uint64, lease *dispatchv1.ExclusiveLease) {
-	f := s.announcements[node]
-	if f == nil || f.session.counter != session {
+	a := s.announcements[node]
+	if a == nil || a.session.counter != session {
 		return
 	}
 	delete(s.announcements, node)
-	x := f.session
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	sess := a.session
+	sess.mu.Lock()
+	defer sess.mu.Unlock()
 	if lease != nil { // it counts from the heartbeat that came with the announcement
-		x.confirmed, x.exclusive = x.heartbeat, lease
+		sess.confirmed, sess.exclusive = sess.heartbeat, lease
 	}
-	x.announcementCommitted = true
-	notify(x.wake)
+	sess.announcementCommitted = true
+	notify(sess.wake)
 }
 
 // A committedAnnouncement is an announcement that the leader acknowledges after the commit.
@@ -119,25 +119,25 @@ type committedAnnouncement struct {
 	lease   *dispatchv1.ExclusiveLease // for the restart of the node's daemon, or nil
 }
 
-func (d *aggregator) acknowledge(a committedAnnouncement) {
-	if a.lease != nil && !d.mayGive(a.node, a.lease) {
+func (agg *aggregator) acknowledge(a committedAnnouncement) {
+	if a.lease != nil && !agg.mayGive(a.node, a.lease) {
 		a.lease = nil
 	}
 	a.conn.queueAnnouncement(&dispatchv1.HeartbeatAck{Node: a.node.Bytes(), Session: a.session, Farewell: true, Exclusive: a.lease})
 }
 
-// recorded ends x if its node's record in this replica shows that the announcement is
+// recorded ends sess if its node's record in this replica shows that the announcement is
 // committed. Only leaders of the first release do not acknowledge announcements.
-func (s *sessions) recorded(x *session, snap *store.Snapshot) {
+func (s *sessions) recorded(sess *session, snap *store.Snapshot) {
 	if snap.FeatureLevel() >= featurelevel.Second {
 		return
 	}
-	status := snap.Node(x.node).GetStatus()
+	status := snap.Node(sess.node).GetStatus()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// While the host still shuts down, the record has the announcement but the node is
 	// Ready.
-	if x.leaving && status.GetSession() == x.counter && status.GetFarewell() == x.farewell && status.GetState() != modelv1.NodeState_NODE_STATE_READY {
-		s.announcementCommitted(x.node, x.counter, nil)
+	if sess.leaving && status.GetSession() == sess.counter && status.GetFarewell() == sess.farewell && status.GetState() != modelv1.NodeState_NODE_STATE_READY {
+		s.announcementCommitted(sess.node, sess.counter, nil)
 	}
 }

@@ -225,24 +225,24 @@ type sessionWriter struct {
 // compose returns the next message, or nil if there is nothing to send. Most messages
 // only confirm a heartbeat. The desired node state and the heartbeat period are computed
 // only after a change of their records.
-func (v *sessionWriter) compose(snap *store.Snapshot, list *cav1.ManagerList, changes []store.Change, whole bool) *dispatchv1.SessionResponse {
+func (w *sessionWriter) compose(snap *store.Snapshot, list *cav1.ManagerList, changes []store.Change, whole bool) *dispatchv1.SessionResponse {
 	resp := &dispatchv1.SessionResponse{}
-	some := v.addConfirmations(resp)
-	if resp.Assignments = v.nextAssignments(snap, changes, whole); resp.Assignments != nil {
+	some := w.addConfirmations(resp)
+	if resp.Assignments = w.nextAssignments(snap, changes, whole); resp.Assignments != nil {
 		some = true
 	}
 	recorded := whole || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind != logv1.Kind_KIND_TASK })
 	if recorded {
-		some = v.addDesiredState(snap, resp) || some
+		some = w.addDesiredState(snap, resp) || some
 	}
-	if recorded || v.slowHeartbeats() != v.slow {
-		some = v.addParameters(snap, resp) || some
+	if recorded || w.slowHeartbeats() != w.slow {
+		some = w.addParameters(snap, resp) || some
 	}
-	if list != nil && (list.GetIndex() > v.heldManagers || !bytes.Equal(list.GetHistory(), v.heldHistory)) {
-		v.heldManagers, v.heldHistory = list.GetIndex(), list.GetHistory()
+	if list != nil && (list.GetIndex() > w.heldManagers || !bytes.Equal(list.GetHistory(), w.heldHistory)) {
+		w.heldManagers, w.heldHistory = list.GetIndex(), list.GetHistory()
 		resp.Managers, some = list, true
 	}
-	if !v.addAcks(resp, some) {
+	if !w.addAcks(resp, some) {
 		return nil
 	}
 	return resp
@@ -250,14 +250,14 @@ func (v *sessionWriter) compose(snap *store.Snapshot, list *cav1.ManagerList, ch
 
 // nextAssignments returns the changed assignments and networks, or nil. With whole it returns
 // all of them.
-func (v *sessionWriter) nextAssignments(snap *store.Snapshot, changes []store.Change, whole bool) *dispatchv1.Assignments {
+func (w *sessionWriter) nextAssignments(snap *store.Snapshot, changes []store.Change, whole bool) *dispatchv1.Assignments {
 	var a *dispatchv1.Assignments
 	if whole {
-		a = v.work.complete(snap)
+		a = w.work.complete(snap)
 	} else {
-		a = v.work.diff(snap, changes)
+		a = w.work.diff(snap, changes)
 	}
-	state, drop := v.networks.Next(snap, whole)
+	state, drop := w.networks.Next(snap, whole)
 	if state == nil && len(drop) == 0 {
 		return a
 	}
@@ -275,25 +275,25 @@ func newIncrement(snap *store.Snapshot) *dispatchv1.Assignments {
 
 // addAcks adds the acknowledgement of reports if there is another message, or if it has
 // waited long enough. It reports whether there is anything to send.
-func (v *sessionWriter) addAcks(resp *dispatchv1.SessionResponse, some bool) bool {
-	x := v.session
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.committed > x.acked && (some || x.ackNow) {
-		x.acked, resp.Reports, some = x.committed, x.committed, true
+func (w *sessionWriter) addAcks(resp *dispatchv1.SessionResponse, some bool) bool {
+	s := w.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.committed > s.acked && (some || s.ackNow) {
+		s.acked, resp.Reports, some = s.committed, s.committed, true
 	}
-	x.ackNow = false
+	s.ackNow = false
 	return some
 }
 
 // addDesiredState adds the desired state of the node if it has changed.
-func (v *sessionWriter) addDesiredState(snap *store.Snapshot, resp *dispatchv1.SessionResponse) (some bool) {
-	wish := desiredState(snap, v.work.node, v.session.certGeneration)
-	if proto.Equal(wish, v.desired) {
+func (w *sessionWriter) addDesiredState(snap *store.Snapshot, resp *dispatchv1.SessionResponse) (some bool) {
+	desired := desiredState(snap, w.work.node, w.session.certGeneration)
+	if proto.Equal(desired, w.desired) {
 		return false
 	}
-	v.desired = wish
-	if resp.Wish = proto.CloneOf(wish); resp.Wish != nil {
+	w.desired = desired
+	if resp.Wish = proto.CloneOf(desired); resp.Wish != nil {
 		resp.Wish.Index = snap.Index()
 	}
 	return true
@@ -302,38 +302,38 @@ func (v *sessionWriter) addDesiredState(snap *store.Snapshot, resp *dispatchv1.S
 // addParameters adds the heartbeat period if it has changed or was not sent yet. With many
 // sessions the period is at least a third of the lease, which is also the longest one
 // that the settings allow.
-func (v *sessionWriter) addParameters(snap *store.Snapshot, resp *dispatchv1.SessionResponse) (some bool) {
+func (w *sessionWriter) addParameters(snap *store.Snapshot, resp *dispatchv1.SessionResponse) (some bool) {
 	spec := snap.Cluster().GetSpec()
 	period, lease := int64(orDefault(spec.GetHeartbeatPeriod(), defaultHeartbeat)), int64(orDefault(spec.GetLease(), defaultLease))
-	if v.slow = v.slowHeartbeats(); v.slow {
+	if w.slow = w.slowHeartbeats(); w.slow {
 		period = max(period, lease/3)
 	}
-	if v.sentParameters != nil && v.sentParameters.GetHeartbeatPeriod() == period && v.sentParameters.GetLease() == lease {
+	if w.sentParameters != nil && w.sentParameters.GetHeartbeatPeriod() == period && w.sentParameters.GetLease() == lease {
 		return false
 	}
-	v.sentParameters = v.parameters()
-	v.sentParameters.HeartbeatPeriod, v.sentParameters.Lease = period, lease
-	resp.Welcome = v.sentParameters
+	w.sentParameters = w.parameters()
+	w.sentParameters.HeartbeatPeriod, w.sentParameters.Lease = period, lease
+	resp.Welcome = w.sentParameters
 	return true
 }
 
 // addConfirmations adds the confirmed heartbeat, the end of the session if there is one, and the
 // requests for streams.
-func (v *sessionWriter) addConfirmations(resp *dispatchv1.SessionResponse) (some bool) {
-	x := v.session
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.confirmed > v.confirmed {
-		v.confirmed, resp.Heartbeat, resp.Exclusive, some = x.confirmed, x.confirmed, x.exclusive, true
+func (w *sessionWriter) addConfirmations(resp *dispatchv1.SessionResponse) (some bool) {
+	s := w.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.confirmed > w.confirmed {
+		w.confirmed, resp.Heartbeat, resp.Exclusive, some = s.confirmed, s.confirmed, s.exclusive, true
 	}
-	if x.ended != nil {
-		resp.End, some = x.ended, true
+	if s.ended != nil {
+		resp.End, some = s.ended, true
 	}
-	if x.announcementCommitted {
+	if s.announcementCommitted {
 		resp.FarewellCommitted, some = true, true
 	}
-	if len(x.dials) > 0 {
-		resp.Dials, x.dials, some = x.dials, nil, true
+	if len(s.dials) > 0 {
+		resp.Dials, s.dials, some = s.dials, nil, true
 	}
 	return some
 }
@@ -346,7 +346,7 @@ func desiredState(snap *store.Snapshot, node id.ID, shown uint64) *dispatchv1.De
 		return nil
 	}
 	root, member := snap.Cluster().GetRoot(), snap.MemberByNode(node)
-	wish := &dispatchv1.DesiredNodeState{
+	desired := &dispatchv1.DesiredNodeState{
 		Role:       n.GetSpec().GetRole(),
 		Renew:      roleOfGeneration(n, shown) != n.GetSpec().GetRole(),
 		Roots:      slices.Clone(root.GetCertificates()),
@@ -359,9 +359,9 @@ func desiredState(snap *store.Snapshot, node id.ID, shown uint64) *dispatchv1.De
 	if r := root.GetRotation(); r.GetPhase() > modelv1.RootPhase_ROOT_PHASE_TRUST {
 		// Nodes with a certificate of another root renew it.
 		signer := store.Signer(root)
-		wish.Issuer, wish.Spread = signer[:], r.GetSpread()
+		desired.Issuer, desired.Spread = signer[:], r.GetSpread()
 	}
-	return wish
+	return desired
 }
 
 // roleOfGeneration returns the role in the node's certificate with that generation, or

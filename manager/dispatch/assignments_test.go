@@ -21,11 +21,11 @@ func TestCredentialsAreSentOnlyForTasksThatNeedAnImage(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, follower *manager) {
 		private := func(password string) {
-			v := &modelv1.Service{Id: nodeN(50).Bytes(), Spec: &modelv1.ServiceSpec{Name: "ping"}, Current: 1, Target: 1, LastRevision: 1}
+			svc := &modelv1.Service{Id: nodeN(50).Bytes(), Spec: &modelv1.ServiceSpec{Name: "ping"}, Current: 1, Target: 1, LastRevision: 1}
 			for _, registry := range []string{"elsewhere.test", "r.test"} {
-				v.RegistryAuths = append(v.RegistryAuths, &modelv1.RegistryAuth{Registry: registry, Username: "bee", Password: []byte(password)})
+				svc.RegistryAuths = append(svc.RegistryAuths, &modelv1.RegistryAuth{Registry: registry, Username: "bee", Password: []byte(password)})
 			}
-			r.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+			r.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 		}
 		private("honey")
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{
@@ -94,22 +94,22 @@ func TestDesiredStateNamesRootsAndIssuer(t *testing.T) {
 			return &modelv1.RootRotation{Phase: phase, Spread: 7}
 		}
 		a := leader.open(ctx, t, 1, opening(1))
-		wish := func(trust uint64) *dispatchv1.DesiredNodeState {
+		desired := func(trust uint64) *dispatchv1.DesiredNodeState {
 			t.Helper()
 			return a.until("a desired state", func(m *dispatchv1.SessionResponse) bool { return m.GetWish().GetTrust() == trust && m.GetWish() != nil }).GetWish()
 		}
-		wish(0)
+		desired(0)
 		put(&modelv1.RootCA{Certificates: [][]byte{[]byte("a"), []byte("b")}, Trust: 1, Rotation: rotation(modelv1.RootPhase_ROOT_PHASE_TRUST)})
-		if w := wish(1); len(w.GetRoots()) != 2 || len(w.GetIssuer()) != 0 {
+		if w := desired(1); len(w.GetRoots()) != 2 || len(w.GetIssuer()) != 0 {
 			t.Errorf("before the next root signs: %v", w)
 		}
 		put(&modelv1.RootCA{Certificates: [][]byte{[]byte("b"), []byte("a")}, Trust: 2, Rotation: rotation(modelv1.RootPhase_ROOT_PHASE_RENEW)})
 		want := sha256.Sum256([]byte("b"))
-		if w := wish(2); !bytes.Equal(w.GetIssuer(), want[:]) || w.GetSpread() != 7 || !bytes.Equal(w.GetHistory(), r.Snapshot().Cluster().GetHistory()) {
+		if w := desired(2); !bytes.Equal(w.GetIssuer(), want[:]) || w.GetSpread() != 7 || !bytes.Equal(w.GetHistory(), r.Snapshot().Cluster().GetHistory()) {
 			t.Errorf("after the next root signs: %v", w)
 		}
 		put(&modelv1.RootCA{Certificates: [][]byte{[]byte("b")}, Trust: 3})
-		if w := wish(3); len(w.GetRoots()) != 1 || len(w.GetIssuer()) != 0 {
+		if w := desired(3); len(w.GetRoots()) != 1 || len(w.GetIssuer()) != 0 {
 			t.Errorf("after the rotation: %v", w)
 		}
 	})
@@ -191,8 +191,8 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 	r.task(11, 1) // on the network of the host
 	sent := func() map[byte]bool {
 		only := map[byte]bool{}
-		for _, p := range newAssignedWork(nodeN(1), &templates{}, featurelevel.Second).complete(r.Snapshot()).GetPut() {
-			only[byte(p.GetSlot())] = p.GetOnlyContinue()
+		for _, a := range newAssignedWork(nodeN(1), &templates{}, featurelevel.Second).complete(r.Snapshot()).GetPut() {
+			only[byte(a.GetSlot())] = a.GetOnlyContinue()
 		}
 		return only
 	}

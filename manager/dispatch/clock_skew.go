@@ -18,7 +18,7 @@ const (
 
 // watchClock transfers leadership if this leader's clock differs too much from those of the
 // other managers. Log time follows the leader's clock and never runs back.
-func (d *aggregator) watchClock(ctx context.Context) error {
+func (agg *aggregator) watchClock(ctx context.Context) error {
 	t := time.NewTicker(clockPeriod)
 	defer t.Stop()
 	for {
@@ -27,27 +27,27 @@ func (d *aggregator) watchClock(ctx context.Context) error {
 			return ctx.Err()
 		case <-t.C:
 		}
-		off := d.clockOffset()
+		off := agg.clockOffset()
 		if off == 0 {
 			continue
 		}
-		d.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the leader's clock differs from the other managers' clocks, transferring leadership",
+		agg.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the leader's clock differs from the other managers' clocks, transferring leadership",
 			slog.Duration("behind", off))
-		if err := d.cfg.Raft.TransferLeadership(ctx, fmt.Sprintf("its clock differs from the other managers' clocks by %v", off.Round(time.Millisecond))); err != nil && ctx.Err() == nil {
-			d.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "leadership transfer failed, will retry", slog.Any("err", err))
+		if err := agg.cfg.Raft.TransferLeadership(ctx, fmt.Sprintf("its clock differs from the other managers' clocks by %v", off.Round(time.Millisecond))); err != nil && ctx.Err() == nil {
+			agg.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "leadership transfer failed, will retry", slog.Any("err", err))
 		}
 	}
 }
 
 // clockOffset returns how far this manager's clock is behind those of its peers, or 0 within
 // the tolerance.
-func (d *aggregator) clockOffset() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	offsets := make([]time.Duration, 0, len(d.relayConns))
-	for l := range d.relayConns {
-		if l.manager != d.cfg.Self {
-			offsets = append(offsets, l.offset)
+func (agg *aggregator) clockOffset() time.Duration {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	offsets := make([]time.Duration, 0, len(agg.relayConns))
+	for c := range agg.relayConns {
+		if c.manager != agg.cfg.Self {
+			offsets = append(offsets, c.offset)
 		}
 	}
 	return medianOffset(offsets)

@@ -14,8 +14,8 @@ func TestTheRecordDescribesTheMachineThatHasTheSession(t *testing.T) {
 	for name, committing := range map[string]bool{"the other machine's description is pending": false, "the other machine's description is being committed": true} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
-			d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
-			l, err := d.connect(nodeN(1))
+			agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
+			c, err := agg.connect(nodeN(1))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -23,7 +23,7 @@ func TestTheRecordDescribesTheMachineThatHasTheSession(t *testing.T) {
 			opens := func(machine string) {
 				t.Helper()
 				number++
-				err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{{
+				err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{{
 					Node: nodeN(2).Bytes(), Boot: []byte(machine), Session: number, Heartbeat: 1, ObservedAddress: machine,
 					Description: &modelv1.NodeDescription{Hostname: machine},
 				}}})
@@ -32,14 +32,14 @@ func TestTheRecordDescribesTheMachineThatHasTheSession(t *testing.T) {
 				}
 			}
 			opens("one")
-			r.do(d.nodeStatusOps()...)
+			r.do(agg.nodeStatusOps()...)
 			opens("clone")
 			var late []*logv1.Operation
 			if committing {
-				late = d.nodeStatusOps()
+				late = agg.nodeStatusOps()
 			}
 			opens("one")
-			r.do(append(late, d.nodeStatusOps()...)...)
+			r.do(append(late, agg.nodeStatusOps()...)...)
 			n := r.Snapshot().Node(nodeN(2))
 			if got := n.GetDescription().GetHostname(); got != "one" || n.GetStatus().GetObservedAddress() != "one" {
 				t.Errorf("the record describes %q at %q, want the machine one", got, n.GetStatus().GetObservedAddress())

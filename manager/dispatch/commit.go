@@ -15,34 +15,34 @@ import (
 )
 
 // queueReports adds the reports of a message to the batch for the next commit. The caller holds
-// d.mu.
-func (d *aggregator) queueReports(l *relayConn, req *dispatchv1.RelayRequest) {
-	if n := len(d.reportBatches); n == 0 || d.reportBatches[n-1].tasks >= maxBatchTasks {
-		d.reportBatches = append(d.reportBatches, newReportBatch(time.Now()))
+// agg.mu.
+func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) {
+	if n := len(agg.reportBatches); n == 0 || agg.reportBatches[n-1].tasks >= maxBatchTasks {
+		agg.reportBatches = append(agg.reportBatches, newReportBatch(time.Now()))
 	}
-	s := d.reportBatches[len(d.reportBatches)-1]
+	b := agg.reportBatches[len(agg.reportBatches)-1]
 	for _, r := range req.GetReports() {
-		s.add(r)
+		b.add(r)
 	}
-	s.acks = append(s.acks, ack{conn: l, sequence: req.GetSequence()})
+	b.acks = append(b.acks, ack{conn: c, sequence: req.GetSequence()})
 }
 
 // commit commits the received reports, one batch after the other. Reports that arrive
 // during a commit form the next batch.
-func (d *aggregator) commit(ctx context.Context) error {
+func (agg *aggregator) commit(ctx context.Context) error {
 	for {
-		units, done, due := d.batch(time.Now())
+		units, done, due := agg.batch(time.Now())
 		for _, u := range units { // an entry has one unit, and there is rarely more than one
-			if err := d.cfg.Commit(ctx, []*logv1.Unit{u}); err != nil {
+			if err := agg.cfg.Commit(ctx, []*logv1.Unit{u}); err != nil {
 				// The leader does not acknowledge them, so the managers send the reports
 				// and announcements again to the next leader.
 				return fmt.Errorf("commit node reports: %w", err)
 			}
 		}
-		if d.acknowledgeBatch(done) || len(units) > 0 {
+		if agg.acknowledgeBatch(done) || len(units) > 0 {
 			continue
 		}
-		if err := d.waitForWork(ctx, due); err != nil {
+		if err := agg.waitForWork(ctx, due); err != nil {
 			return err
 		}
 	}
@@ -55,9 +55,9 @@ type committedBatch struct {
 }
 
 // acknowledgeBatch sends the acknowledgements of w. It returns false if w is empty.
-func (d *aggregator) acknowledgeBatch(w committedBatch) bool {
+func (agg *aggregator) acknowledgeBatch(w committedBatch) bool {
 	for _, a := range w.announcements {
-		d.acknowledge(a)
+		agg.acknowledge(a)
 	}
 	if w.reports != nil {
 		w.reports.acknowledge()
@@ -66,7 +66,7 @@ func (d *aggregator) acknowledgeBatch(w committedBatch) bool {
 }
 
 // waitForWork waits for new reports, or until due if that is not zero.
-func (d *aggregator) waitForWork(ctx context.Context, due time.Time) error {
+func (agg *aggregator) waitForWork(ctx context.Context, due time.Time) error {
 	var timer <-chan time.Time
 	if !due.IsZero() {
 		t := time.NewTimer(time.Until(due))
@@ -76,7 +76,7 @@ func (d *aggregator) waitForWork(ctx context.Context, due time.Time) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-d.wake:
+	case <-agg.wake:
 	case <-timer:
 	}
 	return nil
@@ -86,23 +86,23 @@ func (d *aggregator) waitForWork(ctx context.Context, due time.Time) error {
 // to acknowledge after it. It includes reports if they are due or if there is something
 // else to commit. If it returns no unit, due is the time of the next commit, or zero if
 // nothing waits.
-func (d *aggregator) batch(now time.Time) (units []*logv1.Unit, taken committedBatch, due time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	ops, snap := d.nodeStatusOps(), d.cfg.Store.Snapshot()
-	taken.announcements, d.announcements = d.announcements, nil
-	if len(d.reportBatches) > 0 {
-		due = d.reportBatches[0].due(d.lastCommit, snap.TasksUnderWay())
-		if len(ops) > 0 || len(d.reportBatches) > 1 || !now.Before(due) {
-			taken.reports = d.reportBatches[0]
-			d.reportBatches = slices.Delete(d.reportBatches, 0, 1)
+func (agg *aggregator) batch(now time.Time) (units []*logv1.Unit, taken committedBatch, due time.Time) {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	ops, snap := agg.nodeStatusOps(), agg.cfg.Store.Snapshot()
+	taken.announcements, agg.announcements = agg.announcements, nil
+	if len(agg.reportBatches) > 0 {
+		due = agg.reportBatches[0].due(agg.lastCommit, snap.TasksUnderWay())
+		if len(ops) > 0 || len(agg.reportBatches) > 1 || !now.Before(due) {
+			taken.reports = agg.reportBatches[0]
+			agg.reportBatches = slices.Delete(agg.reportBatches, 0, 1)
 			ops = append(ops, taken.reports.operations(snap)...)
 		}
 	}
 	if len(ops) == 0 {
 		return nil, taken, due
 	}
-	d.lastCommit = now
+	agg.lastCommit = now
 	return splitUnits(ops), taken, due
 }
 
@@ -125,25 +125,25 @@ func splitUnits(ops []*logv1.Operation) (units []*logv1.Unit) {
 }
 
 // nodeStatusOps returns the changed node statuses and descriptions, and the pending events. The
-// caller holds d.mu.
-func (d *aggregator) nodeStatusOps() []*logv1.Operation {
+// caller holds agg.mu.
+func (agg *aggregator) nodeStatusOps() []*logv1.Operation {
 	var ops []*logv1.Operation
-	for _, c := range d.leases.takeChanges() {
-		desc := d.descriptions[c.node]
-		delete(d.descriptions, c.node)
+	for _, c := range agg.leases.takeChanges() {
+		desc := agg.descriptions[c.node]
+		delete(agg.descriptions, c.node)
 		ops = append(ops, nodeObservationOp(c.node, c.status, desc))
 	}
-	for node, desc := range d.descriptions { // new descriptions of nodes with an unchanged status
-		if n := d.leases.nodes[node]; n != nil {
-			ops = append(ops, nodeObservationOp(node, n.status, desc))
+	for node, desc := range agg.descriptions { // new descriptions of nodes with an unchanged status
+		if l := agg.leases.nodes[node]; l != nil {
+			ops = append(ops, nodeObservationOp(node, l.status, desc))
 		}
-		delete(d.descriptions, node)
+		delete(agg.descriptions, node)
 	}
-	for _, n := range d.events {
-		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: n}})
+	for _, e := range agg.events {
+		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: e}})
 	}
-	ops = append(ops, d.endedLeases...)
-	d.events, d.endedLeases = nil, nil
+	ops = append(ops, agg.endedLeases...)
+	agg.events, agg.endedLeases = nil, nil
 	return ops
 }
 

@@ -27,59 +27,59 @@ func (l *leases) enableConditions(now time.Time) {
 		return
 	}
 	l.conditionsEnabled = true
-	for _, n := range l.nodes {
-		l.compareConditions(n, now)
+	for _, ls := range l.nodes {
+		l.compareConditions(ls, now)
 	}
 }
 
 // report applies the complete list of a node's conditions.
-func (l *leases) report(n *lease, reported []*modelv1.NodeCondition, now time.Time) {
-	n.reported = reported
+func (l *leases) report(ls *lease, reported []*modelv1.NodeCondition, now time.Time) {
+	ls.reported = reported
 	if l.conditionsEnabled {
-		l.compareConditions(n, now)
+		l.compareConditions(ls, now)
 	}
 }
 
 // compareConditions records since when each reported condition differs from the status.
 // The message of a condition that is not stored yet may change without a new start of the
 // wait.
-func (l *leases) compareConditions(n *lease, now time.Time) {
+func (l *leases) compareConditions(ls *lease, now time.Time) {
 	for number := range modelv1.NodeConditionType_name {
 		kind := modelv1.NodeConditionType(number)
-		reported, stored := conditionOf(n.reported, kind), conditionOf(n.status.GetConditions(), kind)
+		reported, stored := conditionOf(ls.reported, kind), conditionOf(ls.status.GetConditions(), kind)
 		if (reported == nil) == (stored == nil) && reported.GetMessage() == stored.GetMessage() {
-			delete(n.changes, kind)
+			delete(ls.changes, kind)
 			continue
 		}
-		c, known := n.changes[kind]
+		c, known := ls.changes[kind]
 		if !known || (c.reported == nil) != (reported == nil) || stored != nil && c.reported.GetMessage() != reported.GetMessage() {
 			c = conditionChange{tick: l.tickCount, since: now}
 		}
 		c.reported = reported
-		if n.changes == nil {
-			n.changes = make(map[modelv1.NodeConditionType]conditionChange)
+		if ls.changes == nil {
+			ls.changes = make(map[modelv1.NodeConditionType]conditionChange)
 		}
-		n.changes[kind] = c
+		ls.changes[kind] = c
 	}
-	l.scheduleCheck(n)
+	l.scheduleCheck(ls)
 }
 
 // applyLastingConditions writes the changes that have lasted long enough into the node's
 // status.
-func (l *leases) applyLastingConditions(n *lease) {
+func (l *leases) applyLastingConditions(ls *lease) {
 	var s *modelv1.NodeStatus
-	for kind, c := range n.changes {
+	for kind, c := range ls.changes {
 		if l.tickCount-c.tick < conditionTicks {
 			continue
 		}
-		delete(n.changes, kind)
+		delete(ls.changes, kind)
 		if s == nil {
-			s = cloneStatus(n.status)
+			s = cloneStatus(ls.status)
 		}
 		s.Conditions = changeCondition(s.GetConditions(), kind, c)
 	}
 	if s != nil {
-		l.set(n, s)
+		l.set(ls, s)
 	}
 }
 
@@ -141,19 +141,19 @@ func (a *appliedIndex) heartbeat(applied, sent uint64) bool {
 
 // allConditions returns the conditions that the agent reported and those that this
 // manager adds.
-func (x *session) allConditions() *dispatchv1.NodeConditions {
-	all := slices.Clone(x.conditions)
-	if x.progress.behind {
+func (s *session) allConditions() *dispatchv1.NodeConditions {
+	all := slices.Clone(s.conditions)
+	if s.progress.behind {
 		all = append(all, &modelv1.NodeCondition{Type: modelv1.NodeConditionType_NODE_CONDITION_TYPE_ASSIGNMENTS_BEHIND, Message: behindMessage})
 		sortConditions(all)
 	}
 	return &dispatchv1.NodeConditions{Conditions: all}
 }
 
-// setConditions records the conditions that x's agent reported.
-func (s *sessions) setConditions(x *session, c *dispatchv1.NodeConditions) {
+// setConditions records the conditions that sess's agent reported.
+func (s *sessions) setConditions(sess *session, c *dispatchv1.NodeConditions) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x.conditions, x.conditionsSent = c.GetConditions(), false
-	s.markDirty(x)
+	sess.conditions, sess.conditionsSent = c.GetConditions(), false
+	s.markDirty(sess)
 }

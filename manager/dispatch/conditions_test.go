@@ -48,16 +48,16 @@ func (l *leases) runFor(d time.Duration) (written int) {
 
 func TestAConditionIsStoredOnceItHasLasted(t *testing.T) {
 	t.Parallel()
-	l, n := leaseWithConditions()
+	l, ls := leaseWithConditions()
 	began := epoch.Add(time.Hour)
-	l.report(n, conditions(unwritable, noRuntime), began)
+	l.report(ls, conditions(unwritable, noRuntime), began)
 	if written := l.runFor(9 * time.Second); written != 0 {
 		t.Errorf("%d statuses were written before the condition had lasted long enough, want none", written)
 	}
-	if written := l.runFor(2 * time.Second); written != 1 || n.state != ready {
-		t.Errorf("%d statuses were written after the condition had lasted long enough, the node is %v; want 1 and READY", written, n.state)
+	if written := l.runFor(2 * time.Second); written != 1 || ls.state != ready {
+		t.Errorf("%d statuses were written after the condition had lasted long enough, the node is %v; want 1 and READY", written, ls.state)
 	}
-	if got := n.status.GetConditions(); len(got) != 2 || got[0].GetType() != unwritable || got[0].GetSince() != began.UnixNano() || got[0].GetMessage() == "" {
+	if got := ls.status.GetConditions(); len(got) != 2 || got[0].GetType() != unwritable || got[0].GetSince() != began.UnixNano() || got[0].GetMessage() == "" {
 		t.Errorf("conditions %v, want both since %d", got, began.UnixNano())
 	}
 	// The conditions stay when the session breaks, when the node is lost, and for the
@@ -66,40 +66,40 @@ func TestAConditionIsStoredOnceItHasLasted(t *testing.T) {
 	end.ended = true
 	l.handle(end, epoch)
 	l.tickN(l.leaseTicks, epoch)
-	if n.state != down || len(n.status.GetConditions()) != 2 {
-		t.Errorf("status %v after the node was lost, want both conditions", n.status)
+	if ls.state != down || len(ls.status.GetConditions()) != 2 {
+		t.Errorf("status %v after the node was lost, want both conditions", ls.status)
 	}
 	next := newLeases(10*time.Second, true)
 	next.enableConditions(epoch)
-	next.add(nodeN(1), n.status)
+	next.add(nodeN(1), ls.status)
 	next.handle(heartbeatOf(1, 2), epoch)
-	n = next.nodes[nodeN(1)]
-	next.report(n, conditions(noRuntime), epoch)
+	ls = next.nodes[nodeN(1)]
+	next.report(ls, conditions(noRuntime), epoch)
 	next.takeChanges()
 	next.tickN(ticks(9*time.Second)/2, epoch)
-	if len(n.status.GetConditions()) != 2 {
+	if len(ls.status.GetConditions()) != 2 {
 		t.Error("a condition was removed before its end had lasted long enough")
 	}
 	next.handle(heartbeatOf(1, 2), epoch)
 	next.tickN(ticks(6*time.Second), epoch)
-	if got := n.status.GetConditions(); len(got) != 1 || got[0].GetType() != noRuntime || got[0].GetSince() != began.UnixNano() {
+	if got := ls.status.GetConditions(); len(got) != 1 || got[0].GetType() != noRuntime || got[0].GetSince() != began.UnixNano() {
 		t.Errorf("conditions %v, want the remaining one with its start time", got)
 	}
 }
 
 func TestAShortConditionIsNotStored(t *testing.T) {
 	t.Parallel()
-	l, n := leaseWithConditions()
+	l, ls := leaseWithConditions()
 	for range 20 {
-		l.report(n, conditions(noRuntime), epoch)
+		l.report(ls, conditions(noRuntime), epoch)
 		if written := l.runFor(8 * time.Second); written != 0 {
 			t.Fatalf("%d statuses were written, want none", written)
 		}
-		l.report(n, conditions(), epoch)
+		l.report(ls, conditions(), epoch)
 		l.runFor(time.Second)
 	}
-	if l.runFor(time.Minute) != 0 || len(n.changes) != 0 {
-		t.Errorf("pending changes = %v, want none", n.changes)
+	if l.runFor(time.Minute) != 0 || len(ls.changes) != 0 {
+		t.Errorf("pending changes = %v, want none", ls.changes)
 	}
 }
 
@@ -107,17 +107,17 @@ func TestAShortConditionIsNotStored(t *testing.T) {
 // each report.
 func TestAChangingMessageDelaysNoCondition(t *testing.T) {
 	t.Parallel()
-	l, n := leaseWithConditions()
+	l, ls := leaseWithConditions()
 	written := 0
 	for i := range 30 {
-		l.report(n, []*modelv1.NodeCondition{{Type: unwritable, Message: strings.Repeat("x", i)}}, epoch)
+		l.report(ls, []*modelv1.NodeCondition{{Type: unwritable, Message: strings.Repeat("x", i)}}, epoch)
 		written += l.runFor(time.Second)
 	}
-	if written != 1 || len(n.status.GetConditions()) != 1 {
-		t.Errorf("%d statuses were written, conditions %v; want the condition once", written, n.status.GetConditions())
+	if written != 1 || len(ls.status.GetConditions()) != 1 {
+		t.Errorf("%d statuses were written, conditions %v; want the condition once", written, ls.status.GetConditions())
 	}
-	if l.runFor(11 * time.Second); n.status.GetConditions()[0].GetMessage() != strings.Repeat("x", 29) {
-		t.Errorf("conditions %v, want the message that lasted", n.status.GetConditions())
+	if l.runFor(11 * time.Second); ls.status.GetConditions()[0].GetMessage() != strings.Repeat("x", 29) {
+		t.Errorf("conditions %v, want the message that lasted", ls.status.GetConditions())
 	}
 }
 
@@ -145,11 +145,11 @@ func TestANodeThatOnlyOpensSessionsIsLost(t *testing.T) {
 	open := func(d time.Duration) {
 		for range ticks(d) {
 			session++
-			h := heartbeatOf(1, session)
-			h.opening = true
-			l.handle(h, epoch)
-			h.ended = true
-			l.handle(h, epoch)
+			r := heartbeatOf(1, session)
+			r.opening = true
+			l.handle(r, epoch)
+			r.ended = true
+			l.handle(r, epoch)
 			l.tick(epoch)
 			written += len(l.takeChanges())
 		}

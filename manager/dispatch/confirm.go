@@ -14,7 +14,7 @@ import (
 // confirms a heartbeat only when a quorum has acknowledged this leader after the leader
 // counted it. So a deposed leader confirms none, and each later leader starts its leases
 // after the last confirmed heartbeat.
-func (d *aggregator) confirm(ctx context.Context) error {
+func (agg *aggregator) confirm(ctx context.Context) error {
 	wait := time.NewTimer(0)
 	defer wait.Stop()
 	var last time.Time
@@ -22,9 +22,9 @@ func (d *aggregator) confirm(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-d.toConfirm:
+		case <-agg.toConfirm:
 		}
-		interval := d.confirmInterval()
+		interval := agg.confirmInterval()
 		least := interval / 2
 		if rand.N(longWaitOdds) == 0 {
 			least = longWaitFactor * interval
@@ -34,69 +34,69 @@ func (d *aggregator) confirm(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-wait.C:
-		case <-d.intervalShortened:
+		case <-agg.intervalShortened:
 		}
-		beats := d.takeUnconfirmed()
+		beats := agg.takeUnconfirmed()
 		if len(beats) == 0 { // the last barrier confirmed them
 			continue
 		}
 		last = time.Now()
-		err := d.cfg.Raft.Barrier(ctx)
-		if leads, _, _ := d.cfg.Raft.Leader(); err != nil || !leads || d.cfg.Raft.Term() != d.term {
-			for l, counted := range beats {
-				l.returnUnconfirmed(counted)
+		err := agg.cfg.Raft.Barrier(ctx)
+		if leads, _, _ := agg.cfg.Raft.Leader(); err != nil || !leads || agg.cfg.Raft.Term() != agg.term {
+			for c, counted := range beats {
+				c.returnUnconfirmed(counted)
 			}
-			notify(d.toConfirm)
+			notify(agg.toConfirm)
 			continue
 		}
-		for l, counted := range beats {
-			l.queueConfirmed(counted)
+		for c, counted := range beats {
+			c.queueConfirmed(counted)
 		}
 	}
 }
 
-func (d *aggregator) confirmInterval() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.interval
+func (agg *aggregator) confirmInterval() time.Duration {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	return agg.interval
 }
 
 // takeUnconfirmed returns the unconfirmed heartbeats by relay connection.
-func (d *aggregator) takeUnconfirmed() map[*relayConn]map[id.ID]*dispatchv1.HeartbeatAck {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	beats := make(map[*relayConn]map[id.ID]*dispatchv1.HeartbeatAck, len(d.relayConns))
-	for l := range d.relayConns {
-		if counted := l.takeUnconfirmed(); len(counted) > 0 {
-			beats[l] = counted
+func (agg *aggregator) takeUnconfirmed() map[*relayConn]map[id.ID]*dispatchv1.HeartbeatAck {
+	agg.mu.Lock()
+	defer agg.mu.Unlock()
+	beats := make(map[*relayConn]map[id.ID]*dispatchv1.HeartbeatAck, len(agg.relayConns))
+	for c := range agg.relayConns {
+		if counted := c.takeUnconfirmed(); len(counted) > 0 {
+			beats[c] = counted
 		}
 	}
 	return beats
 }
 
 // addUnconfirmed stores the confirmation of a heartbeat until a quorum has acknowledged the leader.
-func (l *relayConn) addUnconfirmed(node id.ID, ack *dispatchv1.HeartbeatAck) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.unconfirmed == nil {
-		l.unconfirmed = make(map[id.ID]*dispatchv1.HeartbeatAck)
+func (c *relayConn) addUnconfirmed(node id.ID, ack *dispatchv1.HeartbeatAck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.unconfirmed == nil {
+		c.unconfirmed = make(map[id.ID]*dispatchv1.HeartbeatAck)
 	}
-	l.unconfirmed[node] = ack
+	c.unconfirmed[node] = ack
 }
 
-func (l *relayConn) takeUnconfirmed() map[id.ID]*dispatchv1.HeartbeatAck {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	counted := l.unconfirmed
-	l.unconfirmed = nil
+func (c *relayConn) takeUnconfirmed() map[id.ID]*dispatchv1.HeartbeatAck {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	counted := c.unconfirmed
+	c.unconfirmed = nil
 	return counted
 }
 
 // returnUnconfirmed restores the heartbeats that takeUnconfirmed returned, except those of nodes
 // that have sent a newer one since.
-func (l *relayConn) returnUnconfirmed(counted map[id.ID]*dispatchv1.HeartbeatAck) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.Copy(counted, l.unconfirmed)
-	l.unconfirmed = counted
+func (c *relayConn) returnUnconfirmed(counted map[id.ID]*dispatchv1.HeartbeatAck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.Copy(counted, c.unconfirmed)
+	c.unconfirmed = counted
 }

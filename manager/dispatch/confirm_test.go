@@ -51,21 +51,21 @@ func TestADeposedLeaderConfirmsNoHeartbeat(t *testing.T) {
 			raft.self = false
 			return nil
 		}
-		d := newAggregator(Config{Store: newReplica(t).Store, Raft: raft})
+		agg := newAggregator(Config{Store: newReplica(t).Store, Raft: raft})
 		over := make(chan struct{})
-		go func() { _ = d.confirm(ctx); close(over) }()
-		l, err := d.connect(nodeN(2))
+		go func() { _ = agg.confirm(ctx); close(over) }()
+		c, err := agg.connect(nodeN(2))
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1}
-		if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+		l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1}
+		if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
 		stop()
 		<-over
-		if got := l.nextResponse(0).GetAccounted(); checks == 0 || len(got) > 0 {
+		if got := c.nextResponse(0).GetAccounted(); checks == 0 || len(got) > 0 {
 			t.Errorf("after %d barriers confirmed = %v, want none after at least one barrier", checks, got)
 		}
 	})
@@ -115,17 +115,17 @@ func TestOneBarrierConfirmsTheHeartbeatsOfAllNodes(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		r := newReplica(t)
 		checks := 0
-		d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{self: true, barrier: func(context.Context) error { checks++; return nil }}})
+		agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{self: true, barrier: func(context.Context) error { checks++; return nil }}})
 		over := make(chan struct{})
-		go func() { _ = d.confirm(ctx); close(over) }()
-		l, err := d.connect(nodeN(2))
+		go func() { _ = agg.confirm(ctx); close(over) }()
+		c, err := agg.connect(nodeN(2))
 		if err != nil {
 			t.Fatal(err)
 		}
 		const seconds = 10
 		for beat := range uint64(100 * seconds) { // from three nodes in turn
-			v := &dispatchv1.Liveness{Node: nodeN(byte(beat%3) + 1).Bytes(), Session: 1, Heartbeat: beat + 1}
-			if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+			l := &dispatchv1.Liveness{Node: nodeN(byte(beat%3) + 1).Bytes(), Session: 1, Heartbeat: beat + 1}
+			if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -135,7 +135,7 @@ func TestOneBarrierConfirmsTheHeartbeatsOfAllNodes(t *testing.T) {
 		if most := int(seconds*time.Second/confirmInterval) + 2; checks > most || checks < most/2 {
 			t.Errorf("%d barriers in %d s of heartbeats, want at most %d", checks, seconds, most)
 		}
-		if got := l.nextResponse(0); len(got.GetAccounted()) != 3 {
+		if got := c.nextResponse(0); len(got.GetAccounted()) != 3 {
 			t.Errorf("confirmed = %v, want the heartbeats of three nodes", got)
 		}
 		before := checks
@@ -159,27 +159,27 @@ func TestAnIdleClusterNeedsOneBarrierPerHeartbeatPeriod(t *testing.T) {
 		defer stop()
 		r := newReplica(t)
 		var checks atomic.Int64
-		d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{self: true, barrier: func(context.Context) error { checks.Add(1); return nil }}})
-		go func() { _ = d.confirm(ctx) }()
+		agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{self: true, barrier: func(context.Context) error { checks.Add(1); return nil }}})
+		go func() { _ = agg.confirm(ctx) }()
 		const nodes = 20
 		for n := range byte(nodes) {
-			d.leases.add(nodeN(n+1), nil)
+			agg.leases.add(nodeN(n+1), nil)
 		}
 		for n := range byte(nodes) {
 			go func() {
-				l, _ := d.connect(nodeN(n + 1))
+				c, _ := agg.connect(nodeN(n + 1))
 				time.Sleep(time.Duration(n) * 97 * time.Millisecond)
 				for beat := uint64(1); ctx.Err() == nil; beat++ {
-					v := &dispatchv1.Liveness{Node: nodeN(n + 1).Bytes(), Session: 1, Heartbeat: beat}
-					if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+					l := &dispatchv1.Liveness{Node: nodeN(n + 1).Bytes(), Session: 1, Heartbeat: beat}
+					if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 						t.Error(err)
 					}
 					select {
 					case <-ctx.Done():
 						return
-					case <-l.wake:
+					case <-c.wake:
 					}
-					l.nextResponse(0)
+					c.nextResponse(0)
 					time.Sleep(defaultHeartbeat)
 				}
 			}()

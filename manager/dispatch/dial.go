@@ -23,46 +23,46 @@ func (s *sessions) sendDial(r *dispatchv1.DialRequest) bool {
 		return false
 	}
 	s.mu.Lock()
-	x := s.byNode[node]
+	sess := s.byNode[node]
 	s.mu.Unlock()
-	if x == nil {
+	if sess == nil {
 		return false
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.dials = appendDial(x.dials, r)
-	notify(x.wake)
+	sess.mu.Lock()
+	defer sess.mu.Unlock()
+	sess.dials = appendDial(sess.dials, r)
+	notify(sess.wake)
 	return true
 }
 
 // ForwardDial sends a request for a stream to the manager that has the newest session of the node.
 // It returns an Unavailable error if no manager has one now, or if this manager does not lead.
 func (s *Server) ForwardDial(r *dispatchv1.DialRequest) error {
-	d, _ := s.currentAggregator()
-	if d == nil {
+	agg, _ := s.currentAggregator()
+	if agg == nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "this manager is not the leader")
 	}
-	return d.forwardDial(r)
+	return agg.forwardDial(r)
 }
 
-func (d *aggregator) forwardDial(r *dispatchv1.DialRequest) error {
+func (agg *aggregator) forwardDial(r *dispatchv1.DialRequest) error {
 	node, err := id.FromBytes(r.GetNode())
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "request stream: node: %v", err)
 	}
-	d.mu.Lock()
-	l := d.bySession[node]
-	d.mu.Unlock()
-	if l == nil {
+	agg.mu.Lock()
+	c := agg.bySession[node]
+	agg.mu.Unlock()
+	if c == nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "it has no session with a manager")
 	}
-	if m := d.cfg.Store.Snapshot().MemberByNode(l.manager); m != nil && featurelevel.OfMember(m) < featurelevel.Second {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "manager %s, which has the session of the node, runs an older version", l.manager), "upgrade all managers first")
+	if m := agg.cfg.Store.Snapshot().MemberByNode(c.manager); m != nil && featurelevel.OfMember(m) < featurelevel.Second {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrNotImplemented, "manager %s, which has the session of the node, runs an older version", c.manager), "upgrade all managers first")
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.dials = appendDial(l.dials, r)
-	notify(l.wake)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dials = appendDial(c.dials, r)
+	notify(c.wake)
 	return nil
 }
 

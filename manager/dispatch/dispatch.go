@@ -116,17 +116,17 @@ func (s *Server) Run(ctx context.Context) error {
 // Lead runs the leases and commits the nodes' reports until ctx ends. It runs on the
 // leader, at most once at a time.
 func (s *Server) Lead(ctx context.Context) error {
-	d := newAggregator(s.cfg)
-	s.setAggregator(d)
+	agg := newAggregator(s.cfg)
+	s.setAggregator(agg)
 	defer s.setAggregator(nil)
-	return d.run(ctx)
+	return agg.run(ctx)
 }
 
 // setAggregator sets or removes the aggregator and wakes the goroutines that wait for a change.
-func (s *Server) setAggregator(d *aggregator) {
+func (s *Server) setAggregator(agg *aggregator) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.aggregator = d
+	s.aggregator = agg
 	close(s.aggregatorChanged)
 	s.aggregatorChanged = make(chan struct{})
 }

@@ -421,9 +421,9 @@ func TestAReportOfATaskThatTheLeaderHasNotAppliedYetIsCommitted(t *testing.T) {
 		}}}
 	}
 	reported := func(node byte) []*logv1.Operation {
-		s := newReportBatch(time.Now())
-		s.add(of(node))
-		return s.operations(r.Snapshot())
+		b := newReportBatch(time.Now())
+		b.add(of(node))
+		return b.operations(r.Snapshot())
 	}
 	ops := reported(1) // another manager's replica applied the task earlier
 	if len(ops) != 1 {

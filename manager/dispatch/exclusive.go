@@ -11,74 +11,74 @@ import (
 )
 
 // renewExclusive renews the lease of a node and returns it for the agent. It returns nil if the node gets none, because it was
-// removed for example, or needs none because there are no exclusive services. The caller holds d.mu.
-func (d *aggregator) renewExclusive(node id.ID, age time.Duration) *dispatchv1.ExclusiveLease {
-	snap := d.cfg.Store.Snapshot()
+// removed for example, or needs none because there are no exclusive services. The caller holds agg.mu.
+func (agg *aggregator) renewExclusive(node id.ID, age time.Duration) *dispatchv1.ExclusiveLease {
+	snap := agg.cfg.Store.Snapshot()
 	if snap.Node(node) == nil {
 		return nil
 	}
 	ended := snap.LeaseEnded(node)
-	lease, ok := d.exclusive.Renew(node, age, ended)
+	lease, ok := agg.exclusive.Renew(node, age, ended)
 	if !ok || !snap.HasExclusiveServices() {
 		return nil
 	}
 	return &dispatchv1.ExclusiveLease{StopAfter: int64(lease.Stop), KillAfter: int64(lease.Kill), Ended: ended}
 }
 
-// restartLease returns a lease for the time in which the daemon of a node restarts, or nil if h does not announce that or
+// restartLease returns a lease for the time in which the daemon of a node restarts, or nil if r does not announce that or
 // the node needs none. It adds the lease to the node's status. The node may get it only after that is committed, see
-// mayGive. The caller holds d.mu.
-func (d *aggregator) restartLease(h livenessReport) *dispatchv1.ExclusiveLease {
-	snap := d.cfg.Store.Snapshot()
-	if h.farewell != modelv1.Farewell_FAREWELL_RESTARTING || !snap.HasExclusiveServices() || snap.Node(h.node) == nil {
+// mayGive. The caller holds agg.mu.
+func (agg *aggregator) restartLease(r livenessReport) *dispatchv1.ExclusiveLease {
+	snap := agg.cfg.Store.Snapshot()
+	if r.farewell != modelv1.Farewell_FAREWELL_RESTARTING || !snap.HasExclusiveServices() || snap.Node(r.node) == nil {
 		return nil
 	}
-	ended := snap.LeaseEnded(h.node)
-	lease, ok := d.exclusive.Restart(h.node, h.age, ended)
+	ended := snap.LeaseEnded(r.node)
+	lease, ok := agg.exclusive.Restart(r.node, r.age, ended)
 	if !ok {
 		return nil
 	}
-	d.setRestartLease(h.node, func(former int64) int64 { return max(former, int64(lease.Kill)) })
+	agg.setRestartLease(r.node, func(former int64) int64 { return max(former, int64(lease.Kill)) })
 	return &dispatchv1.ExclusiveLease{StopAfter: int64(lease.Stop), KillAfter: int64(lease.Kill), Ended: ended}
 }
 
-func (d *aggregator) setRestartLease(node id.ID, next func(former int64) int64) {
-	if n := d.leases.nodes[node]; n != nil {
-		s := cloneStatus(n.status)
+func (agg *aggregator) setRestartLease(node id.ID, next func(former int64) int64) {
+	if l := agg.leases.nodes[node]; l != nil {
+		s := cloneStatus(l.status)
 		s.RestartLease = next(s.GetRestartLease())
-		d.leases.set(n, s)
+		agg.leases.set(l, s)
 	}
 }
 
 // mayGive reports whether each later leader will wait for the end of a lease for a restart. There must have been no
-// other leader since d has started: that one could have ended the leases of the node before it knew this one.
-func (d *aggregator) mayGive(node id.ID, lease *dispatchv1.ExclusiveLease) bool {
-	leads, _, _ := d.cfg.Raft.Leader()
-	return leads && d.cfg.Raft.Term() == d.term && d.cfg.Store.Snapshot().Node(node).GetStatus().GetRestartLease() >= lease.GetKillAfter()
+// other leader since agg has started: that one could have ended the leases of the node before it knew this one.
+func (agg *aggregator) mayGive(node id.ID, lease *dispatchv1.ExclusiveLease) bool {
+	leads, _, _ := agg.cfg.Raft.Leader()
+	return leads && agg.cfg.Raft.Term() == agg.term && agg.cfg.Store.Snapshot().Node(node).GetStatus().GetRestartLease() >= lease.GetKillAfter()
 }
 
 // endLeases queues the end of the leases that have ended since the last call, if a slot of an exclusive service waits
-// for that. The caller holds d.mu.
-func (d *aggregator) endLeases(snap *store.Snapshot) {
-	for _, node := range d.exclusive.EndedRestarts() {
-		d.setRestartLease(node, func(int64) int64 { return 0 })
+// for that. The caller holds agg.mu.
+func (agg *aggregator) endLeases(snap *store.Snapshot) {
+	for _, node := range agg.exclusive.EndedRestarts() {
+		agg.setRestartLease(node, func(int64) int64 { return 0 })
 	}
 	for s := range snap.ExclusiveServices() {
 		service, _ := id.FromBytes(s.GetId()) // the store accepts only valid ids
 		for t := range snap.TasksByService(service) {
-			if snap.MayRun(t) && d.exclusive.End(t.Node, snap.LeaseEnded(t.Node)) {
-				d.queueLeaseEnded(&logv1.LeaseEnded{Node: t.Node.Bytes()})
+			if snap.MayRun(t) && agg.exclusive.End(t.Node, snap.LeaseEnded(t.Node)) {
+				agg.queueLeaseEnded(&logv1.LeaseEnded{Node: t.Node.Bytes()})
 			}
 		}
 	}
-	// The version is that of the settings which d.exclusive knows.
-	c, version := d.cluster, d.cluster.GetMeta().GetVersion()
-	if (c.GetLongestLease() > 0 || c.GetFormerLeases()) && d.clearedVersion != version && d.exclusive.FormerEnded() {
-		d.clearedVersion = version
-		d.queueLeaseEnded(&logv1.LeaseEnded{ClusterVersion: version})
+	// The version is that of the settings which agg.exclusive knows.
+	c, version := agg.cluster, agg.cluster.GetMeta().GetVersion()
+	if (c.GetLongestLease() > 0 || c.GetFormerLeases()) && agg.clearedVersion != version && agg.exclusive.FormerEnded() {
+		agg.clearedVersion = version
+		agg.queueLeaseEnded(&logv1.LeaseEnded{ClusterVersion: version})
 	}
 }
 
-func (d *aggregator) queueLeaseEnded(op *logv1.LeaseEnded) {
-	d.endedLeases = append(d.endedLeases, &logv1.Operation{Op: &logv1.Operation_LeaseEnded{LeaseEnded: op}})
+func (agg *aggregator) queueLeaseEnded(op *logv1.LeaseEnded) {
+	agg.endedLeases = append(agg.endedLeases, &logv1.Operation{Op: &logv1.Operation_LeaseEnded{LeaseEnded: op}})
 }

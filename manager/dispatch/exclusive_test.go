@@ -144,22 +144,22 @@ func TestOnlyTheSameLeaderGivesALeaseForARestart(t *testing.T) {
 				r.do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_NODE, Key: nodeN(1).Bytes()}}})
 			}, false},
 		} {
-			d := newAggregator(Config{Store: r.Store, Raft: raft, Log: slog.New(slog.DiscardHandler)})
-			l, err := d.connect(nodeN(2))
+			agg := newAggregator(Config{Store: r.Store, Raft: raft, Log: slog.New(slog.DiscardHandler)})
+			c, err := agg.connect(nodeN(2))
 			if err != nil {
 				t.Fatal(err)
 			}
-			v := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1, Ended: true, Farewell: restarting}
-			if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+			l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1, Ended: true, Farewell: restarting}
+			if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 				t.Fatal(err)
 			}
-			units, done, _ := d.batch(time.Now())
+			units, done, _ := agg.batch(time.Now())
 			for _, u := range units {
 				r.do(u.GetOperations()...)
 			}
 			tt.during()
-			d.acknowledgeBatch(done)
-			got := l.nextResponse(0).GetAccounted()
+			agg.acknowledgeBatch(done)
+			got := c.nextResponse(0).GetAccounted()
 			if len(got) != 1 || !got[0].GetFarewell() || (got[0].GetExclusive() != nil) != tt.want {
 				t.Errorf("%s: acknowledgement %v, want one with a lease: %v", tt.name, got, tt.want)
 			}
@@ -235,21 +235,21 @@ func TestALeaderOfALaterTermDoesNotConfirmEarlierHeartbeats(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		raft := &fakeRaft{self: true, term: 3}
 		raft.barrier = func(context.Context) error { raft.term = 5; return nil }
-		d := newAggregator(Config{Store: newReplica(t).Store, Raft: raft})
+		agg := newAggregator(Config{Store: newReplica(t).Store, Raft: raft})
 		over := make(chan struct{})
-		go func() { _ = d.confirm(ctx); close(over) }()
-		l, err := d.connect(nodeN(2))
+		go func() { _ = agg.confirm(ctx); close(over) }()
+		c, err := agg.connect(nodeN(2))
 		if err != nil {
 			t.Fatal(err)
 		}
-		v := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1}
-		if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{v}}); err != nil {
+		l := &dispatchv1.Liveness{Node: nodeN(1).Bytes(), Session: 1, Heartbeat: 1}
+		if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{l}}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
 		stop()
 		<-over
-		if got := l.nextResponse(0).GetAccounted(); raft.term != 5 || len(got) > 0 {
+		if got := c.nextResponse(0).GetAccounted(); raft.term != 5 || len(got) > 0 {
 			t.Errorf("confirmed = %v in term %d, want none after a barrier", got, raft.term)
 		}
 	})

@@ -32,12 +32,12 @@ func FuzzReports(f *testing.F) {
 			return
 		}
 		r.Node = self.Bytes()
-		s := newReportBatch(time.Unix(1, 0))
-		s.add(r)
-		s.add(r)
-		n := s.nodes[self]
-		if n == nil || len(s.nodes) != 1 || len(n.indexByTask) != len(n.reports) || s.tasks != len(n.reports) {
-			t.Fatalf("%d nodes, %d tasks: %+v", len(s.nodes), s.tasks, n)
+		b := newReportBatch(time.Unix(1, 0))
+		b.add(r)
+		b.add(r)
+		n := b.nodes[self]
+		if n == nil || len(b.nodes) != 1 || len(n.indexByTask) != len(n.reports) || b.tasks != len(n.reports) {
+			t.Fatalf("%d nodes, %d tasks: %+v", len(b.nodes), b.tasks, n)
 		}
 		_ = aheadOf(int64(len(data))<<40, time.Unix(1, 0))
 	})

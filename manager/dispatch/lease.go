@@ -47,16 +47,16 @@ type livenessReport struct {
 }
 
 // announced returns the announcement of a node whose session is open.
-func (h livenessReport) announced() modelv1.Farewell {
-	if h.stopping {
+func (r livenessReport) announced() modelv1.Farewell {
+	if r.stopping {
 		return modelv1.Farewell_FAREWELL_HOST_DOWN
 	}
 	return modelv1.Farewell_FAREWELL_UNSPECIFIED
 }
 
 // announcement returns the status message for announced.
-func (h livenessReport) announcement() string {
-	if h.stopping {
+func (r livenessReport) announcement() string {
+	if r.stopping {
 		return "tasks are being stopped, because the host shuts down or the node leaves the swarm"
 	}
 	return ""
@@ -154,9 +154,9 @@ func (l *leases) add(node id.ID, status *modelv1.NodeStatus) {
 	if status.GetFarewell() == modelv1.Farewell_FAREWELL_RESTARTING {
 		allowed = max(l.leaseTicks, l.graceTicks)
 	}
-	n := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: allowed, lastAlternation: l.tickCount, openedSince: never}
-	l.nodes[node] = n
-	l.scheduleCheck(n)
+	ls := &lease{node: node, status: status, state: status.GetState(), lastHeartbeat: l.tickCount, allowedTicks: allowed, lastAlternation: l.tickCount, openedSince: never}
+	l.nodes[node] = ls
+	l.scheduleCheck(ls)
 }
 
 // remove removes a deleted node.
@@ -166,22 +166,22 @@ func (l *leases) remove(node id.ID) {
 }
 
 // set changes a node's status and marks it for the next commit.
-func (l *leases) set(n *lease, s *modelv1.NodeStatus) {
-	n.status, n.state = s, s.GetState()
-	l.dirty[n.node] = struct{}{}
+func (l *leases) set(ls *lease, s *modelv1.NodeStatus) {
+	ls.status, ls.state = s, s.GetState()
+	l.dirty[ls.node] = struct{}{}
 }
 
-// scheduleCheck makes sure that tick checks n in time.
-func (l *leases) scheduleCheck(n *lease) { l.nextCheck = min(l.nextCheck, n.due()) }
+// scheduleCheck makes sure that tick checks ls in time.
+func (l *leases) scheduleCheck(ls *lease) { l.nextCheck = min(l.nextCheck, ls.due()) }
 
 // due returns the tick at which the status of a node that is not Down may change without
 // a new message.
-func (n *lease) due() int {
-	at := n.lastHeartbeat + n.allowedTicks
-	if n.state == modelv1.NodeState_NODE_STATE_READY {
-		at = n.lastHeartbeat + n.allowedTicks/2 + 1
+func (l *lease) due() int {
+	at := l.lastHeartbeat + l.allowedTicks
+	if l.state == modelv1.NodeState_NODE_STATE_READY {
+		at = l.lastHeartbeat + l.allowedTicks/2 + 1
 	}
-	for _, c := range n.changes {
+	for _, c := range l.changes {
 		at = min(at, c.tick+conditionTicks)
 	}
 	return at
@@ -190,55 +190,55 @@ func (n *lease) due() int {
 // stalled reports whether the node has opened sessions for a whole lease without sending
 // a heartbeat. Then an opening does not renew the lease, because the node does not work
 // and its tasks must be replaced.
-func (l *leases) stalled(n *lease) bool {
-	return n.openedSince != never && l.tickCount-n.openedSince >= l.leaseTicks
+func (l *leases) stalled(ls *lease) bool {
+	return ls.openedSince != never && l.tickCount-ls.openedSince >= l.leaseTicks
 }
 
-// trackOpening records whether h is a heartbeat or the opening of a session.
-func (l *leases) trackOpening(n *lease, h livenessReport) {
-	if !h.opening {
-		n.openedSince = never
-	} else if n.openedSince == never {
-		n.openedSince = l.tickCount
+// trackOpening records whether r is a heartbeat or the opening of a session.
+func (l *leases) trackOpening(ls *lease, r livenessReport) {
+	if !r.opening {
+		ls.openedSince = never
+	} else if ls.openedSince == never {
+		ls.openedSince = l.tickCount
 	}
 }
 
 // handle handles a message about a session. It returns false if it ignores the message,
 // because the node has no record or the session is not its newest.
-func (l *leases) handle(h livenessReport, now time.Time) bool {
-	n, ok := l.nodes[h.node]
-	if !ok || !l.isCurrent(n, h) || (h.session == n.endedSession && h.session != 0 && bytes.Equal(h.boot, n.status.GetBoot())) {
+func (l *leases) handle(r livenessReport, now time.Time) bool {
+	ls, ok := l.nodes[r.node]
+	if !ok || !l.isCurrent(ls, r) || (r.session == ls.endedSession && r.session != 0 && bytes.Equal(r.boot, ls.status.GetBoot())) {
 		return false
 	}
-	if h.ended {
-		l.endSession(n, h, now)
+	if r.ended {
+		l.endSession(ls, r, now)
 		return true
 	}
-	if l.trackOpening(n, h); l.stalled(n) {
+	if l.trackOpening(ls, r); l.stalled(ls) {
 		return true
 	}
-	s := n.status
-	fresh := !bytes.Equal(s.GetBoot(), h.boot) || s.GetSession() != h.session ||
-		s.GetState() != modelv1.NodeState_NODE_STATE_READY || s.GetObservedAddress() != h.address || s.GetShown() != h.certGeneration ||
-		s.GetFarewell() != h.announced()
+	s := ls.status
+	fresh := !bytes.Equal(s.GetBoot(), r.boot) || s.GetSession() != r.session ||
+		s.GetState() != modelv1.NodeState_NODE_STATE_READY || s.GetObservedAddress() != r.address || s.GetShown() != r.certGeneration ||
+		s.GetFarewell() != r.announced()
 	if fresh {
-		rebooted := l.recordBoot(n, h.boot, now)
-		other := n.otherMachine(h.boot, l.tickCount)
-		s = cloneStatus(n.status)
+		rebooted := l.recordBoot(ls, r.boot, now)
+		other := ls.otherMachine(r.boot, l.tickCount)
+		s = cloneStatus(ls.status)
 		s.State, s.LostSince = modelv1.NodeState_NODE_STATE_READY, 0
-		s.Message = cmp.Or(cloneWarning(boot{h.boot, h.address}, other), h.announcement())
-		s.Farewell, s.Boot, s.Session, s.ObservedAddress = h.announced(), h.boot, h.session, h.address
-		s.RebootedAt, s.Shown, s.TwinBoot, s.TwinAddress = rebooted, h.certGeneration, other.id, other.address
-		l.set(n, s)
-	} else if len(s.GetTwinBoot()) > 0 && l.tickCount-n.lastAlternation > cloneTicks {
+		s.Message = cmp.Or(cloneWarning(boot{r.boot, r.address}, other), r.announcement())
+		s.Farewell, s.Boot, s.Session, s.ObservedAddress = r.announced(), r.boot, r.session, r.address
+		s.RebootedAt, s.Shown, s.TwinBoot, s.TwinAddress = rebooted, r.certGeneration, other.id, other.address
+		l.set(ls, s)
+	} else if len(s.GetTwinBoot()) > 0 && l.tickCount-ls.lastAlternation > cloneTicks {
 		s = cloneStatus(s)
 		s.Message, s.TwinBoot, s.TwinAddress = "", nil, ""
-		l.set(n, s)
+		l.set(ls, s)
 	}
-	l.updateClock(n, h)
-	n.live, n.extended, n.applied = true, false, h.applied
-	n.lastHeartbeat, n.allowedTicks = l.tickCount-int(h.age/leaseTick), l.leaseTicks
-	l.scheduleCheck(n)
+	l.updateClock(ls, r)
+	ls.live, ls.extended, ls.applied = true, false, r.applied
+	ls.lastHeartbeat, ls.allowedTicks = l.tickCount-int(r.age/leaseTick), l.leaseTicks
+	l.scheduleCheck(ls)
 	return true
 }
 
@@ -248,27 +248,27 @@ const maxClocks = 4
 
 // updateClock updates the clock difference in the node's status. It writes only if the
 // difference crosses the tolerance, or changes by more than a tenth plus the tolerance.
-func (l *leases) updateClock(n *lease, h livenessReport) {
-	n.clocks[n.clockCount%maxClocks] = h.clockAhead
-	n.clockCount++
-	was := time.Duration(n.status.GetClockAhead())
-	for _, ahead := range n.clocks[:min(n.clockCount, maxClocks)] {
-		if ahead.Abs() < h.clockAhead.Abs() {
-			h.clockAhead = ahead
+func (l *leases) updateClock(ls *lease, r livenessReport) {
+	ls.clocks[ls.clockCount%maxClocks] = r.clockAhead
+	ls.clockCount++
+	was := time.Duration(ls.status.GetClockAhead())
+	for _, ahead := range ls.clocks[:min(ls.clockCount, maxClocks)] {
+		if ahead.Abs() < r.clockAhead.Abs() {
+			r.clockAhead = ahead
 		}
 	}
-	if h.clockAhead.Abs() <= rpc.ClockTolerance {
-		h.clockAhead = 0
+	if r.clockAhead.Abs() <= rpc.ClockTolerance {
+		r.clockAhead = 0
 	}
-	if h.clockAhead == was || h.clockAhead != 0 && was != 0 && (h.clockAhead-was).Abs() <= was.Abs()/10+rpc.ClockTolerance {
+	if r.clockAhead == was || r.clockAhead != 0 && was != 0 && (r.clockAhead-was).Abs() <= was.Abs()/10+rpc.ClockTolerance {
 		return
 	}
-	s := cloneStatus(n.status)
-	s.ClockAhead, s.ClockBy = int64(h.clockAhead), nil
-	if h.clockAhead != 0 {
-		s.ClockBy = h.clockBy.Bytes()
+	s := cloneStatus(ls.status)
+	s.ClockAhead, s.ClockBy = int64(r.clockAhead), nil
+	if r.clockAhead != 0 {
+		s.ClockBy = r.clockBy.Bytes()
 	}
-	l.set(n, s)
+	l.set(ls, s)
 }
 
 // maxFormer is the number of earlier boots that are kept for a node. cloneTicks is how
@@ -279,38 +279,38 @@ var cloneTicks = ticks(10 * time.Minute)
 
 // recordBoot records the boot id of a new session, and returns since when the node has it. If
 // an earlier boot id returns, two machines have the same identity, so one is a clone.
-func (l *leases) recordBoot(n *lease, now []byte, at time.Time) (since int64) {
-	was := n.status.GetBoot()
+func (l *leases) recordBoot(ls *lease, now []byte, at time.Time) (since int64) {
+	was := ls.status.GetBoot()
 	if len(was) == 0 || bytes.Equal(was, now) {
-		return n.status.GetRebootedAt()
+		return ls.status.GetRebootedAt()
 	}
-	back := slices.ContainsFunc(n.formerBoots, func(b boot) bool { return bytes.Equal(b.id, now) })
-	if back || bytes.Equal(now, n.status.GetTwinBoot()) {
-		n.lastAlternation = l.tickCount
-		n.status = cloneStatus(n.status)
-		n.status.TwinBoot = now // either of the two
+	back := slices.ContainsFunc(ls.formerBoots, func(b boot) bool { return bytes.Equal(b.id, now) })
+	if back || bytes.Equal(now, ls.status.GetTwinBoot()) {
+		ls.lastAlternation = l.tickCount
+		ls.status = cloneStatus(ls.status)
+		ls.status.TwinBoot = now // either of the two
 	}
-	n.formerBoots = slices.DeleteFunc(n.formerBoots, func(b boot) bool { return bytes.Equal(b.id, was) })
-	n.formerBoots = append(n.formerBoots, boot{was, n.status.GetObservedAddress()})
-	n.formerBoots = n.formerBoots[max(0, len(n.formerBoots)-maxFormer):]
+	ls.formerBoots = slices.DeleteFunc(ls.formerBoots, func(b boot) bool { return bytes.Equal(b.id, was) })
+	ls.formerBoots = append(ls.formerBoots, boot{was, ls.status.GetObservedAddress()})
+	ls.formerBoots = ls.formerBoots[max(0, len(ls.formerBoots)-maxFormer):]
 	return at.UnixNano()
 }
 
 // otherMachine returns the machine that alternates with the one of boot now. It returns the zero
 // value if there is none, or if the last change was too long ago.
-func (n *lease) otherMachine(now []byte, lived int) boot {
-	if len(n.status.GetTwinBoot()) == 0 || lived-n.lastAlternation > cloneTicks {
+func (l *lease) otherMachine(now []byte, lived int) boot {
+	if len(l.status.GetTwinBoot()) == 0 || lived-l.lastAlternation > cloneTicks {
 		return boot{}
 	}
-	for _, b := range slices.Backward(n.formerBoots) {
+	for _, b := range slices.Backward(l.formerBoots) {
 		if !bytes.Equal(b.id, now) {
 			return b
 		}
 	}
-	if b := n.status; !bytes.Equal(b.GetTwinBoot(), now) { // as the previous leader recorded it
+	if b := l.status; !bytes.Equal(b.GetTwinBoot(), now) { // as the previous leader recorded it
 		return boot{b.GetTwinBoot(), b.GetTwinAddress()}
 	}
-	return boot{n.status.GetBoot(), n.status.GetObservedAddress()}
+	return boot{l.status.GetBoot(), l.status.GetObservedAddress()}
 }
 
 // cloneWarning returns the message for a node that seems to be cloned. It is the same for
@@ -338,48 +338,48 @@ func (b boot) String() string {
 // bootText returns a boot id in hex, as the kernel shows it.
 func bootText(id []byte) string { return hex.EncodeToString(id) }
 
-// isCurrent reports whether h comes from the node's newest session or a newer one. The
+// isCurrent reports whether r comes from the node's newest session or a newer one. The
 // agent's journal stores the counter of its sessions, so the counter orders them across
 // reboots.
 //
 // A lower counter with another boot id means a lost journal or a clone. It counts only if
 // the message is newer than the last one. An older message describes a session that ended
 // with its host, from a manager that has not noticed that yet.
-func (l *leases) isCurrent(n *lease, h livenessReport) bool {
-	s := n.status
-	if h.session >= s.GetSession() {
+func (l *leases) isCurrent(ls *lease, r livenessReport) bool {
+	s := ls.status
+	if r.session >= s.GetSession() {
 		return true
 	}
-	sent := l.tickCount - int(h.age/leaseTick)
-	return !h.ended && len(s.GetBoot()) > 0 && !bytes.Equal(s.GetBoot(), h.boot) && sent >= n.lastHeartbeat
+	sent := l.tickCount - int(r.age/leaseTick)
+	return !r.ended && len(s.GetBoot()) > 0 && !bytes.Equal(s.GetBoot(), r.boot) && sent >= ls.lastHeartbeat
 }
 
 // endSession handles the end of the newest session. The node becomes Unknown at once and keeps
 // its lease, unless the agent announced something else.
-func (l *leases) endSession(n *lease, h livenessReport, now time.Time) {
-	n.live, n.endedSession = false, h.session
-	status := cloneStatus(n.status)
+func (l *leases) endSession(ls *lease, r livenessReport, now time.Time) {
+	ls.live, ls.endedSession = false, r.session
+	status := cloneStatus(ls.status)
 	status.State, status.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "session broken"
-	status.LostSince = now.Add(-h.age).UnixNano()
+	status.LostSince = now.Add(-r.age).UnixNano()
 	// If the session breaks while the host shuts down, its tasks still must not get new connections.
-	status.Boot, status.Session, status.Farewell = h.boot, h.session, cmp.Or(h.farewell, h.announced())
-	if h.farewell != modelv1.Farewell_FAREWELL_UNSPECIFIED {
-		n.openedSince = never // the agent ended the session itself
+	status.Boot, status.Session, status.Farewell = r.boot, r.session, cmp.Or(r.farewell, r.announced())
+	if r.farewell != modelv1.Farewell_FAREWELL_UNSPECIFIED {
+		ls.openedSince = never // the agent ended the session itself
 	}
-	switch h.farewell {
+	switch r.farewell {
 	case modelv1.Farewell_FAREWELL_RESTARTING:
 		status.Message = "daemon restarting"
-		n.lastHeartbeat, n.allowedTicks = l.tickCount-int(h.age/leaseTick), max(l.leaseTicks, l.graceTicks)
+		ls.lastHeartbeat, ls.allowedTicks = l.tickCount-int(r.age/leaseTick), max(l.leaseTicks, l.graceTicks)
 	case modelv1.Farewell_FAREWELL_LEAVING:
 		status.State, status.Message = modelv1.NodeState_NODE_STATE_DOWN, "node has left the swarm"
 	case modelv1.Farewell_FAREWELL_HOST_DOWN:
 		status.State, status.Message = modelv1.NodeState_NODE_STATE_DOWN, "host going down"
 	}
-	if n.state == modelv1.NodeState_NODE_STATE_DOWN && h.farewell == 0 {
+	if ls.state == modelv1.NodeState_NODE_STATE_DOWN && r.farewell == 0 {
 		return // already Down, so the end of its session changes nothing
 	}
-	l.set(n, status)
-	l.scheduleCheck(n)
+	l.set(ls, status)
+	l.scheduleCheck(ls)
 }
 
 // tick counts one tick. Nodes that are silent for half a lease become Unknown, and Down
@@ -392,32 +392,32 @@ func (l *leases) tick(now time.Time) (deferred int) {
 	}
 	var due []*lease
 	expiring := 0
-	for _, n := range l.nodes {
-		if n.state == modelv1.NodeState_NODE_STATE_DOWN {
+	for _, ls := range l.nodes {
+		if ls.state == modelv1.NodeState_NODE_STATE_DOWN {
 			continue
 		}
-		l.applyLastingConditions(n)
-		unheard := l.tickCount - n.lastHeartbeat
-		if unheard*2 > n.allowedTicks { // the first tick may follow the heartbeat at once
+		l.applyLastingConditions(ls)
+		unheard := l.tickCount - ls.lastHeartbeat
+		if unheard*2 > ls.allowedTicks { // the first tick may follow the heartbeat at once
 			expiring++
-			l.markUnknown(n, now)
+			l.markUnknown(ls, now)
 		}
-		if unheard >= n.allowedTicks {
-			due = append(due, n)
+		if unheard >= ls.allowedTicks {
+			due = append(due, ls)
 		}
 	}
 	if l.massFailureGuard && expiring > 2 && expiring*2 > len(l.nodes) {
-		for _, n := range due {
-			if !n.extended {
-				n.extended = true
-				n.allowedTicks += l.leaseTicks
+		for _, ls := range due {
+			if !ls.extended {
+				ls.extended = true
+				ls.allowedTicks += l.leaseTicks
 				deferred++
 			}
 		}
 	}
-	for _, n := range due {
-		if l.tickCount-n.lastHeartbeat >= n.allowedTicks {
-			l.markDown(n, now)
+	for _, ls := range due {
+		if l.tickCount-ls.lastHeartbeat >= ls.allowedTicks {
+			l.markDown(ls, now)
 		}
 	}
 	l.updateNextCheck()
@@ -427,41 +427,41 @@ func (l *leases) tick(now time.Time) (deferred int) {
 // updateNextCheck sets the tick of the next check.
 func (l *leases) updateNextCheck() {
 	l.nextCheck = math.MaxInt
-	for _, n := range l.nodes {
-		if n.state != modelv1.NodeState_NODE_STATE_DOWN {
-			l.scheduleCheck(n)
+	for _, ls := range l.nodes {
+		if ls.state != modelv1.NodeState_NODE_STATE_DOWN {
+			l.scheduleCheck(ls)
 		}
 	}
 }
 
 // markUnknown changes a silent node from Ready to Unknown.
-func (l *leases) markUnknown(n *lease, now time.Time) {
-	if n.state != modelv1.NodeState_NODE_STATE_READY {
+func (l *leases) markUnknown(ls *lease, now time.Time) {
+	if ls.state != modelv1.NodeState_NODE_STATE_READY {
 		return
 	}
-	s := cloneStatus(n.status)
+	s := cloneStatus(ls.status)
 	s.State, s.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "no heartbeat"
-	s.LostSince = now.Add(-l.sinceHeartbeat(n)).UnixNano()
-	l.set(n, s)
+	s.LostSince = now.Add(-l.sinceHeartbeat(ls)).UnixNano()
+	l.set(ls, s)
 }
 
 // markDown sets a node to Down. From then on its tasks are replaced on other nodes.
-func (l *leases) markDown(n *lease, now time.Time) {
-	s := cloneStatus(n.status)
+func (l *leases) markDown(ls *lease, now time.Time) {
+	s := cloneStatus(ls.status)
 	if s.LostSince == 0 {
-		s.LostSince = now.Add(-l.sinceHeartbeat(n)).UnixNano()
+		s.LostSince = now.Add(-l.sinceHeartbeat(ls)).UnixNano()
 	}
 	s.State, s.Message = modelv1.NodeState_NODE_STATE_DOWN, lossMessage(s, now)
 	if s.GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN {
 		s.Farewell = modelv1.Farewell_FAREWELL_UNSPECIFIED // the node has not reported the end of its shutdown
 	}
-	n.live = false
-	l.set(n, s)
+	ls.live = false
+	l.set(ls, s)
 }
 
-// sinceHeartbeat returns the time since the newest message of n, in ticks of this leader.
-func (l *leases) sinceHeartbeat(n *lease) time.Duration {
-	return time.Duration(l.tickCount-n.lastHeartbeat) * leaseTick
+// sinceHeartbeat returns the time since the newest message of ls, in ticks of this leader.
+func (l *leases) sinceHeartbeat(ls *lease) time.Duration {
+	return time.Duration(l.tickCount-ls.lastHeartbeat) * leaseTick
 }
 
 // lossMessage returns the message for a node that is Down: how long it has sent no heartbeat.

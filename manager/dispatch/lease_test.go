@@ -186,15 +186,15 @@ func TestAHostThatIsLostDuringItsShutdownMayStillRunContainers(t *testing.T) {
 			end.ended = true
 			l.handle(end, epoch)
 		}
-		n := l.nodes[nodeN(1)]
+		ls := l.nodes[nodeN(1)]
 		for l.stateOf(1) != down {
-			if got := n.status.GetFarewell(); got != modelv1.Farewell_FAREWELL_HOST_DOWN {
+			if got := ls.status.GetFarewell(); got != modelv1.Farewell_FAREWELL_HOST_DOWN {
 				t.Fatalf("broken %v: announcement %v of the node that is %v, want the shutdown", broken, got, l.stateOf(1))
 			}
 			l.tickN(1, epoch)
 		}
-		if got := n.status.GetFarewell(); got != 0 || n.hasNoContainers(epoch) {
-			t.Errorf("broken %v: announcement %v of the node that is down, without containers: %v; want none and false", broken, got, n.hasNoContainers(epoch))
+		if got := ls.status.GetFarewell(); got != 0 || ls.hasNoContainers(epoch) {
+			t.Errorf("broken %v: announcement %v of the node that is down, without containers: %v; want none and false", broken, got, ls.hasNoContainers(epoch))
 		}
 	}
 }
@@ -244,9 +244,9 @@ func TestAMachineThatComesBackAfterItsRebootIsAClone(t *testing.T) {
 	t.Parallel()
 	l := leasesOf(1)
 	from := func(boot string, session uint64) string {
-		h := heartbeatOf(1, session)
-		h.boot = []byte(boot)
-		l.handle(h, epoch)
+		r := heartbeatOf(1, session)
+		r.boot = []byte(boot)
+		l.handle(r, epoch)
 		return l.nodes[nodeN(1)].status.GetMessage()
 	}
 	from("boot-1", 1)
@@ -265,9 +265,9 @@ func TestAMachineThatComesBackAfterItsRebootIsAClone(t *testing.T) {
 // alternate lets two machines alternate as one node. The current one is "boot-1".
 func alternate(l *leases) *lease {
 	for i, m := range []struct{ boot, address string }{{"boot-1", "10.0.0.1:9"}, {"boot-2", "10.0.0.2:9"}, {"boot-1", "10.0.0.1:9"}} {
-		h := heartbeatOf(1, uint64(i+1))
-		h.boot, h.address = []byte(m.boot), m.address
-		l.handle(h, epoch)
+		r := heartbeatOf(1, uint64(i+1))
+		r.boot, r.address = []byte(m.boot), m.address
+		l.handle(r, epoch)
 	}
 	return l.nodes[nodeN(1)]
 }
@@ -276,9 +276,9 @@ func alternate(l *leases) *lease {
 func heartbeatsFor(l *leases, d time.Duration) {
 	for range ticks(d) {
 		l.tick(epoch)
-		h := heartbeatOf(1, 3)
-		h.boot, h.address = []byte("boot-1"), "10.0.0.1:9"
-		l.handle(h, epoch)
+		r := heartbeatOf(1, 3)
+		r.boot, r.address = []byte("boot-1"), "10.0.0.1:9"
+		l.handle(r, epoch)
 	}
 }
 
@@ -300,13 +300,13 @@ func TestTheStatusNamesBothClones(t *testing.T) {
 func TestACloneThatIsGoneIsForgotten(t *testing.T) {
 	t.Parallel()
 	l := leasesOf(1)
-	n := alternate(l)
+	ls := alternate(l)
 	heartbeatsFor(l, 9*time.Minute)
-	if len(n.status.GetTwinBoot()) == 0 {
+	if len(ls.status.GetTwinBoot()) == 0 {
 		t.Fatal("the clone was forgotten after 9 minutes, want 10")
 	}
 	next := newLeases(10*time.Second, true)
-	next.add(nodeN(1), n.status)
+	next.add(nodeN(1), ls.status)
 	heartbeatsFor(next, 9*time.Minute)
 	if s := next.nodes[nodeN(1)].status; string(s.GetTwinBoot()) != "boot-2" {
 		t.Errorf("clone on the next leader = %q, want boot-2 for another 10 minutes", s.GetTwinBoot())
@@ -414,18 +414,18 @@ func TestNodeStatesFollowTheHeartbeats(t *testing.T) {
 			switch rapid.IntRange(0, 9).Draw(t, "what") {
 			case 0:
 				session[n]++
-				h, old := heartbeatOf(n, session[n]), rapid.IntRange(0, 30).Draw(t, "age")
-				h.age = time.Duration(old) * leaseTick
-				if l.handle(h, epoch) {
+				r, old := heartbeatOf(n, session[n]), rapid.IntRange(0, 30).Draw(t, "age")
+				r.age = time.Duration(old) * leaseTick
+				if l.handle(r, epoch) {
 					silent[n], left[n] = old, false
 				}
 			case 1:
-				h := heartbeatOf(n, session[n])
-				h.ended = true
+				r := heartbeatOf(n, session[n])
+				r.ended = true
 				if rapid.Bool().Draw(t, "leaving") {
-					h.farewell = modelv1.Farewell_FAREWELL_LEAVING
+					r.farewell = modelv1.Farewell_FAREWELL_LEAVING
 				}
-				if l.handle(h, epoch) && h.farewell != 0 {
+				if l.handle(r, epoch) && r.farewell != 0 {
 					left[n] = true
 				}
 			default:
@@ -457,15 +457,15 @@ func TestNodeStatesFollowTheHeartbeats(t *testing.T) {
 func TestTheStatusKeepsTheCertificateGeneration(t *testing.T) {
 	t.Parallel()
 	l := leasesOf(1)
-	h := heartbeatOf(1, 1)
-	h.certGeneration = 4
+	r := heartbeatOf(1, 1)
+	r.certGeneration = 4
 	shows := func(when string, want uint64) {
 		t.Helper()
 		if got := l.nodes[nodeN(1)].status.GetShown(); got != want {
 			t.Errorf("%s: generation %d, want %d", when, got, want)
 		}
 	}
-	l.handle(h, epoch)
+	l.handle(r, epoch)
 	shows("after a heartbeat", 4)
 	next := heartbeatOf(1, 2)
 	next.certGeneration = 5

@@ -29,8 +29,8 @@ func TestManySessionsGetALongerHeartbeatPeriod(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.until(what, func(m *dispatchv1.SessionResponse) bool {
-				w := m.GetWelcome()
-				return w.GetHeartbeatPeriod() == int64(period) && w.GetLease() == int64(lease)
+				params := m.GetWelcome()
+				return params.GetHeartbeatPeriod() == int64(period) && params.GetLease() == int64(lease)
 			})
 		}
 		a.until("session parameters", func(m *dispatchv1.SessionResponse) bool {
@@ -47,14 +47,14 @@ func TestManySessionsGetALongerHeartbeatPeriod(t *testing.T) {
 		c.Spec = &modelv1.ClusterSpec{Lease: int64(30 * time.Second), HeartbeatPeriod: int64(6 * time.Second)}
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 		heartbeat("the heartbeat period for many sessions and a longer lease", 10*time.Second, 30*time.Second)
-		for _, x := range others[:slowHeartbeatAt-normalHeartbeatAt] {
-			leader.sessions.finish(x, time.Now())
+		for _, s := range others[:slowHeartbeatAt-normalHeartbeatAt] {
+			leader.sessions.finish(s, time.Now())
 		}
 		if !leader.sessions.slowHeartbeats.Load() {
 			t.Error("the heartbeat period returned to normal too early")
 		}
-		for _, x := range others[slowHeartbeatAt-normalHeartbeatAt:] {
-			leader.sessions.finish(x, time.Now())
+		for _, s := range others[slowHeartbeatAt-normalHeartbeatAt:] {
+			leader.sessions.finish(s, time.Now())
 		}
 		heartbeat("the configured heartbeat period", 6*time.Second, 30*time.Second)
 	})

@@ -41,10 +41,10 @@ func (k *nextKeys) share(snap *store.Snapshot, l *leases, now time.Time) {
 	applied := l.appliedByAll(now)
 	for _, x := range slices.SortedFunc(maps.Keys(*k), id.Compare) {
 		if next := (*k)[x]; next.index <= applied {
-			n := l.nodes[x]
-			s := cloneStatus(n.status)
+			ls := l.nodes[x]
+			s := cloneStatus(ls.status)
 			s.WireguardSharedKey = next.key
-			l.set(n, s)
+			l.set(ls, s)
 			return
 		}
 	}
@@ -77,9 +77,9 @@ func (k *nextKeys) update(snap *store.Snapshot, l *leases) {
 // that run no containers any more.
 func (l *leases) appliedByAll(now time.Time) uint64 {
 	lowest := uint64(math.MaxUint64)
-	for _, n := range l.nodes {
-		if !n.hasNoContainers(now) {
-			lowest = min(lowest, n.applied)
+	for _, ls := range l.nodes {
+		if !ls.hasNoContainers(now) {
+			lowest = min(lowest, ls.applied)
 		}
 	}
 	return lowest
@@ -87,13 +87,13 @@ func (l *leases) appliedByAll(now time.Time) uint64 {
 
 // hasNoContainers reports whether a node that is Down has stopped its containers, never had any, or was
 // lost so long ago that its tasks count as ended.
-func (n *lease) hasNoContainers(now time.Time) bool {
-	if n.state != modelv1.NodeState_NODE_STATE_DOWN {
+func (l *lease) hasNoContainers(now time.Time) bool {
+	if l.state != modelv1.NodeState_NODE_STATE_DOWN {
 		return false
 	}
-	switch n.status.GetFarewell() {
+	switch l.status.GetFarewell() {
 	case modelv1.Farewell_FAREWELL_LEAVING, modelv1.Farewell_FAREWELL_HOST_DOWN:
 		return true
 	}
-	return len(n.status.GetBoot()) == 0 || now.Sub(time.Unix(0, n.status.GetLostSince())) >= lostForKeys
+	return len(l.status.GetBoot()) == 0 || now.Sub(time.Unix(0, l.status.GetLostSince())) >= lostForKeys
 }

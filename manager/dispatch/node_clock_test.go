@@ -12,9 +12,9 @@ func TestTheStatusShowsAWrongNodeClock(t *testing.T) {
 	t.Parallel()
 	l := leasesOf(1)
 	heartbeat := func(ahead time.Duration) time.Duration {
-		h := heartbeatOf(1, 1)
-		h.clockAhead, h.clockBy = ahead, nodeN(9)
-		l.handle(h, epoch)
+		r := heartbeatOf(1, 1)
+		r.clockAhead, r.clockBy = ahead, nodeN(9)
+		l.handle(r, epoch)
 		return time.Duration(l.nodes[nodeN(1)].status.GetClockAhead())
 	}
 	news := func() bool { return len(l.takeChanges()) > 0 }
@@ -59,9 +59,9 @@ func TestADelayedHeartbeatIsNotAClockDifference(t *testing.T) {
 	t.Parallel()
 	l := leasesOf(1)
 	for _, late := range []time.Duration{0, 0, 10 * time.Second, 8 * time.Second, 6 * time.Second, 4 * time.Second, 2 * time.Second, 0} {
-		h := heartbeatOf(1, 1)
-		h.clockAhead, h.clockBy = -late, nodeN(9)
-		l.handle(h, epoch)
+		r := heartbeatOf(1, 1)
+		r.clockAhead, r.clockBy = -late, nodeN(9)
+		l.handle(r, epoch)
 		if off := l.nodes[nodeN(1)].status.GetClockAhead(); off != 0 {
 			t.Errorf("after a heartbeat that was %v late the clock difference = %v, want 0", late, time.Duration(off))
 		}

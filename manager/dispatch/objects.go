@@ -125,12 +125,12 @@ type encodedTemplate struct {
 
 // get returns the encoded template as a message that contains only unknown fields.
 // Sessions share the message, so the caller must not change it.
-func (c *templates) get(k objectKey, svc *modelv1.Service, rev *modelv1.Revision, auth *modelv1.RegistryAuth) *dispatchv1.Template {
+func (t *templates) get(k objectKey, svc *modelv1.Service, rev *modelv1.Revision, auth *modelv1.RegistryAuth) *dispatchv1.Template {
 	name, labels := svc.GetSpec().GetName(), svc.GetSpec().GetLabels()
 	key := encodedKey{k, auth != nil}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if e, ok := c.encoded[key]; ok && e.template == rev.GetTemplate() && e.name == name && maps.Equal(e.labels, labels) && proto.Equal(e.auth, auth) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e, ok := t.encoded[key]; ok && e.template == rev.GetTemplate() && e.name == name && maps.Equal(e.labels, labels) && proto.Equal(e.auth, auth) {
 		return e.message
 	}
 	message := encoded.Message(&dispatchv1.Template{
@@ -138,18 +138,18 @@ func (c *templates) get(k objectKey, svc *modelv1.Service, rev *modelv1.Revision
 		ServiceName: name, ServiceLabels: labels, RegistryAuth: auth, Exclusive: svc.GetSpec().GetExclusive(),
 	})
 	size := len(message.ProtoReflect().GetUnknown())
-	if c.bytes += size; c.encoded == nil || c.bytes > encodedBytes {
-		if c.encoded == nil {
-			time.AfterFunc(encodedAge, c.clear)
+	if t.bytes += size; t.encoded == nil || t.bytes > encodedBytes {
+		if t.encoded == nil {
+			time.AfterFunc(encodedAge, t.clear)
 		}
-		c.encoded, c.bytes = make(map[encodedKey]encodedTemplate), size
+		t.encoded, t.bytes = make(map[encodedKey]encodedTemplate), size
 	}
-	c.encoded[key] = encodedTemplate{rev.GetTemplate(), name, labels, auth, message}
+	t.encoded[key] = encodedTemplate{rev.GetTemplate(), name, labels, auth, message}
 	return message
 }
 
-func (c *templates) clear() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.encoded, c.bytes = nil, 0
+func (t *templates) clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.encoded, t.bytes = nil, 0
 }

@@ -118,17 +118,17 @@ func TestUpdatesLeakNoTasksOrObjects(t *testing.T) {
 func TestAnEncodedTemplateIsSharedAndKeptForSeconds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var c templates
+		var tem templates
 		k := objectKey{dispatchv1.ObjectKind_OBJECT_KIND_TEMPLATE, nodeN(50), 1}
 		rev := &modelv1.Revision{Template: &modelv1.TaskTemplate{Force: 7}}
 		svc := func(name string) *modelv1.Service { return &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: name}} }
 		auth := func(password string) *modelv1.RegistryAuth { return &modelv1.RegistryAuth{Password: []byte(password)} }
-		plain := c.get(k, svc("a"), rev, nil)
-		if c.get(k, svc("a"), rev, nil) != plain {
+		plain := tem.get(k, svc("a"), rev, nil)
+		if tem.get(k, svc("a"), rev, nil) != plain {
 			t.Error("the same template is encoded twice")
 		}
 		for what, got := range map[string]*dispatchv1.Template{
-			"another name": c.get(k, svc("b"), rev, nil), "credentials": c.get(k, svc("a"), rev, auth("x")), "other credentials": c.get(k, svc("a"), rev, auth("y")),
+			"another name": tem.get(k, svc("b"), rev, nil), "credentials": tem.get(k, svc("a"), rev, auth("x")), "other credentials": tem.get(k, svc("a"), rev, auth("y")),
 		} {
 			text, err := proto.Marshal(got)
 			sent := &dispatchv1.Template{}
@@ -139,8 +139,8 @@ func TestAnEncodedTemplateIsSharedAndKeptForSeconds(t *testing.T) {
 		}
 		time.Sleep(encodedAge)
 		synctest.Wait()
-		if len(c.encoded) != 0 || c.bytes != 0 {
-			t.Errorf("%d templates of %d bytes are kept after %v", len(c.encoded), c.bytes, encodedAge)
+		if len(tem.encoded) != 0 || tem.bytes != 0 {
+			t.Errorf("%d templates of %d bytes are kept after %v", len(tem.encoded), tem.bytes, encodedAge)
 		}
 	})
 }

@@ -77,9 +77,9 @@ func TestTemplateAndNetworkComeBeforeTheTask(t *testing.T) {
 			known[string(tpl.GetService())] = true
 		}
 		networks += len(m.GetAssignments().GetNetworks().GetTasks())
-		for _, p := range m.GetAssignments().GetPut() {
-			if !known[string(p.GetService())] || networks != 10 {
-				t.Errorf("task %d comes before its template or its network", p.GetTask())
+		for _, a := range m.GetAssignments().GetPut() {
+			if !known[string(a.GetService())] || networks != 10 {
+				t.Errorf("task %d comes before its template or its network", a.GetTask())
 			}
 		}
 	}

@@ -23,23 +23,23 @@ func (s *Server) Relay(stream dispatchv1.Dispatch_RelayServer) error {
 	if !ok || caller.Node.IsZero() {
 		return rpc.Errorf(errdefs.ErrPermissionDenied, "open relay: caller is not a node")
 	}
-	d, _ := s.currentAggregator()
-	if d == nil {
+	agg, _ := s.currentAggregator()
+	if agg == nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "open relay of manager %s: this manager is not the leader", caller.Node)
 	}
-	l, err := d.connect(caller.Node)
+	c, err := agg.connect(caller.Node)
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "open relay of manager %s: %v", caller.Node, err)
 	}
-	defer d.disconnect(l)
+	defer agg.disconnect(c)
 	if err := stream.Send(&dispatchv1.RelayResponse{Hello: s.cfg.Hello()}); err != nil {
 		return err
 	}
 	received := make(chan error, 1)
-	go func() { received <- s.receiveRelay(stream, d, l) }() // ends with the stream, after Relay returns
+	go func() { received <- s.receiveRelay(stream, agg, c) }() // ends with the stream, after Relay returns
 	var sent uint64
 	for {
-		if resp := l.nextResponse(sent); resp != nil {
+		if resp := c.nextResponse(sent); resp != nil {
 			sent = resp.GetSequence()
 			if err := stream.Send(resp); err != nil {
 				return err
@@ -53,21 +53,21 @@ func (s *Server) Relay(stream dispatchv1.Dispatch_RelayServer) error {
 				return nil
 			}
 			return err
-		case <-l.wake:
+		case <-c.wake:
 		}
-		if d.isClosed() {
+		if agg.isClosed() {
 			return rpc.Errorf(errdefs.ErrUnavailable, "relay of manager %s: this manager is no longer the leader", caller.Node)
 		}
 	}
 }
 
-func (s *Server) receiveRelay(stream dispatchv1.Dispatch_RelayServer, d *aggregator, l *relayConn) error {
+func (s *Server) receiveRelay(stream dispatchv1.Dispatch_RelayServer, agg *aggregator, c *relayConn) error {
 	for {
 		req, err := stream.Recv()
 		if err != nil {
 			return err
 		}
-		if err := d.handle(l, req); err != nil {
+		if err := agg.handle(c, req); err != nil {
 			return err
 		}
 	}
@@ -82,22 +82,22 @@ type managerList struct {
 
 // get returns the list, or nil before there is one, and a channel that is closed when the
 // list changes.
-func (r *managerList) get() (*cav1.ManagerList, <-chan struct{}) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.list, r.changed
+func (l *managerList) get() (*cav1.ManagerList, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.list, l.changed
 }
 
 // set replaces the list if its managers differ.
-func (r *managerList) set(list *cav1.ManagerList) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.list != nil && sameManagers(r.list, list) {
+func (l *managerList) set(list *cav1.ManagerList) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.list != nil && sameManagers(l.list, list) {
 		return
 	}
-	r.list = list
-	close(r.changed)
-	r.changed = make(chan struct{})
+	l.list = list
+	close(l.changed)
+	l.changed = make(chan struct{})
 }
 
 // updateManagerList updates the list when members or their certificates change.

@@ -29,41 +29,41 @@ type relayConn struct {
 }
 
 // queueConfirmed queues confirmed heartbeats for the manager.
-func (l *relayConn) queueConfirmed(accounted map[id.ID]*dispatchv1.HeartbeatAck) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	maps.Copy(l.confirmed, accounted)
-	notify(l.wake)
+func (c *relayConn) queueConfirmed(acks map[id.ID]*dispatchv1.HeartbeatAck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.Copy(c.confirmed, acks)
+	notify(c.wake)
 }
 
 // queueAnnouncement queues the acknowledgement of a committed announcement for the manager.
-func (l *relayConn) queueAnnouncement(ack *dispatchv1.HeartbeatAck) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.announcements = append(l.announcements, ack)
-	notify(l.wake)
+func (c *relayConn) queueAnnouncement(ack *dispatchv1.HeartbeatAck) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.announcements = append(c.announcements, ack)
+	notify(c.wake)
 }
 
 // acknowledge records that the reports up to sequence are committed.
-func (l *relayConn) acknowledge(sequence uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sequence = max(l.sequence, sequence)
-	notify(l.wake)
+func (c *relayConn) acknowledge(sequence uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sequence = max(c.sequence, sequence)
+	notify(c.wake)
 }
 
 // nextResponse returns and clears what is to be sent, or returns nil if there is nothing new.
-func (l *relayConn) nextResponse(sent uint64) *dispatchv1.RelayResponse {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.confirmed) == 0 && len(l.announcements) == 0 && l.sequence == sent && len(l.dials) == 0 {
+func (c *relayConn) nextResponse(sent uint64) *dispatchv1.RelayResponse {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.confirmed) == 0 && len(c.announcements) == 0 && c.sequence == sent && len(c.dials) == 0 {
 		return nil
 	}
-	resp := &dispatchv1.RelayResponse{Sequence: l.sequence, Dials: l.dials, Accounted: l.announcements}
-	l.dials, l.announcements = nil, nil
-	for _, a := range l.confirmed {
+	resp := &dispatchv1.RelayResponse{Sequence: c.sequence, Dials: c.dials, Accounted: c.announcements}
+	c.dials, c.announcements = nil, nil
+	for _, a := range c.confirmed {
 		resp.Accounted = append(resp.Accounted, a)
 	}
-	clear(l.confirmed)
+	clear(c.confirmed)
 	return resp
 }

@@ -45,15 +45,15 @@ func newReportBatch(now time.Time) *reportBatch {
 }
 
 // add adds the reports of a node. Like apply, it drops reports without a valid id.
-func (s *reportBatch) add(r *dispatchv1.NodeReports) {
+func (b *reportBatch) add(r *dispatchv1.NodeReports) {
 	node, err := id.FromBytes(r.GetNode())
 	if err != nil {
 		return
 	}
-	n := s.nodes[node]
+	n := b.nodes[node]
 	if n == nil {
 		n = &nodeBatch{node: node, indexByTask: make(map[id.ID]int)}
-		s.nodes[node], s.order = n, append(s.order, n)
+		b.nodes[node], b.order = n, append(b.order, n)
 	}
 	for _, tr := range r.GetReports() {
 		task, err := id.FromBytes(tr.GetTask())
@@ -61,9 +61,9 @@ func (s *reportBatch) add(r *dispatchv1.NodeReports) {
 			continue
 		}
 		if n.merge(task, tr) {
-			s.tasks++
+			b.tasks++
 		}
-		s.urgent = s.urgent || tr.GetStatus().GetState() >= taskstate.Running
+		b.urgent = b.urgent || tr.GetStatus().GetState() >= taskstate.Running
 	}
 }
 
@@ -80,15 +80,15 @@ func (n *nodeBatch) merge(task id.ID, tr *dispatchv1.TaskReport) bool {
 	return true
 }
 
-// due returns the time at which to commit s. last is the start of the last commit, and
+// due returns the time at which to commit b. last is the start of the last commit, and
 // underWay the number of tasks that are starting or stopping. Reports wait for others
 // only while more are expected.
-func (s *reportBatch) due(last time.Time, underWay int) time.Time {
-	at, paced := s.since, last.Add(commitInterval)
-	if s.urgent && s.tasks >= underWay {
+func (b *reportBatch) due(last time.Time, underWay int) time.Time {
+	at, paced := b.since, last.Add(commitInterval)
+	if b.urgent && b.tasks >= underWay {
 		return at
 	}
-	if !s.urgent {
+	if !b.urgent {
 		at = at.Add(batchDelay)
 	}
 	if paced.After(at) {
@@ -102,10 +102,10 @@ func (s *reportBatch) due(last time.Time, underWay int) time.Time {
 // that this replica does not have, or has on another node. Another manager may have
 // applied the assignment earlier, and its agent may already have reported. Apply drops
 // the report if the task is still unknown then.
-func (s *reportBatch) operations(snap *store.Snapshot) []*logv1.Operation {
-	known := &logv1.Reports{At: s.since.UnixNano()}
+func (b *reportBatch) operations(snap *store.Snapshot) []*logv1.Operation {
+	known := &logv1.Reports{At: b.since.UnixNano()}
 	var ops []*logv1.Operation
-	for _, n := range s.order {
+	for _, n := range b.order {
 		unknown := &logv1.Reports{Node: n.node.Bytes(), At: known.GetAt()}
 		for _, tr := range n.reports {
 			task, _ := id.FromBytes(tr.GetTask()) // add has checked it
@@ -150,9 +150,9 @@ func taskObservation(tr *dispatchv1.TaskReport, at int64) *logv1.TaskObservation
 	return &logv1.TaskObservation{Task: tr.GetTask(), State: st.GetState(), AgentAt: st.GetAgentAt() - at, ExitCode: st.ExitCode}
 }
 
-// acknowledge sends the acknowledgements of all reports in s.
-func (s *reportBatch) acknowledge() {
-	for _, a := range s.acks {
+// acknowledge sends the acknowledgements of all reports in b.
+func (b *reportBatch) acknowledge() {
+	for _, a := range b.acks {
 		a.conn.acknowledge(a.sequence)
 	}
 }

@@ -22,11 +22,11 @@ func reportsOf(node byte, state modelv1.TaskState, tasks ...byte) *dispatchv1.No
 }
 
 func batchOf(reports ...*dispatchv1.NodeReports) *reportBatch {
-	s := newReportBatch(epoch)
+	b := newReportBatch(epoch)
 	for _, r := range reports {
-		s.add(r)
+		b.add(r)
 	}
-	return s
+	return b
 }
 
 // TestReportsWaitOnlyIfMoreAreExpected checks that reports of intermediate states wait for
@@ -62,11 +62,11 @@ func TestABatchKeepsTheLatestStateOfEachTask(t *testing.T) {
 	r.service()
 	r.task(10, 1)
 	r.task(12, 2)
-	s := batchOf(reportsOf(1, taskstate.Preparing, 10, 12, 60), reportsOf(1, taskstate.Running, 10, 60), reportsOf(1, taskstate.Starting, 10),
+	b := batchOf(reportsOf(1, taskstate.Preparing, 10, 12, 60), reportsOf(1, taskstate.Running, 10, 60), reportsOf(1, taskstate.Starting, 10),
 		&dispatchv1.NodeReports{Node: []byte("no id")}, &dispatchv1.NodeReports{Node: nodeN(1).Bytes(), Reports: []*dispatchv1.TaskReport{{Task: []byte("none")}}})
-	ops := s.operations(r.Snapshot())
-	if len(ops) != 2 || s.tasks != 3 {
-		t.Fatalf("%d operations of %d tasks, want two of three", len(ops), s.tasks)
+	ops := b.operations(r.Snapshot())
+	if len(ops) != 2 || b.tasks != 3 {
+		t.Fatalf("%d operations of %d tasks, want two of three", len(ops), b.tasks)
 	}
 	unknown, known := ops[0].GetReports(), ops[1].GetReports()
 	check := func(name string, got *logv1.Reports, node []byte, task byte) {
@@ -87,7 +87,7 @@ func TestABatchKeepsTheLatestStateOfEachTask(t *testing.T) {
 			t.Errorf("task %d: %v, want it unchanged", x, got)
 		}
 	}
-	if ops := s.operations(r.Snapshot()); len(ops) != 1 || len(ops[0].GetReports().GetSeen()) != 1 {
+	if ops := b.operations(r.Snapshot()); len(ops) != 1 || len(ops[0].GetReports().GetSeen()) != 1 {
 		t.Errorf("operations after the commit = %v, want only task 60", ops)
 	}
 }
@@ -111,8 +111,8 @@ func TestABatchKeepsExitCodeErrorAndTime(t *testing.T) {
 		r := newReplica(t)
 		r.service()
 		r.task(10, 1)
-		s := batchOf(&dispatchv1.NodeReports{Node: nodeN(1).Bytes(), Reports: []*dispatchv1.TaskReport{{Task: nodeN(10).Bytes(), Status: tt.status}}})
-		ops := s.operations(r.Snapshot())
+		b := batchOf(&dispatchv1.NodeReports{Node: nodeN(1).Bytes(), Reports: []*dispatchv1.TaskReport{{Task: nodeN(10).Bytes(), Status: tt.status}}})
+		ops := b.operations(r.Snapshot())
 		r.do(ops...)
 		got := proto.CloneOf(r.Snapshot().Task(nodeN(10)).Status())
 		got.At = 0 // the log sets it

@@ -79,7 +79,7 @@ func TestNodeTextIsShortAndPrintable(t *testing.T) {
 func TestNodeReportsFitIntoLogEntries(t *testing.T) {
 	t.Parallel()
 	r := newReplica(t)
-	s := newReportBatch(time.Now())
+	b := newReportBatch(time.Now())
 	tasks := map[string]bool{}
 	for range 4 {
 		reports := &dispatchv1.NodeReports{Node: nodeN(1).Bytes()}
@@ -89,9 +89,9 @@ func TestNodeReportsFitIntoLogEntries(t *testing.T) {
 			status := sanitizeStatus(&modelv1.TaskStatus{State: taskstate.Failed, Error: strings.Repeat("e", 2*maxReason)})
 			reports.Reports = append(reports.Reports, &dispatchv1.TaskReport{Task: task, Status: status})
 		}
-		s.add(reports)
+		b.add(reports)
 	}
-	units := splitUnits(append(s.operations(r.Snapshot()), nodeObservationOp(nodeN(1), nil, sanitizeDescription(&modelv1.NodeDescription{Hostname: strings.Repeat("h", 1<<20)}))))
+	units := splitUnits(append(b.operations(r.Snapshot()), nodeObservationOp(nodeN(1), nil, sanitizeDescription(&modelv1.NodeDescription{Hostname: strings.Repeat("h", 1<<20)}))))
 	for i, u := range units {
 		if n := proto.Size(u); n > 2*unitBytes {
 			t.Errorf("unit %d of %d has %d bytes", i+1, len(units), n)
@@ -115,14 +115,14 @@ func TestNodeReportsFitIntoLogEntries(t *testing.T) {
 func TestRelayMessagesStayBelowTheSizeLimit(t *testing.T) {
 	t.Parallel()
 	s := &sessions{byNode: map[id.ID]*session{}, dirty: map[*session]struct{}{}, wake: make(chan struct{}, 1)}
-	x := &session{node: nodeN(1)}
+	sess := &session{node: nodeN(1)}
 	status := &modelv1.TaskStatus{Error: strings.Repeat("e", maxReason)}
 	var batch []*dispatchv1.TaskReport
 	for range 2000 {
 		batch = append(batch, &dispatchv1.TaskReport{Task: nodeN(2).Bytes(), Status: status})
 	}
 	for n := range 7 {
-		s.report(x, &dispatchv1.Reports{Sequence: uint64(n), Reports: batch})
+		s.report(sess, &dispatchv1.Reports{Sequence: uint64(n), Reports: batch})
 	}
 	<-s.wake
 	batches := 0

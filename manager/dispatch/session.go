@@ -78,31 +78,31 @@ type session struct {
 
 // nextLiveness returns the liveness message for the leader. It includes the description and the
 // conditions if the leader does not have them.
-func (x *session) nextLiveness(now time.Time) *dispatchv1.Liveness {
-	v := x.liveness(now)
-	if x.described {
-		v.Description = nil
+func (s *session) nextLiveness(now time.Time) *dispatchv1.Liveness {
+	l := s.liveness(now)
+	if s.described {
+		l.Description = nil
 	}
-	x.described = true
-	if !x.conditionsSent {
-		v.Conditions, x.conditionsSent = x.allConditions(), true
+	s.described = true
+	if !s.conditionsSent {
+		l.Conditions, s.conditionsSent = s.allConditions(), true
 	}
-	return v
+	return l
 }
 
 // endLiveness returns the liveness message for a session that has ended.
-func (x *session) endLiveness(now time.Time) *dispatchv1.Liveness {
-	v := x.liveness(now)
-	v.Ended, v.Description = true, nil
-	return v
+func (s *session) endLiveness(now time.Time) *dispatchv1.Liveness {
+	l := s.liveness(now)
+	l.Ended, l.Description = true, nil
+	return l
 }
 
-func (x *session) liveness(now time.Time) *dispatchv1.Liveness {
+func (s *session) liveness(now time.Time) *dispatchv1.Liveness {
 	return &dispatchv1.Liveness{
-		Node: x.node.Bytes(), Boot: x.boot, Session: x.counter, Heartbeat: x.heartbeat,
-		Age: int64(now.Sub(x.heartbeatAt)), Farewell: x.farewell, Stopping: x.stopping,
-		Description: x.description, ObservedAddress: x.address, Shown: x.certGeneration, ClockAhead: int64(x.clockAhead),
-		Applied: x.applied,
+		Node: s.node.Bytes(), Boot: s.boot, Session: s.counter, Heartbeat: s.heartbeat,
+		Age: int64(now.Sub(s.heartbeatAt)), Farewell: s.farewell, Stopping: s.stopping,
+		Description: s.description, ObservedAddress: s.address, Shown: s.certGeneration, ClockAhead: int64(s.clockAhead),
+		Applied: s.applied,
 	}
 }
 
@@ -115,41 +115,41 @@ func aheadOf(clock int64, now time.Time) time.Duration {
 }
 
 // confirm records a confirmed heartbeat and wakes the sender.
-func (x *session) confirm(ack *dispatchv1.HeartbeatAck) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if ack.GetHeartbeat() >= x.confirmed {
-		x.confirmed, x.exclusive = ack.GetHeartbeat(), ack.GetExclusive()
+func (s *session) confirm(ack *dispatchv1.HeartbeatAck) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if ack.GetHeartbeat() >= s.confirmed {
+		s.confirmed, s.exclusive = ack.GetHeartbeat(), ack.GetExclusive()
 	}
-	notify(x.wake)
+	notify(s.wake)
 }
 
 // commit records a committed batch of reports. The acknowledgement goes with the next
 // message, or flushAcks requests one.
-func (x *session) commit(sequence uint64) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.committed = max(x.committed, sequence)
+func (s *session) commit(sequence uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.committed = max(s.committed, sequence)
 }
 
 // flushAcks requests a message for unsent acknowledgements.
-func (x *session) flushAcks() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.committed > x.acked {
-		x.ackNow = true
-		notify(x.wake)
+func (s *session) flushAcks() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.committed > s.acked {
+		s.ackNow = true
+		notify(s.wake)
 	}
 }
 
 // end asks the agent to connect to another manager. Only the first reason is sent.
-func (x *session) end(why dispatchv1.SessionEnd_Reason, words string) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.ended == nil {
-		x.ended = &dispatchv1.SessionEnd{Reason: why, Words: words}
+func (s *session) end(why dispatchv1.SessionEnd_Reason, words string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended == nil {
+		s.ended = &dispatchv1.SessionEnd{Reason: why, Words: words}
 	}
-	notify(x.wake)
+	notify(s.wake)
 }
 
 // Session serves one node until its stream ends.
@@ -182,22 +182,22 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	if end := s.cloneEnd(caller.Node, open); end != nil {
 		return stream.Send(&dispatchv1.SessionResponse{End: end})
 	}
-	x := &session{
+	sess := &session{
 		node: caller.Node, boot: open.GetHello().GetBoot(), counter: open.GetSession(), address: caller.Address, certGeneration: caller.Identity.Generation,
 		heartbeat: first.GetHeartbeat(), heartbeatAt: time.Now(), description: first.GetDescription(), stopping: first.GetStopping(),
 		conditions: first.GetConditions().GetConditions(),
 		slots:      make(chan struct{}, maxPendingBatches), wake: make(chan struct{}, 1),
 	}
-	x.clockAhead = aheadOf(first.GetClock(), x.heartbeatAt)
-	if why := s.sessions.begin(x); why != "" {
+	sess.clockAhead = aheadOf(first.GetClock(), sess.heartbeatAt)
+	if why := s.sessions.begin(sess); why != "" {
 		return stream.Send(&dispatchv1.SessionResponse{End: &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Words: why}})
 	}
-	defer func() { s.sessions.finish(x, time.Now()) }()
+	defer func() { s.sessions.finish(sess, time.Now()) }()
 	if first.GetReports() != nil {
-		x.slots <- struct{}{}
-		s.sessions.report(x, first.GetReports())
+		sess.slots <- struct{}{}
+		s.sessions.report(sess, first.GetReports())
 	}
-	return s.serve(ctx, stream, x, open)
+	return s.serve(ctx, stream, sess, open)
 }
 
 // catchUp waits until this replica has all entries that were committed before the call.
@@ -233,10 +233,10 @@ var errEnded = errors.New("session ended")
 
 // serve runs both directions until one of them ends. It does not wait for the reader:
 // gRPC cancels the stream when Session returns, and that ends the reader.
-func (s *Server) serve(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, x *session, open *dispatchv1.Open) error {
+func (s *Server) serve(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, sess *session, open *dispatchv1.Open) error {
 	reader := make(chan error, 1)
-	go func() { reader <- s.receiveRequests(ctx, stream, x) }()
-	err := s.sendResponses(ctx, stream, x, open, reader)
+	go func() { reader <- s.receiveRequests(ctx, stream, sess) }()
+	err := s.sendResponses(ctx, stream, sess, open, reader)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, errEnded) {
 		return err
 	}
@@ -244,80 +244,80 @@ func (s *Server) serve(ctx context.Context, stream dispatchv1.Dispatch_SessionSe
 }
 
 // receiveRequests handles the agent's messages.
-func (s *Server) receiveRequests(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, x *session) error {
+func (s *Server) receiveRequests(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, sess *session) error {
 	for {
 		req, err := stream.Recv()
 		if err != nil {
 			return err
 		}
 		if err := sanitize(req); err != nil {
-			return fmt.Errorf("session of node %s: %w", x.node, err)
+			return fmt.Errorf("session of node %s: %w", sess.node, err)
 		}
 		if req.GetHeartbeat() > 0 {
-			s.sessions.heartbeat(x, req, s.heartbeatDelay(), time.Now())
+			s.sessions.heartbeat(sess, req, s.heartbeatDelay(), time.Now())
 			if s.cfg.Store.Snapshot().HasNextKeys() {
-				notify(x.wake) // to update x.complete, also if there is nothing to send
+				notify(sess.wake) // to update sess.complete, also if there is nothing to send
 			}
 		}
 		if req.GetDescription() != nil {
-			s.sessions.describe(x, req.GetDescription())
+			s.sessions.describe(sess, req.GetDescription())
 		}
 		if req.GetConditions() != nil {
-			s.sessions.setConditions(x, req.GetConditions())
+			s.sessions.setConditions(sess, req.GetConditions())
 		}
 		if req.GetStopping() {
-			s.sessions.stopping(x)
+			s.sessions.stopping(sess)
 		}
 		if req.GetFarewell() != modelv1.Farewell_FAREWELL_UNSPECIFIED {
-			s.sessions.announceStop(x, req.GetFarewell(), time.Now())
+			s.sessions.announceStop(sess, req.GetFarewell(), time.Now())
 		}
 		if req.GetReports() != nil {
 			select {
-			case x.slots <- struct{}{}:
+			case sess.slots <- struct{}{}:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-			s.sessions.report(x, req.GetReports())
+			s.sessions.report(sess, req.GetReports())
 		}
 	}
 }
 
 // sendResponses sends assignments and confirmations to the agent until the reader ends.
-func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, x *session, open *dispatchv1.Open, reader <-chan error) error {
-	w := s.watchNode(x.node, x.node)
+func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_SessionServer, sess *session, open *dispatchv1.Open, reader <-chan error) error {
+	w := s.watchNode(sess.node, sess.node)
 	defer func() { w.Close() }()
-	n := s.networks.Open(x.node, open.GetHello().GetFeatureLevel(), x.wake)
+	n := s.networks.Open(sess.node, open.GetHello().GetFeatureLevel(), sess.wake)
 	defer n.Close()
-	v := &sessionWriter{
-		session: x, networks: n, work: newAssignedWork(x.node, &s.templates, open.GetHello().GetFeatureLevel()), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
+	sw := &sessionWriter{
+		session: sess, networks: n, work: newAssignedWork(sess.node, &s.templates, open.GetHello().GetFeatureLevel()), parameters: s.sessionParameters, slowHeartbeats: s.sessions.slowHeartbeats.Load, heldManagers: open.GetManagersIndex(),
 		heldHistory: open.GetHistory(),
 	}
 	list, listed := s.managers.get()
 	complete, allNodes := s.cfg.Store.WatchedIndex(), false
-	resp := v.compose(n.Refresh(nil, true), list, nil, true)
+	resp := sw.compose(n.Refresh(nil, true), list, nil, true)
 	for {
 		if resp != nil {
 			ended, counted := resp.GetEnd() != nil || resp.GetFarewellCommitted(), resp.GetHeartbeat() != 0
-			if err := sendResponse(stream, resp, x, open.GetHello().GetFeatureLevel()); err != nil {
+			if err := sendResponse(stream, resp, sess, open.GetHello().GetFeatureLevel()); err != nil {
 				return err
 			}
 			if ended {
 				return errEnded
 			}
 			if counted {
-				s.sessions.confirmed(x)
+				s.sessions.confirmed(sess)
 			}
 		}
-		x.complete.Store(complete)
+		sess.complete.Store(complete)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case err := <-reader:
-			if !errors.Is(err, io.EOF) || !s.sessions.isLeaving(x) {
+			if !errors.Is(err, io.EOF) || !s.sessions.isLeaving(sess) {
 				return err
 			}
 			reader = nil // the agent waits for the acknowledgement of its announcement
-		case <-x.wake:
+		case <-sess.wake:
 		case <-w.C():
 		case <-listed:
 		}
@@ -325,16 +325,16 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 		complete = s.cfg.Store.WatchedIndex() // before the changes are read
 		changes, reset := w.Take()
 		snap := n.Refresh(changes, reset)
-		if !allNodes && isWitness(snap, x.node) { // it needs the certificates of all members
+		if !allNodes && isWitness(snap, sess.node) { // it needs the certificates of all members
 			w.Close()
-			w, allNodes = s.watchNode(x.node, id.ID{}), true
+			w, allNodes = s.watchNode(sess.node, id.ID{}), true
 			complete, changes, reset = s.cfg.Store.WatchedIndex(), nil, true
 			snap = n.Refresh(nil, true)
 		}
 		if reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == logv1.Kind_KIND_NODE }) {
-			s.sessions.recorded(x, snap)
+			s.sessions.recorded(sess, snap)
 		}
-		resp = v.compose(snap, list, changes, reset)
+		resp = sw.compose(snap, list, changes, reset)
 	}
 }
 
@@ -344,10 +344,10 @@ func (s *Server) watchNode(node, records id.ID) *store.Watch {
 		store.Key{Kind: logv1.Kind_KIND_NODE, ID: records}, store.Key{Kind: logv1.Kind_KIND_CLUSTER}, store.Key{Kind: logv1.Kind_KIND_MEMBER})
 }
 
-// sendResponse sends resp to x's agent, in several messages if necessary. An agent of
+// sendResponse sends resp to s's agent, in several messages if necessary. An agent of
 // feature level 1 does not report what it has applied, so the manager does not check its
 // progress.
-func sendResponse(stream dispatchv1.Dispatch_SessionServer, resp *dispatchv1.SessionResponse, x *session, agentLevel uint32) error {
+func sendResponse(stream dispatchv1.Dispatch_SessionServer, resp *dispatchv1.SessionResponse, s *session, agentLevel uint32) error {
 	index := resp.GetAssignments().GetIndex()
 	for _, part := range divideResponse(resp, agentLevel) {
 		if err := stream.Send(part); err != nil {
@@ -355,7 +355,7 @@ func sendResponse(stream dispatchv1.Dispatch_SessionServer, resp *dispatchv1.Ses
 		}
 	}
 	if index != 0 && agentLevel >= featurelevel.Second {
-		x.sent.Store(index)
+		s.sent.Store(index)
 	}
 	return nil
 }

@@ -74,11 +74,11 @@ func confirmHeartbeat(s *sessions, session, beat uint64) {
 
 func beginSession(t *testing.T, s *sessions, counter uint64) *session {
 	t.Helper()
-	x := &session{node: nodeN(1), boot: []byte("boot"), counter: counter, heartbeat: 1, heartbeatAt: time.Now(), wake: make(chan struct{}, 1)}
-	if why := s.begin(x); why != "" {
+	sess := &session{node: nodeN(1), boot: []byte("boot"), counter: counter, heartbeat: 1, heartbeatAt: time.Now(), wake: make(chan struct{}, 1)}
+	if why := s.begin(sess); why != "" {
 		t.Fatalf("session %d: %s", counter, why)
 	}
-	return x
+	return sess
 }
 
 func TestThePreviousSessionContinuesIfItsReplacementFails(t *testing.T) {
@@ -89,25 +89,25 @@ func TestThePreviousSessionContinuesIfItsReplacementFails(t *testing.T) {
 		nextLivenessOf(s)
 		confirmHeartbeat(s, 1, 1)
 		for next := uint64(2); next < 5; next++ {
-			x := beginSession(t, s, next)
+			sess := beginSession(t, s, next)
 			s.heartbeat(old, &dispatchv1.SessionRequest{Heartbeat: next}, maxHeartbeatDelay, time.Now())
-			if v := nextLivenessOf(s); v.GetSession() != next || v.GetHeartbeat() != 1 {
-				t.Errorf("message to the leader = %v, want only session %d", v, next)
+			if l := nextLivenessOf(s); l.GetSession() != next || l.GetHeartbeat() != 1 {
+				t.Errorf("message to the leader = %v, want only session %d", l, next)
 			}
 			if old.ended != nil {
 				t.Fatalf("the previous session was ended before session %d was confirmed: %v", next, old.ended)
 			}
 			if next == 3 { // the next session starts before this one fails
-				x = beginSession(t, s, 30)
-				s.finish(x, time.Now())
+				sess = beginSession(t, s, 30)
+				s.finish(sess, time.Now())
 			} else {
-				s.finish(x, time.Now())
+				s.finish(sess, time.Now())
 			}
-			v := nextLivenessOf(s)
-			if want := max(next, x.counter); v.GetEnded() || v.GetSession() != want || v.GetHeartbeat() != next {
-				t.Errorf("after session %d failed the message to the leader = %v, want heartbeat %d of the previous session as session %d", next, v, next, want)
+			liveness := nextLivenessOf(s)
+			if want := max(next, sess.counter); liveness.GetEnded() || liveness.GetSession() != want || liveness.GetHeartbeat() != next {
+				t.Errorf("after session %d failed the message to the leader = %v, want heartbeat %d of the previous session as session %d", next, liveness, next, want)
 			}
-			confirmHeartbeat(s, v.GetSession(), v.GetHeartbeat())
+			confirmHeartbeat(s, liveness.GetSession(), liveness.GetHeartbeat())
 			if old.confirmed != next {
 				t.Errorf("confirmed heartbeat of the previous session = %d, want %d", old.confirmed, next)
 			}
@@ -116,8 +116,8 @@ func TestThePreviousSessionContinuesIfItsReplacementFails(t *testing.T) {
 			}
 		}
 		s.finish(old, time.Now())
-		if v := nextLivenessOf(s); !v.GetEnded() || v.GetSession() != 30 {
-			t.Errorf("last message to the leader = %v, want the end of session 30", v)
+		if l := nextLivenessOf(s); !l.GetEnded() || l.GetSession() != 30 {
+			t.Errorf("last message to the leader = %v, want the end of session 30", l)
 		}
 	})
 }
@@ -127,16 +127,16 @@ func TestTheStopAnnouncementOfAReplacedSessionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSessions()
 		old := beginSession(t, s, 1)
-		x := beginSession(t, s, 2)
+		sess := beginSession(t, s, 2)
 		nextLivenessOf(s)
 		s.announceStop(old, modelv1.Farewell_FAREWELL_RESTARTING, time.Now())
 		s.finish(old, time.Now())
-		if v := nextLivenessOf(s); v != nil {
-			t.Errorf("message to the leader about a replaced session = %v, want none", v)
+		if l := nextLivenessOf(s); l != nil {
+			t.Errorf("message to the leader about a replaced session = %v, want none", l)
 		}
-		s.finish(x, time.Now())
-		if v := nextLivenessOf(s); !v.GetEnded() || v.GetSession() != 2 || v.GetFarewell() != modelv1.Farewell_FAREWELL_RESTARTING {
-			t.Errorf("message to the leader = %v, want the end of session 2 and a restarting node", v)
+		s.finish(sess, time.Now())
+		if l := nextLivenessOf(s); !l.GetEnded() || l.GetSession() != 2 || l.GetFarewell() != modelv1.Farewell_FAREWELL_RESTARTING {
+			t.Errorf("message to the leader = %v, want the end of session 2 and a restarting node", l)
 		}
 	})
 }
@@ -146,8 +146,8 @@ func TestASessionOfANewBootEndsAllEarlierOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSessions()
 		first, second := beginSession(t, s, 1), beginSession(t, s, 2)
-		x := &session{node: nodeN(1), boot: []byte("another"), counter: 1, wake: make(chan struct{}, 1)}
-		if why := s.begin(x); why != "" || first.ended == nil || second.ended == nil || x.previous != nil {
+		sess := &session{node: nodeN(1), boot: []byte("another"), counter: 1, wake: make(chan struct{}, 1)}
+		if why := s.begin(sess); why != "" || first.ended == nil || second.ended == nil || sess.previous != nil {
 			t.Errorf("%q; the sessions of the previous boot ended with %v and %v, want both replaced", why, first.ended, second.ended)
 		}
 	})

@@ -64,27 +64,27 @@ func newSessions() *sessions {
 	}
 }
 
-// begin registers x as the session of its node, instead of an older one. It returns the
-// reason if it rejects x, else "".
-func (s *sessions) begin(x *session) string {
+// begin registers sess as the session of its node, instead of an older one. It returns the
+// reason if it rejects sess, else "".
+func (s *sessions) begin(sess *session) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed != "" {
 		return s.closed
 	}
-	if old := s.byNode[x.node]; old != nil {
-		if old.counter > x.counter && string(old.boot) == string(x.boot) {
+	if old := s.byNode[sess.node]; old != nil {
+		if old.counter > sess.counter && string(old.boot) == string(sess.boot) {
 			return replacedMessage
 		}
-		s.replaceSession(x, old)
+		s.replaceSession(sess, old)
 	}
-	if f := s.announcements[x.node]; f != nil { // the node is back
-		f.session.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
-		delete(s.announcements, x.node)
+	if a := s.announcements[sess.node]; a != nil { // the node is back
+		a.session.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
+		delete(s.announcements, sess.node)
 	}
-	s.byNode[x.node] = x
+	s.byNode[sess.node] = sess
 	s.updateHeartbeatRate()
-	s.markDirty(x)
+	s.markDirty(sess)
 	return ""
 }
 
@@ -100,101 +100,101 @@ func (s *sessions) updateHeartbeatRate() {
 // replacedMessage is the reason with which an older session ends.
 const replacedMessage = "a newer session of this node is open"
 
-// replaceSession replaces old by x in the messages to the leader. Until the leader has counted
-// x, old stays open as a reserve. If old itself was not counted yet, its reserve becomes
-// that of x. A session of another boot ends at once. The caller holds s.mu.
-func (s *sessions) replaceSession(x, old *session) {
+// replaceSession replaces old by sess in the messages to the leader. Until the leader has counted
+// sess, old stays open as a reserve. If old itself was not counted yet, its reserve becomes
+// that of sess. A session of another boot ends at once. The caller holds s.mu.
+func (s *sessions) replaceSession(sess, old *session) {
 	delete(s.dirty, old)
 	switch {
-	case string(old.boot) != string(x.boot):
+	case string(old.boot) != string(sess.boot):
 		s.endPrevious(old)
 		old.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
 	case old.previous != nil:
-		x.previous, old.previous = old.previous, nil
+		sess.previous, old.previous = old.previous, nil
 		old.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
 	default:
-		x.previous = old
+		sess.previous = old
 	}
 }
 
-// endPrevious ends the reserve session of x. The caller holds s.mu.
-func (s *sessions) endPrevious(x *session) {
-	if x.previous != nil {
-		x.previous.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
-		x.previous = nil
+// endPrevious ends the reserve session of sess. The caller holds s.mu.
+func (s *sessions) endPrevious(sess *session) {
+	if sess.previous != nil {
+		sess.previous.end(dispatchv1.SessionEnd_REASON_REPLACED, replacedMessage)
+		sess.previous = nil
 	}
 }
 
-// confirmed records that x's agent has received a confirmation, so x needs no reserve.
-func (s *sessions) confirmed(x *session) {
+// confirmed records that sess's agent has received a confirmation, so sess needs no reserve.
+func (s *sessions) confirmed(sess *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.endPrevious(x)
+	s.endPrevious(sess)
 }
 
-// markDirty adds x to the next message to the leader, if x is its node's newest session. The
+// markDirty adds sess to the next message to the leader, if sess is its node's newest session. The
 // caller holds s.mu.
-func (s *sessions) markDirty(x *session) {
-	if s.byNode[x.node] != x {
+func (s *sessions) markDirty(sess *session) {
+	if s.byNode[sess.node] != sess {
 		return
 	}
-	s.dirty[x] = struct{}{}
+	s.dirty[sess] = struct{}{}
 	notify(s.wake)
 }
 
-// finish removes x and reports its end to the leader, unless a newer session of the node
-// has replaced it. If x was not counted yet, its reserve continues with x's number,
+// finish removes sess and reports its end to the leader, unless a newer session of the node
+// has replaced it. If sess was not counted yet, its reserve continues with sess's number,
 // because the leader may already know that number.
-func (s *sessions) finish(x *session, now time.Time) {
+func (s *sessions) finish(sess *session, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.dirty, x)
-	newest := s.byNode[x.node]
-	if newest != x {
-		if newest != nil && newest.previous == x {
+	delete(s.dirty, sess)
+	newest := s.byNode[sess.node]
+	if newest != sess {
+		if newest != nil && newest.previous == sess {
 			newest.previous = nil
 		}
 		return
 	}
-	if f := x.previous; f != nil {
-		x.previous, f.counter, f.conditionsSent = nil, x.counter, false
-		s.byNode[x.node] = f
+	if f := sess.previous; f != nil {
+		sess.previous, f.counter, f.conditionsSent = nil, sess.counter, false
+		s.byNode[sess.node] = f
 		s.markDirty(f)
 		return
 	}
-	s.remove(x)
-	if x.farewell != modelv1.Farewell_FAREWELL_UNSPECIFIED {
-		s.keepAnnouncement(x, now)
+	s.remove(sess)
+	if sess.farewell != modelv1.Farewell_FAREWELL_UNSPECIFIED {
+		s.keepAnnouncement(sess, now)
 		return
 	}
-	s.ended = append(s.ended, x.endLiveness(now))
+	s.ended = append(s.ended, sess.endLiveness(now))
 	notify(s.wake)
 }
 
-// remove removes x, which is its node's newest session. The caller holds s.mu.
-func (s *sessions) remove(x *session) {
-	delete(s.byNode, x.node)
-	delete(s.dirty, x)
+// remove removes sess, which is its node's newest session. The caller holds s.mu.
+func (s *sessions) remove(sess *session) {
+	delete(s.byNode, sess.node)
+	delete(s.dirty, sess)
 	s.updateHeartbeatRate()
 }
 
-// heartbeat records a heartbeat of x. It waits up to pace for others.
-func (s *sessions) heartbeat(x *session, req *dispatchv1.SessionRequest, pace time.Duration, now time.Time) {
+// heartbeat records a heartbeat of sess. It waits up to pace for others.
+func (s *sessions) heartbeat(sess *session, req *dispatchv1.SessionRequest, pace time.Duration, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x.heartbeat, x.heartbeatAt, x.clockAhead = max(x.heartbeat, req.GetHeartbeat()), now, aheadOf(req.GetClock(), now)
-	complete := x.complete.Load() // before sent, which can be newer
-	sent := x.sent.Load()
-	if x.progress.heartbeat(req.GetApplied(), sent) {
-		x.conditionsSent = false
+	sess.heartbeat, sess.heartbeatAt, sess.clockAhead = max(sess.heartbeat, req.GetHeartbeat()), now, aheadOf(req.GetClock(), now)
+	complete := sess.complete.Load() // before sent, which can be newer
+	sent := sess.sent.Load()
+	if sess.progress.heartbeat(req.GetApplied(), sent) {
+		sess.conditionsSent = false
 	}
-	if x.progress.applied >= sent {
-		x.applied = complete
+	if sess.progress.applied >= sent {
+		sess.applied = complete
 	}
-	if s.byNode[x.node] != x {
+	if s.byNode[sess.node] != sess {
 		return
 	}
-	s.dirty[x] = struct{}{}
+	s.dirty[sess] = struct{}{}
 	if !s.heartbeatTimer {
 		s.heartbeatTimer = true
 		time.AfterFunc(pace, s.sendHeartbeats)
@@ -208,32 +208,32 @@ func (s *sessions) sendHeartbeats() {
 	notify(s.wake)
 }
 
-// describe records the description of x's node.
-func (s *sessions) describe(x *session, d *modelv1.NodeDescription) {
+// describe records the description of sess's node.
+func (s *sessions) describe(sess *session, d *modelv1.NodeDescription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x.description, x.described = d, false
-	s.markDirty(x)
+	sess.description, sess.described = d, false
+	s.markDirty(sess)
 }
 
-// stopping records that the host of x's node shuts down.
-func (s *sessions) stopping(x *session) {
+// stopping records that the host of sess's node shuts down.
+func (s *sessions) stopping(sess *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x.stopping = true
-	if newest := s.byNode[x.node]; newest != nil && newest.previous == x {
+	sess.stopping = true
+	if newest := s.byNode[sess.node]; newest != nil && newest.previous == sess {
 		newest.stopping = true
-		x = newest
+		sess = newest
 	}
-	s.markDirty(x)
+	s.markDirty(sess)
 }
 
 // report stores a batch of reports until it is committed.
-func (s *sessions) report(x *session, r *dispatchv1.Reports) {
+func (s *sessions) report(sess *session, r *dispatchv1.Reports) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastNumber++
-	s.pending = append(s.pending, pendingBatch{session: x, number: s.lastNumber, sequence: r.GetSequence(), reports: r.GetReports(), bytes: proto.Size(r)})
+	s.pending = append(s.pending, pendingBatch{session: sess, number: s.lastNumber, sequence: r.GetSequence(), reports: r.GetReports(), bytes: proto.Size(r)})
 	notify(s.wake)
 }
 
@@ -243,14 +243,14 @@ func (s *sessions) fullReport(now time.Time) *dispatchv1.RelayRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	req := &dispatchv1.RelayRequest{Complete: true, Clock: now.UnixNano()}
-	for _, x := range s.byNode {
-		x.described, x.conditionsSent = false, false
-		req.Liveness = append(req.Liveness, x.nextLiveness(now))
+	for _, sess := range s.byNode {
+		sess.described, sess.conditionsSent = false, false
+		req.Liveness = append(req.Liveness, sess.nextLiveness(now))
 	}
 	clear(s.dirty)
 	s.nextPending = 0
-	for _, f := range s.announcements {
-		f.sent = false
+	for _, a := range s.announcements {
+		a.sent = false
 	}
 	s.attach(req, now)
 	return req
@@ -264,8 +264,8 @@ func (s *sessions) nextReport(now time.Time) *dispatchv1.RelayRequest {
 		return nil
 	}
 	req := &dispatchv1.RelayRequest{Clock: now.UnixNano()}
-	for x := range s.dirty {
-		req.Liveness = append(req.Liveness, x.nextLiveness(now))
+	for sess := range s.dirty {
+		req.Liveness = append(req.Liveness, sess.nextLiveness(now))
 	}
 	clear(s.dirty)
 	s.attach(req, now)
@@ -306,8 +306,8 @@ func (s *sessions) handleResponse(resp *dispatchv1.RelayResponse) {
 			s.announcementCommitted(node, a.GetSession(), a.GetExclusive())
 			continue
 		}
-		if x := s.byNode[node]; x != nil && x.counter == a.GetSession() {
-			x.confirm(a)
+		if sess := s.byNode[node]; sess != nil && sess.counter == a.GetSession() {
+			sess.confirm(a)
 		}
 	}
 	done := 0
@@ -322,19 +322,19 @@ func (s *sessions) handleResponse(resp *dispatchv1.RelayResponse) {
 	s.nextPending -= done
 }
 
-// flushAcks schedules the acknowledgement of x's committed reports. The caller holds s.mu.
-func (s *sessions) flushAcks(x *session) {
+// flushAcks schedules the acknowledgement of sess's committed reports. The caller holds s.mu.
+func (s *sessions) flushAcks(sess *session) {
 	if len(s.unacked) == 0 {
 		time.AfterFunc(ackDelay, s.flushAllAcks)
 	}
-	s.unacked[x] = struct{}{}
+	s.unacked[sess] = struct{}{}
 }
 
 func (s *sessions) flushAllAcks() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for x := range s.unacked {
-		x.flushAcks()
+	for sess := range s.unacked {
+		sess.flushAcks()
 	}
 	clear(s.unacked)
 }
@@ -344,13 +344,13 @@ func (s *sessions) close(why string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = why
-	for _, x := range s.byNode {
-		x.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
-		if x.previous != nil {
-			x.previous.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
+	for _, sess := range s.byNode {
+		sess.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
+		if sess.previous != nil {
+			sess.previous.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
 		}
 	}
-	for _, f := range s.announcements {
-		f.session.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
+	for _, a := range s.announcements {
+		a.session.end(dispatchv1.SessionEnd_REASON_STOPPING, why)
 	}
 }

@@ -65,16 +65,16 @@ func (s *Server) connectLeader(ctx context.Context, self bool, leader id.ID, cha
 	defer stop()
 	switch {
 	case self:
-		d, opened := s.currentAggregator()
-		if d == nil {
+		agg, opened := s.currentAggregator()
+		if agg == nil {
 			return waitAny(ctx, opened, changed)
 		}
-		l, err := d.connect(s.cfg.Self)
+		c, err := agg.connect(s.cfg.Self)
 		if err != nil {
 			return waitAny(ctx, opened, changed)
 		}
-		defer d.disconnect(l)
-		return s.runRelay(ctx, stop, &localRelay{ctx: ctx, aggregator: d, conn: l}, changed)
+		defer agg.disconnect(c)
+		return s.runRelay(ctx, stop, &localRelay{ctx: ctx, aggregator: agg, conn: c}, changed)
 	case leader.IsZero():
 		return waitAny(ctx, changed, changed)
 	}
@@ -203,22 +203,22 @@ type localRelay struct {
 	sent       uint64
 }
 
-func (p *localRelay) Send(req *dispatchv1.RelayRequest) error {
-	return p.aggregator.handle(p.conn, req)
+func (r *localRelay) Send(req *dispatchv1.RelayRequest) error {
+	return r.aggregator.handle(r.conn, req)
 }
 
-func (p *localRelay) Recv() (*dispatchv1.RelayResponse, error) {
+func (r *localRelay) Recv() (*dispatchv1.RelayResponse, error) {
 	for {
-		if resp := p.conn.nextResponse(p.sent); resp != nil {
-			p.sent = resp.GetSequence()
+		if resp := r.conn.nextResponse(r.sent); resp != nil {
+			r.sent = resp.GetSequence()
 			return resp, nil
 		}
 		select {
-		case <-p.ctx.Done():
-			return nil, p.ctx.Err()
-		case <-p.conn.wake:
+		case <-r.ctx.Done():
+			return nil, r.ctx.Err()
+		case <-r.conn.wake:
 		}
-		if p.aggregator.isClosed() {
+		if r.aggregator.isClosed() {
 			return nil, errClosed
 		}
 	}

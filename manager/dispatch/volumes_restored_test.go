@@ -17,19 +17,19 @@ func TestAfterARestoreAnUnchangedDescriptionIsWritten(t *testing.T) {
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
 		Id: nodeN(100).Bytes(), History: nodeN(102).Bytes(), FeatureLevel: featurelevel.Second,
 	}}})
-	d := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
-	l, err := d.connect(nodeN(1))
+	agg := newAggregator(Config{Store: r.Store, Raft: &fakeRaft{}})
+	c, err := agg.connect(nodeN(1))
 	if err != nil {
 		t.Fatal(err)
 	}
 	send := func(desc *modelv1.NodeDescription) int {
 		t.Helper()
-		if err := d.handle(l, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{{
+		if err := agg.handle(c, &dispatchv1.RelayRequest{Liveness: []*dispatchv1.Liveness{{
 			Node: nodeN(2).Bytes(), Boot: []byte("boot"), Session: 1, Heartbeat: 2, Description: desc,
 		}}}); err != nil {
 			t.Fatal(err)
 		}
-		ops := d.nodeStatusOps()
+		ops := agg.nodeStatusOps()
 		r.do(ops...)
 		return len(ops)
 	}

@@ -14,10 +14,10 @@ const maxAnonymousConns = 512
 // certificate. The manager refuses further ones, but still accepts nodes.
 func TestAnonymousConnectionsDoNotBlockNodes(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	early := w.node(t, asWorker)
-	open, err := session(t, w.dial(t, m, early))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	early := tc.node(t, asWorker)
+	open, err := session(t, tc.dial(t, m, early))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestAnonymousConnectionsDoNotBlockNodes(t *testing.T) {
 	if accepts(t, m.address) {
 		t.Errorf("anonymous connection %d was accepted, want it refused", maxAnonymousConns+1)
 	}
-	if _, err := session(t, w.dial(t, m, w.node(t, asWorker))); err != nil {
+	if _, err := session(t, tc.dial(t, m, tc.node(t, asWorker))); err != nil {
 		t.Errorf("new session of a node: %v, want nil", err)
 	}
 	if err := open.CloseSend(); err != nil || open.Context().Err() != nil {

@@ -89,11 +89,11 @@ func checkCertificate(snap *store.Snapshot, p rpc.Proof) (*modelv1.Node, certSta
 	if n == nil {
 		return nil, certUnknown
 	}
-	v := compare(snap.Cluster().GetRoot(), n, p.Generation, p.KeySHA256)
-	if (v == certCurrent || v == certPrevious) && p.Generation <= n.GetRevoked() {
+	status := compare(snap.Cluster().GetRoot(), n, p.Generation, p.KeySHA256)
+	if (status == certCurrent || status == certPrevious) && p.Generation <= n.GetRevoked() {
 		return n, certRevoked
 	}
-	return n, v
+	return n, status
 }
 
 // compare compares a certificate with a record.
@@ -131,10 +131,10 @@ func (a *Authorizer) Node(ctx context.Context, p rpc.Proof) (modelv1.Role, error
 	if err := a.checkContact(ctx, p.Open, false); err != nil {
 		return 0, err
 	}
-	n, v := checkCertificate(a.Store.Snapshot(), p)
-	if v == certNewer || v == certUnknown {
+	n, status := checkCertificate(a.Store.Snapshot(), p)
+	if status == certNewer || status == certUnknown {
 		if p.Open {
-			return a.openStreamRole(n, v, p)
+			return a.openStreamRole(n, status, p)
 		}
 		// This replica may be behind, so wait for the newest entries and check again.
 		wait, stop := context.WithTimeout(ctx, catchUpTimeout)
@@ -142,9 +142,9 @@ func (a *Authorizer) Node(ctx context.Context, p rpc.Proof) (modelv1.Role, error
 		if err := a.Barrier(wait); err != nil {
 			return 0, fmt.Errorf("node %s: this manager's copy of the record is out of date: %w", p.Identity.Node, err)
 		}
-		n, v = checkCertificate(a.Store.Snapshot(), p)
+		n, status = checkCertificate(a.Store.Snapshot(), p)
 	}
-	return nodeResult(n, v, p)
+	return nodeResult(n, status, p)
 }
 
 // checkContact returns an error if this manager is out of contact with the quorum. Open
@@ -162,18 +162,18 @@ func (a *Authorizer) checkContact(ctx context.Context, open, stale bool) error {
 
 // openStreamRole returns the role for an open stream without waiting. A deleted record ends the
 // stream; a record that is behind does not.
-func (a *Authorizer) openStreamRole(n *modelv1.Node, v certStatus, p rpc.Proof) (modelv1.Role, error) {
-	if v == certUnknown && a.InContact() {
+func (a *Authorizer) openStreamRole(n *modelv1.Node, status certStatus, p rpc.Proof) (modelv1.Role, error) {
+	if status == certUnknown && a.InContact() {
 		return 0, errRemoved(p.Identity.Node)
 	}
-	if v == certNewer {
+	if status == certNewer {
 		return n.GetRole(), nil
 	}
 	return 0, fmt.Errorf("node %s: this manager has no record of it: %w", p.Identity.Node, errdefs.ErrUnavailable)
 }
 
-func nodeResult(n *modelv1.Node, v certStatus, p rpc.Proof) (modelv1.Role, error) {
-	switch v {
+func nodeResult(n *modelv1.Node, status certStatus, p rpc.Proof) (modelv1.Role, error) {
+	switch status {
 	case certCurrent:
 		return n.GetRole(), nil
 	case certPrevious:
@@ -227,11 +227,11 @@ func stillValid(c *modelv1.Certificate, since time.Time) bool {
 // records. Watch checks such streams later. An unknown one gets an error of kind Unavailable: it may have
 // joined a moment ago.
 func (a *Authorizer) Member(ctx context.Context, p rpc.Proof) error {
-	v, err := a.member(p)
+	status, err := a.member(p)
 	switch {
-	case v != certNewer && v != certListed && v != certUnknown:
+	case status != certNewer && status != certListed && status != certUnknown:
 		return err
-	case p.Open && v == certUnknown:
+	case p.Open && status == certUnknown:
 		return err // the member was removed
 	case p.Open:
 		if at := a.confirmed.Load(); at != nil && at.After(p.Since) {
@@ -240,7 +240,7 @@ func (a *Authorizer) Member(ctx context.Context, p rpc.Proof) error {
 	case a.catchUpForMember(ctx):
 		_, err = a.member(p)
 		return err
-	case v == certUnknown:
+	case status == certUnknown:
 		return rpc.Errorf(errdefs.ErrUnavailable, "this manager does not know yet whether node %s is a member of the raft group", p.Identity.Node)
 	}
 	a.unconfirmed.Store(true)
@@ -273,21 +273,21 @@ func (a *Authorizer) member(p rpc.Proof) (certStatus, error) {
 		}
 		return certUnknown, err
 	}
-	n, v := checkCertificate(snap, p)
-	switch v {
+	n, status := checkCertificate(snap, p)
+	switch status {
 	case certCurrent:
-		return v, nil
+		return status, nil
 	case certNewer:
-		return v, errNewerThanRecord(p.Identity, n)
+		return status, errNewerThanRecord(p.Identity, n)
 	case certPrevious:
-		return v, checkPreviousCertificate(n, p)
+		return status, checkPreviousCertificate(n, p)
 	case certUntrusted:
-		return v, errRootDropped("node "+node.String(), rejoinHint)
+		return status, errRootDropped("node "+node.String(), rejoinHint)
 	case certRevoked:
-		return v, errRevoked(n)
+		return status, errRevoked(n)
 	case certUnknown, certSuperseded, certListed:
 	}
-	return v, errSuperseded(p.Identity)
+	return status, errSuperseded(p.Identity)
 }
 
 // ListedManager returns the entry of a node in a list of managers, if the list is newer than snap and has

@@ -24,52 +24,52 @@ import (
 
 func TestCertificateMustMatchRecord(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	old := w.node(t, asWorker)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	old := tc.node(t, asWorker)
 	node := old.Get().Identity.Node
 
 	// After two more generations the first certificate is refused.
 	for gen := uint64(2); gen <= 3; gen++ {
-		_, record := w.issued(t, node, asWorker, gen, time.Now(), time.Hour)
-		w.editNode(t, node, func(n *modelv1.Node) {
+		_, record := tc.issued(t, node, asWorker, gen, time.Now(), time.Hour)
+		tc.editNode(t, node, func(n *modelv1.Node) {
 			n.Previous, n.Current = n.GetCurrent(), record
 			n.Previous.SupersededAt = time.Now().UnixNano()
 		})
 	}
-	if _, err := session(t, w.dial(t, m, old)); !errdefs.IsUnauthorized(err) || rpc.HintOf(err) == "" {
+	if _, err := session(t, tc.dial(t, m, old)); !errdefs.IsUnauthorized(err) || rpc.HintOf(err) == "" {
 		t.Errorf("session with an old generation: %v, want Unauthenticated with a hint", err)
 	}
 
 	// After one more generation the previous certificate is valid for a minute.
-	other := w.node(t, asWorker)
+	other := tc.node(t, asWorker)
 	node = other.Get().Identity.Node
-	_, record := w.issued(t, node, asWorker, 2, time.Now(), time.Hour)
-	w.editNode(t, node, func(n *modelv1.Node) {
+	_, record := tc.issued(t, node, asWorker, 2, time.Now(), time.Hour)
+	tc.editNode(t, node, func(n *modelv1.Node) {
 		n.Previous, n.Current = n.GetCurrent(), record
 		n.Previous.SupersededAt = time.Now().UnixNano()
 	})
-	if _, err := session(t, w.dial(t, m, other)); err != nil {
+	if _, err := session(t, tc.dial(t, m, other)); err != nil {
 		t.Errorf("session with a certificate replaced just now: %v, want nil", err)
 	}
-	w.editNode(t, node, func(n *modelv1.Node) { n.Previous.SupersededAt = time.Now().Add(-2 * time.Minute).UnixNano() })
-	if _, err := session(t, w.dial(t, m, other)); !errdefs.IsUnauthorized(err) {
+	tc.editNode(t, node, func(n *modelv1.Node) { n.Previous.SupersededAt = time.Now().Add(-2 * time.Minute).UnixNano() })
+	if _, err := session(t, tc.dial(t, m, other)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("session with a certificate replaced two minutes ago: %v, want Unauthenticated", err)
 	}
 
 	// Another key with the same generation is refused.
-	clone := w.node(t, asWorker)
-	forged, _ := w.issued(t, clone.Get().Identity.Node, asWorker, 1, time.Now(), time.Hour)
+	clone := tc.node(t, asWorker)
+	forged, _ := tc.issued(t, clone.Get().Identity.Node, asWorker, 1, time.Now(), time.Hour)
 	h := &ca.Holder{}
 	h.Set(forged)
-	if _, err := session(t, w.dial(t, m, h)); !errdefs.IsUnauthorized(err) {
+	if _, err := session(t, tc.dial(t, m, h)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("session with another key of the same generation: %v, want Unauthenticated", err)
 	}
 
 	// There is no record.
-	ghost, _ := w.issued(t, id.New(), asManager, 1, time.Now(), time.Hour)
+	ghost, _ := tc.issued(t, id.New(), asManager, 1, time.Now(), time.Hour)
 	h.Set(ghost)
-	_, err := session(t, w.dial(t, m, h))
+	_, err := session(t, tc.dial(t, m, h))
 	if !errdefs.IsPermissionDenied(err) || rpc.RefusalOf(err).GetMustRejoin() == nil {
 		t.Errorf("session of a node without a record: %v, want MustRejoin", err)
 	}
@@ -77,28 +77,28 @@ func TestCertificateMustMatchRecord(t *testing.T) {
 
 func TestReplicaCatchesUpForNewerCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	holder := w.node(t, asWorker)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	holder := tc.node(t, asWorker)
 	node := holder.Get().Identity.Node
-	cred, record := w.issued(t, node, asWorker, 2, time.Now(), time.Hour)
+	cred, record := tc.issued(t, node, asWorker, 2, time.Now(), time.Hour)
 	h := &ca.Holder{}
 	h.Set(cred)
 	arrive := func() error { // the barrier delivers the entry that the replica lacked
-		n := w.store.Snapshot().Node(node)
+		n := tc.store.Snapshot().Node(node)
 		if n.GetCurrent().GetGeneration() == 2 {
 			return nil
 		}
-		w.editNode(t, node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), record })
+		tc.editNode(t, node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), record })
 		return nil
 	}
 	m.barrier.Store(&arrive)
-	if _, err := session(t, w.dial(t, m, h)); err != nil {
+	if _, err := session(t, tc.dial(t, m, h)); err != nil {
 		t.Errorf("session with a certificate newer than the replica: %v, want nil", err)
 	}
-	far, _ := w.issued(t, node, asWorker, 9, time.Now(), time.Hour)
+	far, _ := tc.issued(t, node, asWorker, 9, time.Now(), time.Hour)
 	h.Set(far)
-	if _, err := session(t, w.dial(t, m, h)); !errdefs.IsUnauthorized(err) {
+	if _, err := session(t, tc.dial(t, m, h)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("session with an unrecorded generation: %v, want Unauthenticated", err)
 	}
 }
@@ -107,12 +107,12 @@ func TestReplicaCatchesUpForNewerCertificate(t *testing.T) {
 // newer than its record, as after a restore.
 func TestNodeNewerThanRecordNeedsTokenToRenew(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	h := w.node(t, asWorker)
-	ahead, _ := w.issued(t, h.Get().Identity.Node, asWorker, 5, time.Now(), time.Hour)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	h := tc.node(t, asWorker)
+	ahead, _ := tc.issued(t, h.Get().Identity.Node, asWorker, 5, time.Now(), time.Hour)
 	h.Set(ahead)
-	cc := w.dial(t, m, h)
+	cc := tc.dial(t, m, h)
 	if _, err := session(t, cc); !errdefs.IsUnauthorized(err) || !strings.Contains(rpc.HintOf(err), "ctl swarm join") {
 		t.Errorf("session: %v (hint %q), want Unauthenticated and the join command", err, rpc.HintOf(err))
 	}
@@ -124,7 +124,7 @@ func TestNodeNewerThanRecordNeedsTokenToRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wrong := w.worker
+	wrong := tc.worker
 	wrong.Secret = ca.NewTokenSecret()
 	ask := func(token ca.Token) (*cav1.Issued, error) {
 		resp, err := cav1.NewAuthorityClient(cc).Renew(t.Context(), &cav1.RenewRequest{Csr: csr, Token: token.Reveal()})
@@ -134,11 +134,11 @@ func TestNodeNewerThanRecordNeedsTokenToRenew(t *testing.T) {
 		t.Errorf("renewal with a wrong token: %v, want PermissionDenied", err)
 	}
 	for range 2 { // the answer may have been lost
-		if _, err := ask(w.worker); err != nil {
+		if _, err := ask(tc.worker); err != nil {
 			t.Fatalf("renewal with a token: %v", err)
 		}
 	}
-	n := w.store.Snapshot().Node(ahead.Identity.Node)
+	n := tc.store.Snapshot().Node(ahead.Identity.Node)
 	if got := n.GetCurrent().GetGeneration(); got != 6 {
 		t.Errorf("recorded generation %d, want 6", got)
 	}
@@ -146,19 +146,19 @@ func TestNodeNewerThanRecordNeedsTokenToRenew(t *testing.T) {
 
 func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	ctx, stop := context.WithCancel(t.Context())
 	watching := make(chan error, 1)
 	go func() { watching <- m.auth.Watch(ctx, m.server.Recheck) }()
 	defer func() { stop(); <-watching }()
 
-	worker, manager := w.node(t, asWorker), w.node(t, asManager)
-	s, err := session(t, w.dial(t, m, worker))
+	worker, manager := tc.node(t, asWorker), tc.node(t, asManager)
+	s, err := session(t, tc.dial(t, m, worker))
 	if err != nil {
 		t.Fatal(err)
 	}
-	relay, err := dispatchv1.NewDispatchClient(w.dial(t, m, manager)).Relay(t.Context())
+	relay, err := dispatchv1.NewDispatchClient(tc.dial(t, m, manager)).Relay(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,11 +166,11 @@ func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	w.editNode(t, manager.Get().Identity.Node, func(n *modelv1.Node) { n.Role = asWorker })
+	tc.editNode(t, manager.Get().Identity.Node, func(n *modelv1.Node) { n.Role = asWorker })
 	if _, err := relay.Recv(); err == nil || errors.Is(err, io.EOF) {
 		t.Errorf("relay of a demoted manager: %v, want it closed with an error", err)
 	}
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.Delete(store.KindNode, worker.Get().Identity.Node.Bytes())
 	})
 	if _, err := s.Recv(); !errdefs.IsPermissionDenied(err) || rpc.RefusalOf(err).GetMustRejoin() == nil {
@@ -179,7 +179,7 @@ func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 	if took := time.Since(began); took > 2*time.Second {
 		t.Errorf("streams closed after %v, want at most a second each", took)
 	}
-	if _, err := session(t, w.dial(t, m, manager)); err != nil {
+	if _, err := session(t, tc.dial(t, m, manager)); err != nil {
 		t.Errorf("session of the demoted manager as a worker: %v, want nil", err)
 	}
 }
@@ -189,17 +189,17 @@ func TestDemotionAndRemovalCloseStreams(t *testing.T) {
 // manager could still vote.
 func TestClosedStreamDeliversNoMessage(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	manager := w.node(t, asManager)
-	relay, err := dispatchv1.NewDispatchClient(w.dial(t, m, manager)).Relay(t.Context())
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	manager := tc.node(t, asManager)
+	relay, err := dispatchv1.NewDispatchClient(tc.dial(t, m, manager)).Relay(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := relay.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	w.editNode(t, manager.Get().Identity.Node, func(n *modelv1.Node) { n.Role = asWorker })
+	tc.editNode(t, manager.Get().Identity.Node, func(n *modelv1.Node) { n.Role = asWorker })
 	m.server.Recheck()
 	before := m.relayed.Load()
 	if err := relay.Send(&dispatchv1.RelayRequest{}); err != nil && !errors.Is(err, io.EOF) {
@@ -215,16 +215,16 @@ func TestClosedStreamDeliversNoMessage(t *testing.T) {
 
 func TestOutOfContactKeepsOpenStreamsOnly(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	worker := w.node(t, asWorker)
-	s, err := session(t, w.dial(t, m, worker))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	worker := tc.node(t, asWorker)
+	s, err := session(t, tc.dial(t, m, worker))
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.contact.Store(false)
 	m.server.Recheck()
-	if _, err := session(t, w.dial(t, m, worker)); !errdefs.IsUnavailable(err) {
+	if _, err := session(t, tc.dial(t, m, worker)); !errdefs.IsUnavailable(err) {
 		t.Errorf("session out of contact: %v, want Unavailable", err)
 	}
 	if err := s.Context().Err(); err != nil {
@@ -234,9 +234,9 @@ func TestOutOfContactKeepsOpenStreamsOnly(t *testing.T) {
 
 func TestMemberStreamsSurviveMissingRecords(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	peer := w.node(t, asManager)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	peer := tc.node(t, asManager)
 	node := peer.Get().Identity.Node
 	stream := func(h *ca.Holder) error {
 		cc, err := rpc.Dial(m.address, rpc.ClientTLS(h, rpc.Peer{Grace: rpc.ExpiredGrace}))
@@ -253,7 +253,7 @@ func TestMemberStreamsSurviveMissingRecords(t *testing.T) {
 	if err := stream(peer); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("raft stream of a manager that is not a member: %v, want PermissionDenied", err)
 	}
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutMember(&modelv1.Member{RaftId: 7, Node: node.Bytes(), Address: "10.0.0.2:2377", Voter: true, Kind: modelv1.MemberKind_MEMBER_KIND_FULL})
 	})
 	if err := stream(peer); err != nil {
@@ -263,7 +263,7 @@ func TestMemberStreamsSurviveMissingRecords(t *testing.T) {
 	if err := stream(peer); err != nil {
 		t.Errorf("raft stream of a member out of contact: %v, want nil", err)
 	}
-	ahead, _ := w.issued(t, node, asManager, 5, time.Now(), time.Hour)
+	ahead, _ := tc.issued(t, node, asManager, 5, time.Now(), time.Hour)
 	h := &ca.Holder{}
 	h.Set(ahead)
 	if err := stream(h); err != nil {
@@ -271,16 +271,16 @@ func TestMemberStreamsSurviveMissingRecords(t *testing.T) {
 	}
 	m.contact.Store(true)
 	// A certificate that expired an hour ago permits only raft and its own renewal.
-	late, record := w.issued(t, node, asManager, 6, time.Now().Add(-3*time.Hour), 2*time.Hour)
-	w.editNode(t, node, func(n *modelv1.Node) { n.Current = record })
+	late, record := tc.issued(t, node, asManager, 6, time.Now().Add(-3*time.Hour), 2*time.Hour)
+	tc.editNode(t, node, func(n *modelv1.Node) { n.Current = record })
 	h.Set(late)
 	if err := stream(h); err != nil {
 		t.Errorf("raft stream of a member with an expired certificate: %v, want nil", err)
 	}
-	if _, err := session(t, w.dial(t, m, h)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "expired") {
+	if _, err := session(t, tc.dial(t, m, h)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "expired") {
 		t.Errorf("session with an expired certificate: %v, want an error about the expiry", err)
 	}
-	if _, err := renew(t, w.dial(t, m, h), newKey(t)); err != nil {
+	if _, err := renew(t, tc.dial(t, m, h), newKey(t)); err != nil {
 		t.Errorf("renewal of an expired certificate by a member: %v, want nil", err)
 	}
 }
@@ -289,30 +289,30 @@ func TestMemberStreamsSurviveMissingRecords(t *testing.T) {
 // clock was two hours ahead.
 func TestCertificateNotYetValidIsAcceptedWithRecord(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	early, record := w.issued(t, id.New(), asManager, 2, time.Now().Add(2*time.Hour), 7*24*time.Hour)
+	tc := newTestCluster(t)
+	early, record := tc.issued(t, id.New(), asManager, 2, time.Now().Add(2*time.Hour), 7*24*time.Hour)
 	h := &ca.Holder{}
 	h.Set(early)
-	m := w.serve(t, h) // its clients see a certificate that is not valid yet
-	if _, err := session(t, w.dial(t, m, h)); !errdefs.IsPermissionDenied(err) {
+	m := tc.serve(t, h) // its clients see a certificate that is not valid yet
+	if _, err := session(t, tc.dial(t, m, h)); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("session without a record: %v, want PermissionDenied", err)
 	}
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutNode(&modelv1.Node{Id: early.Identity.Node.Bytes(), Role: asManager, Spec: &modelv1.NodeSpec{Role: asManager}, Current: record})
 	})
-	if _, err := session(t, w.dial(t, m, h)); err != nil {
+	if _, err := session(t, tc.dial(t, m, h)); err != nil {
 		t.Errorf("session with a record: %v, want nil", err)
 	}
-	if _, err := w.join(t, w.worker, newKey(t), m.address); err != nil {
+	if _, err := tc.join(t, tc.worker, newKey(t), m.address); err != nil {
 		t.Errorf("join through this manager: %v, want nil", err)
 	}
-	if _, err := session(t, w.dial(t, m, w.node(t, asWorker))); err != nil {
+	if _, err := session(t, tc.dial(t, m, tc.node(t, asWorker))); err != nil {
 		t.Errorf("session of a worker with this manager: %v, want nil", err)
 	}
-	old, _ := w.issued(t, early.Identity.Node, asManager, 1, time.Now().Add(2*time.Hour), 7*24*time.Hour)
+	old, _ := tc.issued(t, early.Identity.Node, asManager, 1, time.Now().Add(2*time.Hour), 7*24*time.Hour)
 	h2 := &ca.Holder{}
 	h2.Set(old)
-	if _, err := session(t, w.dial(t, m, h2)); !errdefs.IsUnauthorized(err) {
+	if _, err := session(t, tc.dial(t, m, h2)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("session with an older certificate that is not valid yet: %v, want Unauthenticated", err)
 	}
 }
@@ -321,16 +321,16 @@ func TestCertificateNotYetValidIsAcceptedWithRecord(t *testing.T) {
 // time and the manager's clock, so that an operator sees which clock is wrong.
 func TestExpiredCertificateErrorHasBothTimes(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	for name, at := range map[string]time.Time{"an hour ago": time.Now().Add(-3 * time.Hour), "20 hours ago": time.Now().Add(-22 * time.Hour)} {
-		late, record := w.issued(t, id.New(), asWorker, 1, at, 2*time.Hour)
-		w.update(t, func(tx *store.Tx) error {
+		late, record := tc.issued(t, id.New(), asWorker, 1, at, 2*time.Hour)
+		tc.update(t, func(tx *store.Tx) error {
 			return tx.PutNode(&modelv1.Node{Id: late.Identity.Node.Bytes(), Role: asWorker, Spec: &modelv1.NodeSpec{Role: asWorker}, Current: record})
 		})
 		h := &ca.Holder{}
 		h.Set(late)
-		_, err := session(t, w.dial(t, m, h))
+		_, err := session(t, tc.dial(t, m, h))
 		if !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "expired at "+late.Identity.NotAfter.UTC().Format(time.RFC3339)+", and the clock of manager "+m.holder.Get().Identity.Node.Short()+" shows") {
 			t.Errorf("certificate expired %s: %v, want the expiry time and the manager's time", name, err)
 		}
@@ -350,17 +350,17 @@ func TestLearnerAcceptsJoinPeers(t *testing.T) {
 
 func TestSingleManagerRenewsExpiredCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	late, record := w.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
+	tc := newTestCluster(t)
+	late, record := tc.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
 	node := late.Identity.Node
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		return errors.Join(
 			tx.PutNode(&modelv1.Node{Id: node.Bytes(), Role: asManager, Spec: &modelv1.NodeSpec{Role: asManager}, Current: record}),
 			tx.PutMember(&modelv1.Member{RaftId: 1, Node: node.Bytes(), Address: "10.0.0.1:2377", Voter: true}))
 	})
 	h := &ca.Holder{}
 	h.Set(late)
-	m := w.serve(t, h)
+	m := tc.serve(t, h)
 	cc, err := rpc.Dial(m.address, rpc.ClientTLS(h, rpc.Peer{Node: node, Grace: rpc.ExpiredGrace}))
 	if err != nil {
 		t.Fatal(err)
@@ -378,15 +378,15 @@ func TestSingleManagerRenewsExpiredCertificate(t *testing.T) {
 
 func TestManagerList(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	a, b := w.node(t, asManager), w.node(t, asManager)
-	w.update(t, func(tx *store.Tx) error {
+	tc := newTestCluster(t)
+	a, b := tc.node(t, asManager), tc.node(t, asManager)
+	tc.update(t, func(tx *store.Tx) error {
 		return errors.Join(
 			tx.PutMember(&modelv1.Member{RaftId: 1, Node: a.Get().Identity.Node.Bytes(), Address: "10.0.0.1:2377", Voter: true}),
 			tx.PutMember(&modelv1.Member{RaftId: 2, Node: b.Get().Identity.Node.Bytes(), Address: "10.0.0.2:2377"}))
 	})
-	list := identity.ManagerList(w.store.Snapshot())
-	if len(list.GetManagers()) != 1 || list.GetIndex() != w.store.Snapshot().Index() || len(list.GetHistory()) == 0 {
+	list := identity.ManagerList(tc.store.Snapshot())
+	if len(list.GetManagers()) != 1 || list.GetIndex() != tc.store.Snapshot().Index() || len(list.GetHistory()) == 0 {
 		t.Fatalf("list %v, want the one voter", list)
 	}
 	key := a.Get().Identity.KeySHA256

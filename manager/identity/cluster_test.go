@@ -51,39 +51,39 @@ func newTestCluster(t *testing.T) *testCluster {
 // newTestClusterWith returns a cluster that requires FIPS 140-3 mode if fips is true.
 func newTestClusterWith(t *testing.T, fips bool) *testCluster {
 	t.Helper()
-	w := &testCluster{id: id.New()}
-	w.store, w.db, w.log = storetest.New()
-	root, key, err := issue.NewRoot(w.id, time.Now())
+	tc := &testCluster{id: id.New()}
+	tc.store, tc.db, tc.log = storetest.New()
+	root, key, err := issue.NewRoot(tc.id, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.root = root
-	if w.issuer, err = issue.New([][]byte{root}, key); err != nil {
+	tc.root = root
+	if tc.issuer, err = issue.New([][]byte{root}, key); err != nil {
 		t.Fatal(err)
 	}
-	w.worker = ca.Token{Digest: ca.RootDigest(root), Secret: ca.NewTokenSecret()}
-	w.manager = ca.Token{Digest: ca.RootDigest(root), Secret: ca.NewTokenSecret()}
-	w.update(t, func(tx *store.Tx) error {
+	tc.worker = ca.Token{Digest: ca.RootDigest(root), Secret: ca.NewTokenSecret()}
+	tc.manager = ca.Token{Digest: ca.RootDigest(root), Secret: ca.NewTokenSecret()}
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutCluster(&modelv1.Cluster{
-			Id: w.id.Bytes(), History: id.New().Bytes(), Spec: &modelv1.ClusterSpec{},
+			Id: tc.id.Bytes(), History: id.New().Bytes(), Spec: &modelv1.ClusterSpec{},
 			Root:        &modelv1.RootCA{Certificates: [][]byte{root}, Key: key.Reveal()},
-			WorkerToken: w.worker.Secret.Reveal(), ManagerToken: w.manager.Secret.Reveal(), Fips: fips,
+			WorkerToken: tc.worker.Secret.Reveal(), ManagerToken: tc.manager.Secret.Reveal(), Fips: fips,
 		})
 	})
-	return w
+	return tc
 }
 
-func (w *testCluster) update(t *testing.T, fn func(*store.Tx) error) {
+func (tc *testCluster) update(t *testing.T, fn func(*store.Tx) error) {
 	t.Helper()
-	if _, err := w.db.Update(t.Context(), nil, fn); err != nil {
+	if _, err := tc.db.Update(t.Context(), nil, fn); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // editNode changes a node's record.
-func (w *testCluster) editNode(t *testing.T, node id.ID, change func(*modelv1.Node)) {
+func (tc *testCluster) editNode(t *testing.T, node id.ID, change func(*modelv1.Node)) {
 	t.Helper()
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		n := proto.CloneOf(tx.Node(node))
 		change(n)
 		return tx.PutNode(n)
@@ -91,7 +91,7 @@ func (w *testCluster) editNode(t *testing.T, node id.ID, change func(*modelv1.No
 }
 
 // issued creates a certificate without a record.
-func (w *testCluster) issued(t *testing.T, node id.ID, role modelv1.Role, generation uint64, at time.Time, life time.Duration) (*ca.Credential, *modelv1.Certificate) {
+func (tc *testCluster) issued(t *testing.T, node id.ID, role modelv1.Role, generation uint64, at time.Time, life time.Duration) (*ca.Credential, *modelv1.Certificate) {
 	t.Helper()
 	key := newKey(t)
 	csr, err := ca.NewCSR(key)
@@ -102,15 +102,15 @@ func (w *testCluster) issued(t *testing.T, node id.ID, role modelv1.Role, genera
 	if err != nil {
 		t.Fatal(err)
 	}
-	record, err := w.issuer.Prepare(ca.Profile{Cluster: w.id, Node: node, Role: role, Generation: generation, Lifetime: life}, pub, at)
+	record, err := tc.issuer.Prepare(ca.Profile{Cluster: tc.id, Node: node, Role: role, Generation: generation, Lifetime: life}, pub, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := w.issuer.Sign(w.id, node, record, csr)
+	chain, err := tc.issuer.Sign(tc.id, node, record, csr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cred, err := ca.NewCredential(chain, key, w.issuer.Roots(), at)
+	cred, err := ca.NewCredential(chain, key, tc.issuer.Roots(), at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,10 +127,10 @@ func newKey(t *testing.T) *ecdsa.PrivateKey {
 }
 
 // node creates a machine with a record.
-func (w *testCluster) node(t *testing.T, role modelv1.Role) *ca.Holder {
+func (tc *testCluster) node(t *testing.T, role modelv1.Role) *ca.Holder {
 	t.Helper()
-	cred, record := w.issued(t, id.New(), role, 1, time.Now(), ca.Lifetime(role, nil))
-	w.update(t, func(tx *store.Tx) error {
+	cred, record := tc.issued(t, id.New(), role, 1, time.Now(), ca.Lifetime(role, nil))
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutNode(&modelv1.Node{Id: cred.Identity.Node.Bytes(), Role: role, Current: record,
 			Spec: &modelv1.NodeSpec{Role: role}, Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED})
 	})
@@ -190,18 +190,18 @@ func (h *host) Freshness() rpc.Freshness {
 	return rpc.Freshness{Applied: 42, InContact: h.contact.Load()}
 }
 
-func (w *testCluster) serve(t *testing.T, holder *ca.Holder) *host {
+func (tc *testCluster) serve(t *testing.T, holder *ca.Holder) *host {
 	t.Helper()
 	h := &host{holder: holder}
 	h.contact.Store(true)
 	h.leads.Store(true)
-	h.auth = &identity.Authorizer{Store: w.store, Barrier: h.Barrier, InContact: h.contact.Load, StaleOK: h.StaleOK}
+	h.auth = &identity.Authorizer{Store: tc.store, Barrier: h.Barrier, InContact: h.contact.Load, StaleOK: h.StaleOK}
 	server, err := rpc.NewServer(rpc.Config{Credential: holder, Authorizer: h.auth, Leader: h, ElectionWait: 300 * time.Millisecond, Log: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}
 	h.server = server
-	auth, err := authority.New(authority.Config{Members: identity.NewRegistry(w.db), PerNode: 1000, Log: quiet})
+	auth, err := authority.New(authority.Config{Members: identity.NewRegistry(tc.db), PerNode: 1000, Log: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -242,7 +242,7 @@ func (sessions) Session(s dispatchv1.Dispatch_SessionServer) error {
 }
 
 // Relay serves managers. It ends when its peer ends the stream.
-func (h sessions) Relay(s dispatchv1.Dispatch_RelayServer) error {
+func (ss sessions) Relay(s dispatchv1.Dispatch_RelayServer) error {
 	if err := s.Send(&dispatchv1.RelayResponse{}); err != nil {
 		return err
 	}
@@ -250,7 +250,7 @@ func (h sessions) Relay(s dispatchv1.Dispatch_RelayServer) error {
 		if _, err := s.Recv(); err != nil {
 			return err
 		}
-		h.relayed.Add(1)
+		ss.relayed.Add(1)
 	}
 }
 
@@ -292,7 +292,7 @@ func (controls) RemoveNode(ctx context.Context, r *controlv1.RemoveNodeRequest) 
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "remove for %s via %s: %s", caller.Key(), caller.ForwardedBy, r.GetRef()), "check the name")
 }
 
-func (w *testCluster) dial(t *testing.T, to *host, as *ca.Holder) *grpc.ClientConn {
+func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder) *grpc.ClientConn {
 	t.Helper()
 	cc, err := rpc.Dial(to.address, rpc.ClientTLS(as, rpc.Peer{}))
 	if err != nil {
@@ -302,7 +302,7 @@ func (w *testCluster) dial(t *testing.T, to *host, as *ca.Holder) *grpc.ClientCo
 	return cc
 }
 
-func (w *testCluster) join(t *testing.T, token ca.Token, key *ecdsa.PrivateKey, remotes ...string) (*client.Result, error) {
+func (tc *testCluster) join(t *testing.T, token ca.Token, key *ecdsa.PrivateKey, remotes ...string) (*client.Result, error) {
 	t.Helper()
 	return client.Enroll(t.Context(), client.Join{Token: token, Remotes: remotes, Key: key, Hostname: "h1"})
 }

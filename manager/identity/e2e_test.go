@@ -48,30 +48,30 @@ func session(t *testing.T, cc *grpc.ClientConn) (dispatchv1.Dispatch_SessionClie
 
 func TestJoinAndRenew(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 
 	key := newKey(t)
-	got, err := w.join(t, w.worker, key, "127.0.0.1:1", m.address)
+	got, err := tc.join(t, tc.worker, key, "127.0.0.1:1", m.address)
 	if err != nil {
 		t.Fatal(err)
 	}
 	who := got.Credential.Identity
-	if who.Cluster != w.id || who.Role != asWorker || who.Generation != 1 {
+	if who.Cluster != tc.id || who.Role != asWorker || who.Generation != 1 {
 		t.Fatalf("joined as %+v, want a worker of this cluster with generation 1", who)
 	}
-	again, err := w.join(t, w.worker, key, m.address)
+	again, err := tc.join(t, tc.worker, key, m.address)
 	if err != nil || again.Credential.Identity.Node != who.Node || again.Credential.Identity.Generation != 1 {
 		t.Errorf("second join with the same key: %+v, %v; want the same record", again, err)
 	}
-	n := w.store.Snapshot().Node(who.Node)
+	n := tc.store.Snapshot().Node(who.Node)
 	if n.GetSpec().GetRole() != asWorker || n.GetRole() != asWorker || n.GetDescription().GetHostname() != "h1" {
 		t.Errorf("node record is %v, want a worker named h1", n)
 	}
 
 	h := &ca.Holder{}
 	h.Set(got.Credential)
-	cc := w.dial(t, m, h)
+	cc := tc.dial(t, m, h)
 	if _, err := session(t, cc); err != nil {
 		t.Fatalf("session of the new node: %v", err)
 	}
@@ -88,34 +88,34 @@ func TestJoinAndRenew(t *testing.T) {
 		t.Errorf("renewed certificate is %+v, want generation 2 of the same node", cred.Identity)
 	}
 	// The answer was lost, so the old certificate repeats the request with the same key.
-	if _, err := renew(t, w.dial(t, m, h), next); err != nil {
+	if _, err := renew(t, tc.dial(t, m, h), next); err != nil {
 		t.Errorf("repeated renewal with the previous certificate: %v, want nil", err)
 	}
-	if issued, err := renew(t, w.dial(t, m, h), newKey(t)); err != nil || issued != nil {
+	if issued, err := renew(t, tc.dial(t, m, h), newKey(t)); err != nil || issued != nil {
 		t.Errorf("renewal with the previous certificate and another key: %v, %v; want it to wait for approval", issued, err)
 	}
-	if wait := w.store.Snapshot().Node(who.Node).GetWait(); !strings.Contains(wait.GetReason(), "restored from an older image, or is a copy") {
+	if wait := tc.store.Snapshot().Node(who.Node).GetWait(); !strings.Contains(wait.GetReason(), "restored from an older image, or is a copy") {
 		t.Errorf("reason for the approval is %q, want an older image or a copy", wait.GetReason())
 	}
-	if _, err := renew(t, w.dial(t, m, h), newKey(t)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "another machine at 127.0.0.1 waits for approval with this identity") {
+	if _, err := renew(t, tc.dial(t, m, h), newKey(t)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "another machine at 127.0.0.1 waits for approval with this identity") {
 		t.Errorf("renewal of a third machine: %v, want the address of the second", err)
 	}
 	fresh := &ca.Holder{}
 	fresh.Set(cred)
-	if _, err := session(t, w.dial(t, m, fresh)); err != nil {
+	if _, err := session(t, tc.dial(t, m, fresh)); err != nil {
 		t.Errorf("session with the current certificate: %v, want nil", err)
 	}
 }
 
 func TestManagerTokenSetsOnlyDesiredRole(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	got, err := w.join(t, w.manager, newKey(t), m.address)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	got, err := tc.join(t, tc.manager, newKey(t), m.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := w.store.Snapshot().Node(got.Credential.Identity.Node)
+	n := tc.store.Snapshot().Node(got.Credential.Identity.Node)
 	if n.GetSpec().GetRole() != asManager || n.GetRole() != asWorker {
 		t.Errorf("desired role %v, role %v; want desired role manager and role worker", n.GetSpec().GetRole(), n.GetRole())
 	}
@@ -124,7 +124,7 @@ func TestManagerTokenSetsOnlyDesiredRole(t *testing.T) {
 	}
 	h := &ca.Holder{}
 	h.Set(got.Credential)
-	relay, err := dispatchv1.NewDispatchClient(w.dial(t, m, h)).Relay(t.Context())
+	relay, err := dispatchv1.NewDispatchClient(tc.dial(t, m, h)).Relay(t.Context())
 	if err == nil {
 		_, err = relay.Recv()
 	}
@@ -135,11 +135,11 @@ func TestManagerTokenSetsOnlyDesiredRole(t *testing.T) {
 
 func TestJoinErrors(t *testing.T) {
 	t.Parallel()
-	w, other := newTestCluster(t), newTestCluster(t)
-	good := w.serve(t, w.node(t, asManager))
+	tc, other := newTestCluster(t), newTestCluster(t)
+	good := tc.serve(t, tc.node(t, asManager))
 	foreign := other.serve(t, other.node(t, asManager))
-	impostor := w.serve(t, w.node(t, asWorker)) // a worker answers at a manager's address
-	wrong := w.worker
+	impostor := tc.serve(t, tc.node(t, asWorker)) // a worker answers at a manager's address
+	wrong := tc.worker
 	wrong.Secret = ca.NewTokenSecret()
 	for _, tt := range []struct {
 		name   string
@@ -148,12 +148,12 @@ func TestJoinErrors(t *testing.T) {
 		is     error
 		words  string
 	}{
-		{"manager of another cluster", w.worker, foreign.address, client.ErrOtherCluster, "does not belong to the swarm of this token"},
-		{"worker at a manager's address", w.worker, impostor.address, client.ErrNotManager, "not a manager"},
-		{"closed port", w.worker, "127.0.0.1:1", client.ErrUnreachable, "cannot be reached"},
+		{"manager of another cluster", tc.worker, foreign.address, client.ErrOtherCluster, "does not belong to the swarm of this token"},
+		{"worker at a manager's address", tc.worker, impostor.address, client.ErrNotManager, "not a manager"},
+		{"closed port", tc.worker, "127.0.0.1:1", client.ErrUnreachable, "cannot be reached"},
 		{"rotated token", wrong, good.address, errdefs.ErrPermissionDenied, "rotated or mistyped"},
 	} {
-		_, err := w.join(t, tt.token, newKey(t), tt.remote)
+		_, err := tc.join(t, tt.token, newKey(t), tt.remote)
 		if !errors.Is(err, tt.is) || !strings.Contains(err.Error(), tt.words) || !strings.Contains(err.Error(), tt.remote) {
 			t.Errorf("%s: error %v, want %v with %q and the address", tt.name, err, tt.is, tt.words)
 		}
@@ -161,7 +161,7 @@ func TestJoinErrors(t *testing.T) {
 			t.Errorf("%s: the error contains the token", tt.name)
 		}
 	}
-	for n := range w.store.Snapshot().Nodes() {
+	for n := range tc.store.Snapshot().Nodes() {
 		if n.GetTokenHash() != nil {
 			t.Errorf("node %x joined, want none", n.GetId())
 		}
@@ -170,12 +170,12 @@ func TestJoinErrors(t *testing.T) {
 
 func TestJoinReportsClockDifference(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	past, _ := w.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
+	tc := newTestCluster(t)
+	past, _ := tc.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
 	h := &ca.Holder{}
 	h.Set(past)
-	m := w.serve(t, h)
-	_, err := w.join(t, w.worker, newKey(t), m.address)
+	m := tc.serve(t, h)
+	_, err := tc.join(t, tc.worker, newKey(t), m.address)
 	if !errors.Is(err, ca.ErrClock) || !strings.Contains(err.Error(), past.Identity.NotAfter.UTC().Format(time.RFC3339)) ||
 		!strings.Contains(err.Error(), "local clock shows") {
 		t.Errorf("error %v, want the expiry time and the local time", err)
@@ -190,8 +190,8 @@ func TestJoinReportsClockDifference(t *testing.T) {
 // the new certificate would not be valid, uses up no token.
 func TestJoinWithWrongClockUsesNoToken(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	csr, err := ca.NewCSR(newKey(t))
 	if err != nil {
 		t.Fatal(err)
@@ -203,11 +203,11 @@ func TestJoinWithWrongClockUsesNoToken(t *testing.T) {
 		}
 		defer func() { _ = cc.Close() }()
 		_, err = cav1.NewAuthorityClient(cc).Enroll(t.Context(), &cav1.EnrollRequest{
-			Token: w.worker.Reveal(), Csr: csr, Hostname: "h1", Clock: time.Now().Add(off).UnixNano(),
+			Token: tc.worker.Reveal(), Csr: csr, Hostname: "h1", Clock: time.Now().Add(off).UnixNano(),
 		})
 		return err
 	}
-	before := w.store.Snapshot().Index()
+	before := tc.store.Snapshot().Index()
 	for off, words := range map[time.Duration]string{
 		-3 * time.Hour: "this host's clock is 3h0m0s behind the swarm's", 100 * 24 * time.Hour: "this host's clock is 2400h0m0s ahead of the swarm's",
 	} {
@@ -215,7 +215,7 @@ func TestJoinWithWrongClockUsesNoToken(t *testing.T) {
 			t.Errorf("clock difference %v: %v, want an error with %q", off, err, words)
 		}
 	}
-	if now := w.store.Snapshot().Index(); now != before {
+	if now := tc.store.Snapshot().Index(); now != before {
 		t.Errorf("refused joins wrote %d entries, want none", now-before)
 	}
 	if err := ask(-30 * time.Minute); err != nil {
@@ -225,9 +225,9 @@ func TestJoinWithWrongClockUsesNoToken(t *testing.T) {
 
 func TestClientRejectsWorkerAsManager(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	impostor := w.serve(t, w.node(t, asWorker))
-	_, err := session(t, w.dial(t, impostor, w.node(t, asWorker)))
+	tc := newTestCluster(t)
+	impostor := tc.serve(t, tc.node(t, asWorker))
+	_, err := session(t, tc.dial(t, impostor, tc.node(t, asWorker)))
 	if err == nil || !strings.Contains(err.Error(), "worker's certificate") {
 		t.Errorf("error %v, want a failed handshake", err)
 	}
@@ -235,10 +235,10 @@ func TestClientRejectsWorkerAsManager(t *testing.T) {
 
 func TestClientChecksNodeAndKey(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	holder := w.node(t, asManager)
-	m := w.serve(t, holder)
-	self := w.node(t, asWorker)
+	tc := newTestCluster(t)
+	holder := tc.node(t, asManager)
+	m := tc.serve(t, holder)
+	self := tc.node(t, asWorker)
 	id1 := holder.Get().Identity
 	for _, tt := range []struct {
 		name string
@@ -266,13 +266,13 @@ func TestClientChecksNodeAndKey(t *testing.T) {
 
 func TestKeyEnrollsForOneRole(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	key := newKey(t)
-	if _, err := w.join(t, w.worker, key, m.address); err != nil {
+	if _, err := tc.join(t, tc.worker, key, m.address); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.join(t, w.manager, key, m.address); !errdefs.IsFailedPrecondition(err) {
+	if _, err := tc.join(t, tc.manager, key, m.address); !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("join with the same key and another role: %v, want FailedPrecondition", err)
 	}
 }
@@ -281,21 +281,21 @@ func TestKeyEnrollsForOneRole(t *testing.T) {
 // ahead of every clock, because a former leader's clock was wrong.
 func TestCertificatesAreValidWhenLogTimeIsAhead(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	w.log.Advance(time.Since(w.store.Snapshot().LogTime()) + 24*time.Hour)
-	w.editNode(t, m.holder.Get().Identity.Node, func(*modelv1.Node) {}) // writes an entry with that time
-	if ahead := time.Until(w.store.Snapshot().LogTime()); ahead < 23*time.Hour {
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	tc.log.Advance(time.Since(tc.store.Snapshot().LogTime()) + 24*time.Hour)
+	tc.editNode(t, m.holder.Get().Identity.Node, func(*modelv1.Node) {}) // writes an entry with that time
+	if ahead := time.Until(tc.store.Snapshot().LogTime()); ahead < 23*time.Hour {
 		t.Fatalf("log time is %v ahead, want a day", ahead)
 	}
-	got, err := w.join(t, w.worker, newKey(t), m.address)
+	got, err := tc.join(t, tc.worker, newKey(t), m.address)
 	if err != nil {
 		t.Fatalf("join: %v", err)
 	}
 	h := &ca.Holder{}
 	h.Set(got.Credential)
 	next := newKey(t)
-	issued, err := renew(t, w.dial(t, m, h), next)
+	issued, err := renew(t, tc.dial(t, m, h), next)
 	if err != nil {
 		t.Fatalf("renew: %v", err)
 	}
@@ -304,7 +304,7 @@ func TestCertificatesAreValidWhenLogTimeIsAhead(t *testing.T) {
 		t.Fatalf("accept the renewed certificate: %v", err)
 	}
 	h.Set(cred)
-	if _, err := session(t, w.dial(t, m, h)); err != nil {
+	if _, err := session(t, tc.dial(t, m, h)); err != nil {
 		t.Errorf("session with the renewed certificate: %v", err)
 	}
 }

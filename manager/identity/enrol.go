@@ -37,8 +37,8 @@ type Registry struct{ db *store.DB }
 func NewRegistry(db *store.DB) *Registry { return &Registry{db: db} }
 
 // Cluster returns the parts of the cluster object that the authority needs.
-func (m *Registry) Cluster(context.Context) (authority.Cluster, error) {
-	c := m.db.Snapshot().Cluster()
+func (reg *Registry) Cluster(context.Context) (authority.Cluster, error) {
+	c := reg.db.Snapshot().Cluster()
 	if c == nil {
 		return authority.Cluster{}, fmt.Errorf("this manager has no cluster yet: %w", errdefs.ErrUnavailable)
 	}
@@ -52,11 +52,11 @@ func (m *Registry) Cluster(context.Context) (authority.Cluster, error) {
 	}
 	out.CrossChain, out.External = c.GetRoot().GetVia(), c.GetRoot().GetExternal()
 	for _, f := range c.GetRoot().GetFormer() {
-		if m.db.Snapshot().Now().UnixNano() < f.GetUntil() {
+		if reg.db.Snapshot().Now().UnixNano() < f.GetUntil() {
 			out.PreviousRoots = append(out.PreviousRoots, ca.RootDigest(f.GetCertificate()))
 		}
 	}
-	if m.db.Snapshot().Now().UnixNano() < c.GetPreviousUntil() {
+	if reg.db.Snapshot().Now().UnixNano() < c.GetPreviousUntil() {
 		out.PreviousWorkerToken = sealed.NewSecret(c.GetPreviousWorkerToken())
 		out.PreviousManagerToken = sealed.NewSecret(c.GetPreviousManagerToken())
 	}
@@ -65,7 +65,7 @@ func (m *Registry) Cluster(context.Context) (authority.Cluster, error) {
 }
 
 // Managers returns the current list of managers.
-func (m *Registry) Managers() *cav1.ManagerList { return ManagerList(m.db.Snapshot()) }
+func (reg *Registry) Managers() *cav1.ManagerList { return ManagerList(reg.db.Snapshot()) }
 
 // signable reports whether a record is for the root that signs now.
 func signable(tx *store.Tx, record *modelv1.Certificate) bool {

@@ -30,10 +30,10 @@ const (
 
 // Enroll returns the node with the key of e, and creates it if necessary. A refused
 // machine, or a pending one that asks again, causes no log entry.
-func (m *Registry) Enroll(ctx context.Context, e authority.EnrollRequest, prepare authority.Prepare) (authority.EnrollResult, error) {
+func (reg *Registry) Enroll(ctx context.Context, e authority.EnrollRequest, prepare authority.Prepare) (authority.EnrollResult, error) {
 	fresh := id.New() // all retries use the same id
 	var out authority.EnrollResult
-	_, err := m.db.Update(ctx, nil, func(tx *store.Tx) (err error) {
+	_, err := reg.db.Update(ctx, nil, func(tx *store.Tx) (err error) {
 		if owner, ok := tx.Holder(store.ClaimEnrolmentKey, hex.EncodeToString(e.Key.SHA256[:])); ok {
 			out, err = repeatEnrollment(tx, owner, e, prepare)
 			return err

@@ -30,11 +30,11 @@ const (
 // Run ends expired tokens and pending nodes, and rotates the default join tokens, while
 // this manager leads. It reads the current state each time, so a new leader continues the
 // work. It returns when ctx ends.
-func (m *Registry) Run(ctx context.Context, log *slog.Logger) error {
+func (reg *Registry) Run(ctx context.Context, log *slog.Logger) error {
 	t := time.NewTicker(expiryInterval)
 	defer t.Stop()
 	for {
-		if err := m.expireOnce(ctx); err != nil && ctx.Err() == nil {
+		if err := reg.expireOnce(ctx); err != nil && ctx.Err() == nil {
 			log.LogAttrs(ctx, slog.LevelDebug, "updating join tokens failed, retrying", slog.Any("err", err))
 		}
 		select {
@@ -46,9 +46,9 @@ func (m *Registry) Run(ctx context.Context, log *slog.Logger) error {
 }
 
 // expireOnce records the changes that are due. Without any it writes nothing.
-func (m *Registry) expireOnce(ctx context.Context) error {
+func (reg *Registry) expireOnce(ctx context.Context) error {
 	worker, manager := ca.NewTokenSecret(), ca.NewTokenSecret()
-	_, err := m.db.Update(ctx, nil, func(tx *store.Tx) error {
+	_, err := reg.db.Update(ctx, nil, func(tx *store.Tx) error {
 		if tx.Cluster() == nil {
 			return nil
 		}

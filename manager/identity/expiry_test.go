@@ -24,18 +24,18 @@ type expiryTest struct {
 	log   *storetest.Log
 }
 
-func runExpiry(t *testing.T, test func(k *expiryTest)) {
+func runExpiry(t *testing.T, test func(e *expiryTest)) {
 	synctest.Test(t, func(t *testing.T) {
-		k := &expiryTest{T: t}
-		k.store, k.db, k.log = storetest.New()
-		k.edit(func(tx *store.Tx) error {
+		e := &expiryTest{T: t}
+		e.store, e.db, e.log = storetest.New()
+		e.edit(func(tx *store.Tx) error {
 			return tx.PutCluster(&modelv1.Cluster{Id: id.New().Bytes(), History: []byte("one"), Spec: &modelv1.ClusterSpec{},
 				WorkerToken: []byte("w"), ManagerToken: []byte("m")})
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- identity.NewRegistry(k.db).Run(ctx, quiet) }()
-		test(k)
+		go func() { done <- identity.NewRegistry(e.db).Run(ctx, quiet) }()
+		test(e)
 		stop()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -43,125 +43,125 @@ func runExpiry(t *testing.T, test func(k *expiryTest)) {
 	})
 }
 
-func (k *expiryTest) edit(fn func(tx *store.Tx) error) {
-	k.Helper()
-	if _, err := k.db.Update(k.Context(), nil, fn); err != nil {
-		k.Fatal(err)
+func (e *expiryTest) edit(fn func(tx *store.Tx) error) {
+	e.Helper()
+	if _, err := e.db.Update(e.Context(), nil, fn); err != nil {
+		e.Fatal(err)
 	}
 }
 
-func (k *expiryTest) spec(change func(*modelv1.ClusterSpec)) {
-	k.Helper()
-	k.edit(func(tx *store.Tx) error {
+func (e *expiryTest) spec(change func(*modelv1.ClusterSpec)) {
+	e.Helper()
+	e.edit(func(tx *store.Tx) error {
 		c := proto.CloneOf(tx.Cluster())
 		change(c.Spec)
 		return tx.PutCluster(c)
 	})
-	k.waitForRun()
+	e.waitForRun()
 }
 
 // waitForRun waits until Registry.Run has checked again.
-func (k *expiryTest) waitForRun() {
+func (e *expiryTest) waitForRun() {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
 }
 
 // advance advances log time and returns the cluster after the next check.
-func (k *expiryTest) advance(d time.Duration) *modelv1.Cluster {
-	k.Helper()
-	k.log.Advance(d)
-	k.edit(func(tx *store.Tx) error { return tx.PutNode(&modelv1.Node{Id: id.New().Bytes()}) })
-	k.waitForRun()
-	return k.store.Snapshot().Cluster()
+func (e *expiryTest) advance(d time.Duration) *modelv1.Cluster {
+	e.Helper()
+	e.log.Advance(d)
+	e.edit(func(tx *store.Tx) error { return tx.PutNode(&modelv1.Node{Id: id.New().Bytes()}) })
+	e.waitForRun()
+	return e.store.Snapshot().Cluster()
 }
 
-func (k *expiryTest) token(x id.ID, change func(*modelv1.JoinToken)) {
-	k.Helper()
-	k.edit(func(tx *store.Tx) error {
-		v := &modelv1.JoinToken{Id: x.Bytes(), SecretHash: x.Bytes(), Role: asWorker, Uses: 5, History: []byte("one"),
+func (e *expiryTest) token(x id.ID, change func(*modelv1.JoinToken)) {
+	e.Helper()
+	e.edit(func(tx *store.Tx) error {
+		token := &modelv1.JoinToken{Id: x.Bytes(), SecretHash: x.Bytes(), Role: asWorker, Uses: 5, History: []byte("one"),
 			ExpiresAt: tx.LogTime().Add(time.Hour).UnixNano()}
-		change(v)
-		return tx.PutToken(v)
+		change(token)
+		return tx.PutToken(token)
 	})
 }
 
 func TestDefaultTokenRotation(t *testing.T) {
-	runExpiry(t, func(k *expiryTest) {
-		if c := k.advance(1000 * time.Hour); !bytes.Equal(c.GetWorkerToken(), []byte("w")) {
+	runExpiry(t, func(e *expiryTest) {
+		if c := e.advance(1000 * time.Hour); !bytes.Equal(c.GetWorkerToken(), []byte("w")) {
 			t.Fatal("tokens were rotated without a rotation interval")
 		}
-		k.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(24 * time.Hour) })
-		if c := k.advance(23 * time.Hour); !bytes.Equal(c.GetWorkerToken(), []byte("w")) {
+		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(24 * time.Hour) })
+		if c := e.advance(23 * time.Hour); !bytes.Equal(c.GetWorkerToken(), []byte("w")) {
 			t.Fatal("tokens were rotated before the interval ended")
 		}
-		c := k.advance(time.Hour + time.Minute)
+		c := e.advance(time.Hour + time.Minute)
 		if bytes.Equal(c.GetWorkerToken(), []byte("w")) || bytes.Equal(c.GetManagerToken(), []byte("m")) ||
 			!bytes.Equal(c.GetPreviousWorkerToken(), []byte("w")) || !bytes.Equal(c.GetPreviousManagerToken(), []byte("m")) {
 			t.Fatalf("after the interval: %v, want new tokens and the previous ones", c)
 		}
-		if c = k.advance(58 * time.Minute); c.GetPreviousWorkerToken() == nil {
+		if c = e.advance(58 * time.Minute); c.GetPreviousWorkerToken() == nil {
 			t.Error("the previous tokens expired too early")
 		}
 		second := c.GetWorkerToken()
-		if c = k.advance(3 * time.Minute); c.GetPreviousWorkerToken() != nil || c.GetPreviousUntil() != 0 || !bytes.Equal(c.GetWorkerToken(), second) {
+		if c = e.advance(3 * time.Minute); c.GetPreviousWorkerToken() != nil || c.GetPreviousUntil() != 0 || !bytes.Equal(c.GetWorkerToken(), second) {
 			t.Errorf("after the overlap: %v, want no previous tokens", c)
 		}
-		if c = k.advance(24 * time.Hour); bytes.Equal(c.GetWorkerToken(), second) || !bytes.Equal(c.GetPreviousWorkerToken(), second) {
+		if c = e.advance(24 * time.Hour); bytes.Equal(c.GetWorkerToken(), second) || !bytes.Equal(c.GetPreviousWorkerToken(), second) {
 			t.Errorf("after the second interval: %v, want new tokens again", c)
 		}
 		// Rotation that is disabled and enabled again starts a new interval.
-		k.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = 0 })
-		third := k.advance(100 * time.Hour).GetWorkerToken()
-		k.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(24 * time.Hour) })
-		if c = k.advance(23 * time.Hour); !bytes.Equal(c.GetWorkerToken(), third) {
+		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = 0 })
+		third := e.advance(100 * time.Hour).GetWorkerToken()
+		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(24 * time.Hour) })
+		if c = e.advance(23 * time.Hour); !bytes.Equal(c.GetWorkerToken(), third) {
 			t.Error("tokens were rotated by the interval from before rotation was disabled")
 		}
 	})
 }
 
 func TestTokenOverlapIsLimitedByInterval(t *testing.T) {
-	runExpiry(t, func(k *expiryTest) {
-		k.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(20 * time.Minute) })
-		c := k.advance(20 * time.Minute)
-		if left := time.Unix(0, c.GetPreviousUntil()).Sub(k.store.Snapshot().LogTime()); left < 20*time.Minute || left > 20*time.Minute+5*time.Second {
+	runExpiry(t, func(e *expiryTest) {
+		e.spec(func(s *modelv1.ClusterSpec) { s.TokenRotation = int64(20 * time.Minute) })
+		c := e.advance(20 * time.Minute)
+		if left := time.Unix(0, c.GetPreviousUntil()).Sub(e.store.Snapshot().LogTime()); left < 20*time.Minute || left > 20*time.Minute+5*time.Second {
 			t.Errorf("the previous tokens are valid for another %v, want 20m", left)
 		}
 	})
 }
 
 func TestTokensEndByExpiryAndNewHistory(t *testing.T) {
-	runExpiry(t, func(k *expiryTest) {
-		k.token(id.ID{15: 1}, func(*modelv1.JoinToken) {})
-		k.token(id.ID{15: 2}, func(v *modelv1.JoinToken) { v.ExpiresAt += int64(time.Hour) })
-		k.token(id.ID{15: 3}, func(v *modelv1.JoinToken) { v.History = []byte("before the restore"); v.ExpiresAt *= 2 })
-		k.advance(time.Hour)
+	runExpiry(t, func(e *expiryTest) {
+		e.token(id.ID{15: 1}, func(*modelv1.JoinToken) {})
+		e.token(id.ID{15: 2}, func(token *modelv1.JoinToken) { token.ExpiresAt += int64(time.Hour) })
+		e.token(id.ID{15: 3}, func(token *modelv1.JoinToken) { token.History = []byte("before the restore"); token.ExpiresAt *= 2 })
+		e.advance(time.Hour)
 		want := []modelv1.TokenEnd{modelv1.TokenEnd_TOKEN_END_EXPIRED, 0, modelv1.TokenEnd_TOKEN_END_REVOKED}
 		for i, end := range want {
-			if v := k.store.Snapshot().Token(id.ID{15: byte(i + 1)}); v.GetEnd() != end || (end != 0) != (v.GetEndedAt() != 0) {
-				t.Errorf("token %d is %v, want end %v", i+1, v, end)
+			if token := e.store.Snapshot().Token(id.ID{15: byte(i + 1)}); token.GetEnd() != end || (end != 0) != (token.GetEndedAt() != 0) {
+				t.Errorf("token %d is %v, want end %v", i+1, token, end)
 			}
 		}
-		before := k.store.Snapshot().Index()
-		k.waitForRun()
-		if after := k.store.Snapshot().Index(); after != before {
+		before := e.store.Snapshot().Index()
+		e.waitForRun()
+		if after := e.store.Snapshot().Index(); after != before {
 			t.Errorf("the next check wrote %d entries, want none", after-before)
 		}
-		k.advance(identity.TokensKept)
-		if left := k.store.Snapshot().CountTokens(); left != 1 {
+		e.advance(identity.TokensKept)
+		if left := e.store.Snapshot().CountTokens(); left != 1 {
 			t.Errorf("%d tokens are kept, want the one that ended last", left)
 		}
 	})
 }
 
 func TestEndedTokensAreLimited(t *testing.T) {
-	runExpiry(t, func(k *expiryTest) {
+	runExpiry(t, func(e *expiryTest) {
 		for i := range 1003 {
-			k.token(id.ID{14: byte(i / 256), 15: byte(i%256 + 0), 0: 1}, func(v *modelv1.JoinToken) {
-				v.End, v.EndedAt = modelv1.TokenEnd_TOKEN_END_REVOKED, k.store.Snapshot().LogTime().UnixNano()+int64(i)
+			e.token(id.ID{14: byte(i / 256), 15: byte(i%256 + 0), 0: 1}, func(token *modelv1.JoinToken) {
+				token.End, token.EndedAt = modelv1.TokenEnd_TOKEN_END_REVOKED, e.store.Snapshot().LogTime().UnixNano()+int64(i)
 			})
 		}
-		k.waitForRun()
-		snap := k.store.Snapshot()
+		e.waitForRun()
+		snap := e.store.Snapshot()
 		if snap.CountTokens() != 1000 || snap.Token(id.ID{0: 1, 15: 2}) != nil || snap.Token(id.ID{0: 1, 15: 3}) == nil {
 			t.Errorf("%d tokens are kept, want the last 1000", snap.CountTokens())
 		}
@@ -169,22 +169,22 @@ func TestEndedTokensAreLimited(t *testing.T) {
 }
 
 func TestPendingNodeExpires(t *testing.T) {
-	runExpiry(t, func(k *expiryTest) {
+	runExpiry(t, func(e *expiryTest) {
 		x, tok := id.ID{15: 9}, id.ID{15: 1}
-		k.token(tok, func(v *modelv1.JoinToken) {
-			v.ExpiresAt *= 2
-			v.Used = []*modelv1.TokenUse{{Node: x.Bytes(), Verdict: modelv1.TokenVerdict_TOKEN_VERDICT_PENDING}}
+		e.token(tok, func(token *modelv1.JoinToken) {
+			token.ExpiresAt *= 2
+			token.Used = []*modelv1.TokenUse{{Node: x.Bytes(), Verdict: modelv1.TokenVerdict_TOKEN_VERDICT_PENDING}}
 		})
-		k.edit(func(tx *store.Tx) error {
+		e.edit(func(tx *store.Tx) error {
 			return tx.PutNode(&modelv1.Node{Id: x.Bytes(), TokenHash: tok.Bytes(), Membership: modelv1.Membership_MEMBERSHIP_PENDING})
 		})
-		k.advance(identity.PendingFor - time.Minute)
-		if k.store.Snapshot().Node(x) == nil {
+		e.advance(identity.PendingFor - time.Minute)
+		if e.store.Snapshot().Node(x) == nil {
 			t.Fatal("the pending node was deleted too early")
 		}
-		k.advance(time.Minute)
-		if v := k.store.Snapshot().Token(tok); k.store.Snapshot().Node(x) != nil || v.GetUsed()[0].GetVerdict() != modelv1.TokenVerdict_TOKEN_VERDICT_LAPSED {
-			t.Errorf("after the approval time: node %v, token %v; want no node and a lapsed use", k.store.Snapshot().Node(x), v)
+		e.advance(time.Minute)
+		if token := e.store.Snapshot().Token(tok); e.store.Snapshot().Node(x) != nil || token.GetUsed()[0].GetVerdict() != modelv1.TokenVerdict_TOKEN_VERDICT_LAPSED {
+			t.Errorf("after the approval time: node %v, token %v; want no node and a lapsed use", e.store.Snapshot().Node(x), token)
 		}
 	})
 }

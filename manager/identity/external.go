@@ -15,8 +15,8 @@ import (
 
 // UpdateNodeCertificate records the serial number and the validity of a node's certificate after an
 // external CA has signed it.
-func (m *Registry) UpdateNodeCertificate(ctx context.Context, node id.ID, record *modelv1.Certificate) error {
-	_, err := m.db.Update(ctx, nil, func(tx *store.Tx) error {
+func (reg *Registry) UpdateNodeCertificate(ctx context.Context, node id.ID, record *modelv1.Certificate) error {
+	_, err := reg.db.Update(ctx, nil, func(tx *store.Tx) error {
 		n := tx.Node(node)
 		if n == nil {
 			return errRemoved(node)
@@ -32,8 +32,8 @@ func (m *Registry) UpdateNodeCertificate(ctx context.Context, node id.ID, record
 }
 
 // UpdateUserCertificate records the same for a user's certificate.
-func (m *Registry) UpdateUserCertificate(ctx context.Context, user id.ID, record *modelv1.Certificate) error {
-	_, err := m.db.Update(ctx, nil, func(tx *store.Tx) error {
+func (reg *Registry) UpdateUserCertificate(ctx context.Context, user id.ID, record *modelv1.Certificate) error {
+	_, err := reg.db.Update(ctx, nil, func(tx *store.Tx) error {
 		u := tx.User(user)
 		if u == nil {
 			return rpc.Errorf(errdefs.ErrNotFound, "user %s was removed", user)

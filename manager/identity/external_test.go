@@ -15,15 +15,15 @@ import (
 // not change a newer certificate.
 func TestSettleUpdatesOnlyCurrentCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := identity.NewRegistry(w.db)
-	node := w.node(t, asManager).Get().Identity.Node
-	as := proto.CloneOf(w.store.Snapshot().Node(node).GetCurrent())
+	tc := newTestCluster(t)
+	reg := identity.NewRegistry(tc.db)
+	node := tc.node(t, asManager).Get().Identity.Node
+	as := proto.CloneOf(tc.store.Snapshot().Node(node).GetCurrent())
 	as.Serial, as.NotBefore, as.NotAfter, as.IssuedAt = []byte("another"), 2, time.Now().Add(time.Hour).UnixNano(), 3
-	if err := m.UpdateNodeCertificate(t.Context(), node, as); err != nil {
+	if err := reg.UpdateNodeCertificate(t.Context(), node, as); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.store.Snapshot().Node(node).GetCurrent(); !proto.Equal(got, as) {
+	if got := tc.store.Snapshot().Node(node).GetCurrent(); !proto.Equal(got, as) {
 		t.Errorf("recorded certificate is %v, want %v", got, as)
 	}
 	for name, change := range map[string]func(){
@@ -33,15 +33,15 @@ func TestSettleUpdatesOnlyCurrentCertificate(t *testing.T) {
 	} {
 		was := proto.CloneOf(as)
 		change()
-		if err := m.UpdateNodeCertificate(t.Context(), node, as); !errdefs.IsAborted(err) {
+		if err := reg.UpdateNodeCertificate(t.Context(), node, as); !errdefs.IsAborted(err) {
 			t.Errorf("%s: %v, want Aborted", name, err)
 		}
 		as = was
 	}
-	if err := m.UpdateNodeCertificate(t.Context(), id.New(), as); !errdefs.IsPermissionDenied(err) {
+	if err := reg.UpdateNodeCertificate(t.Context(), id.New(), as); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("SettleNode of a removed node = %v, want PermissionDenied", err)
 	}
-	if err := m.UpdateUserCertificate(t.Context(), id.New(), as); !errdefs.IsNotFound(err) {
+	if err := reg.UpdateUserCertificate(t.Context(), id.New(), as); !errdefs.IsNotFound(err) {
 		t.Errorf("SettleUser of a removed user = %v, want NotFound", err)
 	}
 }

@@ -22,35 +22,35 @@ import (
 
 func TestFollowerForwardsCallsToLeader(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	leader, follower := w.serve(t, w.node(t, asManager)), w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	leader, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager))
 	follower.leads.Store(false)
 	follower.leader.Store(leader)
 
-	got, err := w.join(t, w.worker, newKey(t), follower.address)
+	got, err := tc.join(t, tc.worker, newKey(t), follower.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if from := w.store.Snapshot().Node(got.Credential.Identity.Node).GetJoinedFrom(); from != "127.0.0.1" {
+	if from := tc.store.Snapshot().Node(got.Credential.Identity.Node).GetJoinedFrom(); from != "127.0.0.1" {
 		t.Errorf("joined from %q, want the address of the joining node", from)
 	}
 	h := &ca.Holder{}
 	h.Set(got.Credential)
-	if _, err := renew(t, w.dial(t, follower, h), newKey(t)); err != nil {
+	if _, err := renew(t, tc.dial(t, follower, h), newKey(t)); err != nil {
 		t.Errorf("renewal through a follower: %v", err)
 	}
 }
 
 func TestCallWaitsForElection(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	old, next, follower := w.serve(t, w.node(t, asManager)), w.serve(t, w.node(t, asManager)), w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	old, next, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager))
 	follower.leads.Store(false)
 	old.leads.Store(false) // it lost the leadership, and the follower does not know
 	follower.leader.Store(old)
 	tried := make(chan struct{}, 100)
 	follower.onLeaderLookup = func() { tried <- struct{}{} }
-	cc := w.dial(t, follower, w.node(t, asWorker))
+	cc := tc.dial(t, follower, tc.node(t, asWorker))
 	done := make(chan error, 1)
 	key := newKey(t)
 	go func() {
@@ -71,25 +71,25 @@ func TestCallWaitsForElection(t *testing.T) {
 
 func TestNewLeaderHandlesCallItself(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	m.leads.Store(false)
 	m.onLeaderLookup = func() { m.leads.Store(true) }
-	if _, err := renew(t, w.dial(t, m, w.node(t, asWorker)), newKey(t)); err != nil {
+	if _, err := renew(t, tc.dial(t, m, tc.node(t, asWorker)), newKey(t)); err != nil {
 		t.Errorf("call to a manager that becomes the leader: %v, want nil", err)
 	}
 }
 
 func TestOnlyManagersForwardCallsAndOnlyOnce(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	forward := metadata.AppendToOutgoingContext(t.Context(), "skep-forwarded", "1", "skep-caller-bin", `{"kind":2,"user":"uid:0"}`)
-	_, err := controlv1.NewControlClient(w.dial(t, m, w.node(t, asWorker))).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
+	_, err := controlv1.NewControlClient(tc.dial(t, m, tc.node(t, asWorker))).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
 	if !errdefs.IsPermissionDenied(err) {
 		t.Errorf("call forwarded by a worker: %v, want PermissionDenied", err)
 	}
-	cc := w.dial(t, m, w.node(t, asManager))
+	cc := tc.dial(t, m, tc.node(t, asManager))
 	if _, err = controlv1.NewControlClient(cc).RemoveNode(forward, &controlv1.RemoveNodeRequest{}); !errdefs.IsNotFound(err) {
 		t.Errorf("call forwarded by a manager: %v, want the response of the handler", err)
 	}
@@ -105,8 +105,8 @@ func TestOnlyManagersForwardCallsAndOnlyOnce(t *testing.T) {
 
 func TestUnixSocketUsers(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	leader, follower := w.serve(t, w.node(t, asManager)), w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	leader, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager))
 	follower.leads.Store(false)
 	follower.leader.Store(leader)
 	path := t.TempDir() + "/s"
@@ -167,14 +167,14 @@ func TestUnixSocketUsers(t *testing.T) {
 // error.
 func TestForwarderWithOldCertificateGetsUnavailable(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	forwarder := w.node(t, asManager)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	forwarder := tc.node(t, asManager)
 	node := forwarder.Get().Identity.Node
-	cc := w.dial(t, m, forwarder)
-	_, second := w.issued(t, node, asManager, 2, time.Now(), time.Hour)
-	_, third := w.issued(t, node, asManager, 3, time.Now(), time.Hour)
-	w.editNode(t, node, func(n *modelv1.Node) { n.Previous, n.Current = second, third })
+	cc := tc.dial(t, m, forwarder)
+	_, second := tc.issued(t, node, asManager, 2, time.Now(), time.Hour)
+	_, third := tc.issued(t, node, asManager, 3, time.Now(), time.Hour)
+	tc.editNode(t, node, func(n *modelv1.Node) { n.Previous, n.Current = second, third })
 	forward := metadata.AppendToOutgoingContext(t.Context(), "skep-forwarded", "1", "skep-caller-bin", `{"kind":2,"user":"uid:0"}`)
 	_, err := controlv1.NewControlClient(cc).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
 	if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), node.String()) {
@@ -186,14 +186,14 @@ func TestForwarderWithOldCertificateGetsUnavailable(t *testing.T) {
 // Its caller must not get a permission error.
 func TestForwardingLearnerGetsUnavailable(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	learner := w.node(t, asWorker)
-	w.update(t, func(tx *store.Tx) error {
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	learner := tc.node(t, asWorker)
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutMember(&modelv1.Member{RaftId: 7, Node: learner.Get().Identity.Node.Bytes(), Address: "10.0.0.9:2377"})
 	})
 	forward := metadata.AppendToOutgoingContext(t.Context(), "skep-forwarded", "1", "skep-caller-bin", `{"kind":2,"user":"uid:0"}`)
-	_, err := controlv1.NewControlClient(w.dial(t, m, learner)).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
+	_, err := controlv1.NewControlClient(tc.dial(t, m, learner)).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
 	if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "is being promoted to manager") {
 		t.Errorf("call forwarded by a learner: %v, want Unavailable", err)
 	}
@@ -203,27 +203,27 @@ func TestForwardingLearnerGetsUnavailable(t *testing.T) {
 // the forwarding manager's certificate and not the caller's.
 func TestExpiredForwarderIsNotBlamedOnCaller(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	late, record := w.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
-	w.update(t, func(tx *store.Tx) error {
+	tc := newTestCluster(t)
+	late, record := tc.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutNode(&modelv1.Node{Id: late.Identity.Node.Bytes(), Role: asManager, Spec: &modelv1.NodeSpec{Role: asManager}, Current: record})
 	})
 	expired := &ca.Holder{}
 	expired.Set(late)
-	leader, follower := w.serve(t, w.node(t, asManager)), w.serve(t, expired)
+	leader, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, expired)
 	follower.leads.Store(false)
 	follower.leader.Store(leader)
 
 	// The leader checks it, for a follower of a release that forwards with an expired
 	// certificate.
 	forward := metadata.AppendToOutgoingContext(t.Context(), "skep-forwarded", "1", "skep-caller-bin", `{"kind":2,"user":"uid:0"}`)
-	_, err := controlv1.NewControlClient(w.dial(t, leader, expired)).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
+	_, err := controlv1.NewControlClient(tc.dial(t, leader, expired)).RemoveNode(forward, &controlv1.RemoveNodeRequest{})
 	if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "forwarded by manager "+late.Identity.Node.String()) {
 		t.Errorf("response of the leader: %v, want Unavailable because of the forwarding manager", err)
 	}
 
 	// The follower checks it, for a leader of a release that would blame the caller.
-	worker := w.node(t, asWorker)
+	worker := tc.node(t, asWorker)
 	cc, err := rpc.Dial(follower.address, rpc.ClientTLS(worker, rpc.Peer{Grace: rpc.ExpiredGrace}))
 	if err != nil {
 		t.Fatal(err)

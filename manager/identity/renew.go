@@ -28,9 +28,9 @@ const ExpiredGrace = 30 * 24 * time.Hour
 //
 // Certificates use the leader's clock and not log time, because clocks check them, and
 // log time may be ahead of all clocks.
-func (m *Registry) Renew(ctx context.Context, r authority.Renewal, prepare authority.Prepare) (authority.EnrollResult, error) {
+func (reg *Registry) Renew(ctx context.Context, r authority.Renewal, prepare authority.Prepare) (authority.EnrollResult, error) {
 	var out authority.EnrollResult
-	_, err := m.db.Update(ctx, nil, func(tx *store.Tx) (err error) {
+	_, err := reg.db.Update(ctx, nil, func(tx *store.Tx) (err error) {
 		out, err = renew(tx, r, prepare, time.Now())
 		return err
 	})

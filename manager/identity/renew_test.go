@@ -16,21 +16,21 @@ import (
 )
 
 // expiredNode returns a node whose certificate expired the given time ago.
-func (w *testCluster) expiredNode(t *testing.T, ago time.Duration) ca.Identity {
+func (tc *testCluster) expiredNode(t *testing.T, ago time.Duration) ca.Identity {
 	t.Helper()
-	cred, record := w.issued(t, id.New(), asWorker, 1, time.Now().Add(-ago-time.Hour), time.Hour)
-	w.update(t, func(tx *store.Tx) error {
+	cred, record := tc.issued(t, id.New(), asWorker, 1, time.Now().Add(-ago-time.Hour), time.Hour)
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutNode(&modelv1.Node{Id: cred.Identity.Node.Bytes(), Role: asWorker, Spec: &modelv1.NodeSpec{Role: asWorker}, Current: record})
 	})
 	return cred.Identity
 }
 
 // renewFor requests the next certificate of who for a key.
-func (w *testCluster) renewFor(t *testing.T, who ca.Identity, key ca.PublicKey) (authority.EnrollResult, error) {
+func (tc *testCluster) renewFor(t *testing.T, who ca.Identity, key ca.PublicKey) (authority.EnrollResult, error) {
 	t.Helper()
-	return identity.NewRegistry(w.db).Renew(t.Context(), authority.Renewal{Caller: who, Key: key, Address: "10.0.0.9"},
+	return identity.NewRegistry(tc.db).Renew(t.Context(), authority.Renewal{Caller: who, Key: key, Address: "10.0.0.9"},
 		func(node id.ID, role modelv1.Role, generation uint64, now time.Time) (*modelv1.Certificate, error) {
-			return w.issuer.Prepare(ca.Profile{Cluster: w.id, Node: node, Role: role, Generation: generation, Lifetime: time.Hour}, key, now)
+			return tc.issuer.Prepare(ca.Profile{Cluster: tc.id, Node: node, Role: role, Generation: generation, Lifetime: time.Hour}, key, now)
 		})
 }
 
@@ -47,9 +47,9 @@ func publicKey(t *testing.T) ca.PublicKey {
 	return pub
 }
 
-func (w *testCluster) set(t *testing.T, spec *modelv1.ClusterSpec) {
+func (tc *testCluster) set(t *testing.T, spec *modelv1.ClusterSpec) {
 	t.Helper()
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		c := proto.CloneOf(tx.Cluster())
 		c.Spec = spec
 		return tx.PutCluster(c)
@@ -77,10 +77,10 @@ func TestRenewExpiredCertificate(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			w := newTestCluster(t)
-			w.set(t, &modelv1.ClusterSpec{ExpiredRenewal: tt.mode, ExpiredGrace: int64(tt.grace)})
-			who := w.expiredNode(t, tt.ago)
-			a, err := w.renewFor(t, who, publicKey(t))
+			tc := newTestCluster(t)
+			tc.set(t, &modelv1.ClusterSpec{ExpiredRenewal: tt.mode, ExpiredGrace: int64(tt.grace)})
+			who := tc.expiredNode(t, tt.ago)
+			a, err := tc.renewFor(t, who, publicKey(t))
 			switch {
 			case tt.words != "":
 				if err == nil || !strings.Contains(err.Error(), tt.words) || a.Record != nil {
@@ -97,40 +97,40 @@ func TestRenewExpiredCertificate(t *testing.T) {
 // valid for one key and one certificate.
 func TestApprovalIsForOneKeyAndCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	w.set(t, &modelv1.ClusterSpec{ExpiredRenewal: modelv1.ExpiredRenewal_EXPIRED_RENEWAL_APPROVE})
-	who, key := w.expiredNode(t, time.Hour), publicKey(t)
-	if a, err := w.renewFor(t, who, key); err != nil || a.Record != nil {
+	tc := newTestCluster(t)
+	tc.set(t, &modelv1.ClusterSpec{ExpiredRenewal: modelv1.ExpiredRenewal_EXPIRED_RENEWAL_APPROVE})
+	who, key := tc.expiredNode(t, time.Hour), publicKey(t)
+	if a, err := tc.renewFor(t, who, key); err != nil || a.Record != nil {
 		t.Fatalf("record %v, %v; want it to wait for approval", a.Record, err)
 	}
-	shown := w.store.Snapshot().Node(who.Node).GetWait()
+	shown := tc.store.Snapshot().Node(who.Node).GetWait()
 	if string(shown.GetKey()) != string(key.SHA256[:]) || shown.GetFrom() != "10.0.0.9" || !strings.Contains(shown.GetReason(), "expired at") {
 		t.Errorf("request for approval is %v, want key, address and reason", shown)
 	}
-	before := w.store.Snapshot().Index()
-	if _, err := w.renewFor(t, who, key); err != nil || w.store.Snapshot().Index() != before {
-		t.Errorf("repeated request: %v with %d entries, want none", err, w.store.Snapshot().Index()-before)
+	before := tc.store.Snapshot().Index()
+	if _, err := tc.renewFor(t, who, key); err != nil || tc.store.Snapshot().Index() != before {
+		t.Errorf("repeated request: %v with %d entries, want none", err, tc.store.Snapshot().Index()-before)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) { n.Wait.Verdict = modelv1.RenewalWait_VERDICT_ACCEPTED })
-	if a, err := w.renewFor(t, who, publicKey(t)); err != nil || a.Record != nil {
+	tc.editNode(t, who.Node, func(n *modelv1.Node) { n.Wait.Verdict = modelv1.RenewalWait_VERDICT_ACCEPTED })
+	if a, err := tc.renewFor(t, who, publicKey(t)); err != nil || a.Record != nil {
 		t.Errorf("request with another key: %v, %v; want it to wait for approval", a.Record, err)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) {
+	tc.editNode(t, who.Node, func(n *modelv1.Node) {
 		n.Wait = proto.CloneOf(shown)
 		n.Wait.Verdict = modelv1.RenewalWait_VERDICT_ACCEPTED
 	})
-	a, err := w.renewFor(t, who, key)
+	a, err := tc.renewFor(t, who, key)
 	if err != nil || a.Record.GetGeneration() != 2 {
 		t.Fatalf("record %v, %v; want generation 2", a.Record, err)
 	}
-	if b, err := w.renewFor(t, who, key); err != nil || !proto.Equal(a.Record, b.Record) {
+	if b, err := tc.renewFor(t, who, key); err != nil || !proto.Equal(a.Record, b.Record) {
 		t.Errorf("repeated request after approval: %v, %v; want the same record", b.Record, err)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) {
+	tc.editNode(t, who.Node, func(n *modelv1.Node) {
 		n.Wait = &modelv1.RenewalWait{Verdict: modelv1.RenewalWait_VERDICT_REJECTED}
 		n.Revoked = 2
 	})
-	if _, err := w.renewFor(t, who, key); err == nil || !strings.Contains(err.Error(), "an operator rejected its renewal") {
+	if _, err := tc.renewFor(t, who, key); err == nil || !strings.Contains(err.Error(), "an operator rejected its renewal") {
 		t.Errorf("request after a rejection: %v, want an error", err)
 	}
 }
@@ -139,18 +139,18 @@ func TestApprovalIsForOneKeyAndCertificate(t *testing.T) {
 // certificate has expired. The node must get a new one and not the expired one.
 func TestRepeatedRenewalReplacesExpiredRecord(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	who, key := w.expiredNode(t, 2*time.Hour), publicKey(t)
-	lost, err := w.issuer.Prepare(ca.Profile{Cluster: w.id, Node: who.Node, Role: asWorker, Generation: 2, Lifetime: time.Hour}, key, time.Now().Add(-90*time.Minute))
+	tc := newTestCluster(t)
+	who, key := tc.expiredNode(t, 2*time.Hour), publicKey(t)
+	lost, err := tc.issuer.Prepare(ca.Profile{Cluster: tc.id, Node: who.Node, Role: asWorker, Generation: 2, Lifetime: time.Hour}, key, time.Now().Add(-90*time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), lost })
-	a, err := w.renewFor(t, who, key)
+	tc.editNode(t, who.Node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), lost })
+	a, err := tc.renewFor(t, who, key)
 	if err != nil || a.Record.GetGeneration() != 3 || a.Record.GetNotAfter() < time.Now().UnixNano() {
 		t.Errorf("record %v, %v; want a valid certificate of generation 3", a.Record, err)
 	}
-	n := w.store.Snapshot().Node(who.Node)
+	n := tc.store.Snapshot().Node(who.Node)
 	if n.GetPrevious().GetGeneration() != 1 {
 		t.Errorf("previous certificate has generation %d, want 1", n.GetPrevious().GetGeneration())
 	}
@@ -160,13 +160,13 @@ func TestRepeatedRenewalReplacesExpiredRecord(t *testing.T) {
 // can renew it with a join token.
 func TestJoinTokenRenewsExpiredCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	w.set(t, &modelv1.ClusterSpec{ExpiredRenewal: modelv1.ExpiredRenewal_EXPIRED_RENEWAL_NEVER})
-	who, key := w.expiredNode(t, time.Hour), publicKey(t)
+	tc := newTestCluster(t)
+	tc.set(t, &modelv1.ClusterSpec{ExpiredRenewal: modelv1.ExpiredRenewal_EXPIRED_RENEWAL_NEVER})
+	who, key := tc.expiredNode(t, time.Hour), publicKey(t)
 	ask := func(role modelv1.Role) error {
-		_, err := identity.NewRegistry(w.db).Renew(t.Context(), authority.Renewal{Caller: who, Key: key, Token: &authority.PresentedToken{Role: role}},
+		_, err := identity.NewRegistry(tc.db).Renew(t.Context(), authority.Renewal{Caller: who, Key: key, Token: &authority.PresentedToken{Role: role}},
 			func(node id.ID, role modelv1.Role, generation uint64, now time.Time) (*modelv1.Certificate, error) {
-				return w.issuer.Prepare(ca.Profile{Cluster: w.id, Node: node, Role: role, Generation: generation, Lifetime: time.Hour}, key, now)
+				return tc.issuer.Prepare(ca.Profile{Cluster: tc.id, Node: node, Role: role, Generation: generation, Lifetime: time.Hour}, key, now)
 			})
 		return err
 	}
@@ -180,30 +180,30 @@ func TestJoinTokenRenewsExpiredCertificate(t *testing.T) {
 
 func TestRevokedCertificateOnlyRequestsRenewal(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	h := w.node(t, asWorker)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	h := tc.node(t, asWorker)
 	who := h.Get().Identity
-	s, err := session(t, w.dial(t, m, h))
+	s, err := session(t, tc.dial(t, m, h))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) { n.Revoked, n.RevokedAt = 1, time.Now().UnixNano() })
+	tc.editNode(t, who.Node, func(n *modelv1.Node) { n.Revoked, n.RevokedAt = 1, time.Now().UnixNano() })
 	m.server.Recheck()
 	if _, err := s.Recv(); err == nil || !strings.Contains(err.Error(), "were revoked at") {
 		t.Errorf("open stream: %v, want an error with the revocation", err)
 	}
-	if _, err := session(t, w.dial(t, m, h)); err == nil || !strings.Contains(err.Error(), "were revoked at") {
+	if _, err := session(t, tc.dial(t, m, h)); err == nil || !strings.Contains(err.Error(), "were revoked at") {
 		t.Errorf("new stream: %v, want an error with the revocation", err)
 	}
-	if issued, err := renew(t, w.dial(t, m, h), newKey(t)); err != nil || issued != nil {
+	if issued, err := renew(t, tc.dial(t, m, h), newKey(t)); err != nil || issued != nil {
 		t.Errorf("renewal: %v, %v; want it to wait for approval", issued, err)
 	}
-	w.editNode(t, who.Node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), &modelv1.Certificate{Generation: 2} })
-	if _, err := session(t, w.dial(t, m, h)); err == nil {
+	tc.editNode(t, who.Node, func(n *modelv1.Node) { n.Previous, n.Current = n.GetCurrent(), &modelv1.Certificate{Generation: 2} })
+	if _, err := session(t, tc.dial(t, m, h)); err == nil {
 		t.Error("the revoked certificate was accepted as the previous one")
 	}
-	if w.store.Snapshot().Node(who.Node).GetWait() == nil {
+	if tc.store.Snapshot().Node(who.Node).GetWait() == nil {
 		t.Error("the node record has no request for approval")
 	}
 }

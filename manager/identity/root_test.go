@@ -21,28 +21,28 @@ import (
 
 // replaceRoot replaces the current root with a new, cross-signed one. The cluster trusts both
 // roots, or only the new one.
-func (w *testCluster) replaceRoot(t *testing.T, both bool) {
+func (tc *testCluster) replaceRoot(t *testing.T, both bool) {
 	t.Helper()
-	c := proto.CloneOf(w.store.Snapshot().Cluster())
-	from := &modelv1.RootKey{Certificate: w.root, Key: c.GetRoot().GetKey()}
-	s, err := authority.New(authority.Config{Members: identity.NewRegistry(w.db), Log: quiet})
+	c := proto.CloneOf(tc.store.Snapshot().Cluster())
+	from := &modelv1.RootKey{Certificate: tc.root, Key: c.GetRoot().GetKey()}
+	s, err := authority.New(authority.Config{Members: identity.NewRegistry(tc.db), Log: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}
-	to, cross, err := s.NextRoot(t.Context(), authority.NextRootRequest{Cluster: w.id, From: from}, time.Now())
+	to, cross, err := s.NextRoot(t.Context(), authority.NextRootRequest{Cluster: tc.id, From: from}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.Root.Certificates, c.Root.Key, c.Root.Via = [][]byte{to.GetCertificate(), w.root}, to.GetKey(), to.GetVia()
+	c.Root.Certificates, c.Root.Key, c.Root.Via = [][]byte{to.GetCertificate(), tc.root}, to.GetKey(), to.GetVia()
 	if !both {
 		c.Root.Certificates = c.Root.GetCertificates()[:1]
-		c.Root.Former = []*modelv1.FormerRoot{{Certificate: w.root, Cross: cross, Until: w.store.Snapshot().Now().Add(time.Hour).UnixNano()}}
+		c.Root.Former = []*modelv1.FormerRoot{{Certificate: tc.root, Cross: cross, Until: tc.store.Snapshot().Now().Add(time.Hour).UnixNano()}}
 	}
-	w.update(t, func(tx *store.Tx) error { return tx.PutCluster(c) })
-	if w.issuer, err = issue.New(c.GetRoot().GetCertificates(), sealed.NewSecret(to.GetKey())); err != nil {
+	tc.update(t, func(tx *store.Tx) error { return tx.PutCluster(c) })
+	if tc.issuer, err = issue.New(c.GetRoot().GetCertificates(), sealed.NewSecret(to.GetKey())); err != nil {
 		t.Fatal(err)
 	}
-	if w.issuer, err = w.issuer.WithCrossChain(to.GetVia()); err != nil {
+	if tc.issuer, err = tc.issuer.WithCrossChain(to.GetVia()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -52,18 +52,18 @@ func (w *testCluster) replaceRoot(t *testing.T, both bool) {
 // streams.
 func TestCertificateOfDroppedRootIsRefused(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager)) // it still trusts the previous root
-	old := w.node(t, asWorker)
-	cc := w.dial(t, m, old)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager)) // it still trusts the previous root
+	old := tc.node(t, asWorker)
+	cc := tc.dial(t, m, old)
 	if _, err := session(t, cc); err != nil {
 		t.Fatal(err)
 	}
-	w.replaceRoot(t, true)
+	tc.replaceRoot(t, true)
 	if _, err := session(t, cc); err != nil {
 		t.Errorf("session while both roots are trusted: %v, want nil", err)
 	}
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		c := proto.CloneOf(tx.Cluster())
 		c.Root.Certificates = c.Root.GetCertificates()[:1]
 		return tx.PutCluster(c)
@@ -75,7 +75,7 @@ func TestCertificateOfDroppedRootIsRefused(t *testing.T) {
 	if _, err := renew(t, cc, newKey(t)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("renewal after the root was dropped: %v, want Unauthenticated", err)
 	}
-	a := &identity.Authorizer{Store: w.store, InContact: func() bool { return true }, Barrier: func(context.Context) error { return nil }}
+	a := &identity.Authorizer{Store: tc.store, InContact: func() bool { return true }, Barrier: func(context.Context) error { return nil }}
 	if err := a.Member(t.Context(), rpc.Proof{Identity: old.Get().Identity}); err == nil {
 		t.Error("the certificate was accepted for a raft stream")
 	}
@@ -85,23 +85,23 @@ func TestCertificateOfDroppedRootIsRefused(t *testing.T) {
 // node then trusts only the root that signs now.
 func TestTokenPinningPreviousRootJoins(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	w.replaceRoot(t, false)
-	m := w.serve(t, w.node(t, asManager))
-	res, err := w.join(t, w.worker, newKey(t), m.address)
+	tc := newTestCluster(t)
+	tc.replaceRoot(t, false)
+	m := tc.serve(t, tc.node(t, asManager))
+	res, err := tc.join(t, tc.worker, newKey(t), m.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	present := w.store.Snapshot().Cluster().GetRoot().GetCertificates()[0]
+	present := tc.store.Snapshot().Cluster().GetRoot().GetCertificates()[0]
 	if ders := res.Credential.Roots.DER(); len(ders) != 1 || string(ders[0]) != string(present) || !res.Credential.SignedBy(ca.RootDigest(present)) {
 		t.Errorf("the node trusts %d roots, want only the current one", len(ders))
 	}
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		c := proto.CloneOf(tx.Cluster())
 		c.Root.Former[0].Until = 1
 		return tx.PutCluster(c)
 	})
-	if _, err := w.join(t, w.worker, newKey(t), m.address); !errdefs.IsPermissionDenied(err) {
+	if _, err := tc.join(t, tc.worker, newKey(t), m.address); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("join after the previous root expired: %v, want PermissionDenied", err)
 	}
 }
@@ -110,24 +110,24 @@ func TestTokenPinningPreviousRootJoins(t *testing.T) {
 // belongs to a replaced root. The same key gets the next certificate.
 func TestRepeatedRenewalAfterRootRotation(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	h := w.node(t, asWorker)
-	cc := w.dial(t, m, h)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	h := tc.node(t, asWorker)
+	cc := tc.dial(t, m, h)
 	key := newKey(t)
 	if _, err := renew(t, cc, key); err != nil { // and the answer is lost
 		t.Fatal(err)
 	}
-	w.replaceRoot(t, true)
+	tc.replaceRoot(t, true)
 	issued, err := renew(t, cc, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := w.store.Snapshot().Node(h.Get().Identity.Node)
-	if n.GetCurrent().GetGeneration() != 3 || n.GetPrevious().GetGeneration() != 1 || string(issued.GetRoots()[0]) == string(w.root) {
+	n := tc.store.Snapshot().Node(h.Get().Identity.Node)
+	if n.GetCurrent().GetGeneration() != 3 || n.GetPrevious().GetGeneration() != 1 || string(issued.GetRoots()[0]) == string(tc.root) {
 		t.Errorf("recorded generations are %d and %d, want 3 and 1", n.GetCurrent().GetGeneration(), n.GetPrevious().GetGeneration())
 	}
-	if again, err := renew(t, cc, key); err != nil || string(again.GetChain()[0]) == "" || w.store.Snapshot().Node(h.Get().Identity.Node).GetCurrent().GetGeneration() != 3 {
+	if again, err := renew(t, cc, key); err != nil || string(again.GetChain()[0]) == "" || tc.store.Snapshot().Node(h.Get().Identity.Node).GetCurrent().GetGeneration() != 3 {
 		t.Errorf("repeated request: %v, want the same generation", err)
 	}
 }

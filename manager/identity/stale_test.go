@@ -22,12 +22,12 @@ import (
 // one.
 func TestStaleReadDoesNotAuthorizeCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	forged, _ := w.issued(t, w.node(t, asManager).Get().Identity.Node, asManager, 2, time.Now(), time.Hour)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	forged, _ := tc.issued(t, tc.node(t, asManager).Get().Identity.Node, asManager, 2, time.Now(), time.Hour)
 	h := &ca.Holder{}
 	h.Set(forged)
-	cc := w.dial(t, m, h)
+	cc := tc.dial(t, m, h)
 	s, err := dispatchv1.NewDispatchClient(cc).Session(rpc.Stale(t.Context()))
 	if err == nil {
 		_, err = s.Recv()
@@ -47,9 +47,9 @@ func TestStaleReadDoesNotAuthorizeCertificate(t *testing.T) {
 // node.
 func TestForwardedRenewalNeedsValidCertificate(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	victim := w.node(t, asManager).Get().Identity
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	victim := tc.node(t, asManager).Get().Identity
 	caller, err := json.Marshal(map[string]any{
 		"kind": rpc.Node, "cluster": victim.Cluster, "node": victim.Node, "generation": victim.Generation, "key": victim.KeySHA256[:],
 		"not_before": victim.NotBefore, "not_after": victim.NotAfter, "cert_role": victim.Role, "since": time.Now(),
@@ -63,10 +63,10 @@ func TestForwardedRenewalNeedsValidCertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = cav1.NewAuthorityClient(w.dial(t, m, forwarder)).Renew(forward, &cav1.RenewRequest{Csr: csr})
+		_, err = cav1.NewAuthorityClient(tc.dial(t, m, forwarder)).Renew(forward, &cav1.RenewRequest{Csr: csr})
 		return err
 	}
-	record := w.store.Snapshot().Node(victim.Node)
+	record := tc.store.Snapshot().Node(victim.Node)
 	for what, change := range map[string]func(n *modelv1.Node, next, last *modelv1.Certificate){
 		"newer than its record": nil,
 		"the previous one": func(n *modelv1.Node, next, _ *modelv1.Certificate) {
@@ -76,33 +76,33 @@ func TestForwardedRenewalNeedsValidCertificate(t *testing.T) {
 		"superseded": func(n *modelv1.Node, next, last *modelv1.Certificate) { n.Previous, n.Current = next, last },
 		"revoked":    func(n *modelv1.Node, _, _ *modelv1.Certificate) { n.Revoked = n.GetCurrent().GetGeneration() },
 	} {
-		forwarder := w.node(t, asManager)
+		forwarder := tc.node(t, asManager)
 		node := forwarder.Get().Identity.Node
-		ahead, next := w.issued(t, node, asManager, 2, time.Now(), time.Hour)
-		_, last := w.issued(t, node, asManager, 3, time.Now(), time.Hour)
+		ahead, next := tc.issued(t, node, asManager, 2, time.Now(), time.Hour)
+		_, last := tc.issued(t, node, asManager, 3, time.Now(), time.Hour)
 		if change == nil {
 			forwarder.Set(ahead)
 		} else {
-			w.editNode(t, node, func(n *modelv1.Node) { change(n, next, last) })
+			tc.editNode(t, node, func(n *modelv1.Node) { change(n, next, last) })
 		}
 		if err := renewForVictim(forwarder); !errdefs.IsUnavailable(err) && !errdefs.IsPermissionDenied(err) {
 			t.Errorf("the forwarder's certificate is %s: got %v, want unavailable or denied", what, err)
 		}
-		if got := w.store.Snapshot().Node(victim.Node); !proto.Equal(got, record) {
+		if got := tc.store.Snapshot().Node(victim.Node); !proto.Equal(got, record) {
 			t.Fatalf("the forwarder's certificate is %s: the record of the other node changed to %v", what, got)
 		}
 	}
-	if err := renewForVictim(w.node(t, asManager)); err != nil {
+	if err := renewForVictim(tc.node(t, asManager)); err != nil {
 		t.Errorf("forwarded by a manager with its current certificate: %v", err)
 	}
 }
 
 func TestOutOfContactManagerStartsNoStaleSession(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	m.contact.Store(false)
-	s, err := dispatchv1.NewDispatchClient(w.dial(t, m, w.node(t, asWorker))).Session(rpc.Stale(t.Context()))
+	s, err := dispatchv1.NewDispatchClient(tc.dial(t, m, tc.node(t, asWorker))).Session(rpc.Stale(t.Context()))
 	if err == nil {
 		_, err = s.Recv()
 	}
@@ -113,9 +113,9 @@ func TestOutOfContactManagerStartsNoStaleSession(t *testing.T) {
 
 func TestSecretsNeedFreshState(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	api := w.call(t, m, w.user(t, asAdmin))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	api := tc.call(t, m, tc.user(t, asAdmin))
 	m.contact.Store(false)
 	ctx := rpc.Stale(t.Context())
 	if _, err := api.GetCluster(ctx, &controlv1.GetClusterRequest{}); err != nil {

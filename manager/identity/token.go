@@ -29,8 +29,8 @@ func validToken(tx *store.Tx, e authority.EnrollRequest) (*modelv1.JoinToken, er
 	if err := checkPreviousUse(t, e.Key.SHA256[:]); err != nil {
 		return nil, authority.RefuseToken(err)
 	}
-	g := joiner{hostname: e.Hostname, address: e.Address, now: tx.Base().Now()}
-	if err := g.checkToken(t, tx.Cluster().GetHistory()); err != nil {
+	j := joiner{hostname: e.Hostname, address: e.Address, now: tx.Base().Now()}
+	if err := j.checkToken(t, tx.Cluster().GetHistory()); err != nil {
 		return nil, authority.RefuseToken(err)
 	}
 	return t, nil
@@ -74,25 +74,25 @@ type joiner struct {
 	now     time.Time
 }
 
-// checkToken returns nil if t admits g to a cluster with this history, else the reason why
+// checkToken returns nil if t admits j to a cluster with this history, else the reason why
 // not.
-func (g joiner) checkToken(t *modelv1.JoinToken, history []byte) error {
+func (j joiner) checkToken(t *modelv1.JoinToken, history []byte) error {
 	expires := time.Unix(0, t.GetExpiresAt())
 	switch {
 	case t.GetEnd() == modelv1.TokenEnd_TOKEN_END_REVOKED:
 		return errors.New("it was revoked")
 	case len(t.GetUsed()) >= int(t.GetUses()):
 		return fmt.Errorf("it has reached its maximum number of uses (%d)", t.GetUses())
-	case t.GetEnd() != 0 || !g.now.Before(expires):
+	case t.GetEnd() != 0 || !j.now.Before(expires):
 		return fmt.Errorf("it expired at %s", expires.UTC().Format(time.RFC3339))
 	case !bytes.Equal(t.GetHistory(), history):
 		return errors.New("the swarm was restored or re-created after the token was created, so its number of uses is unknown")
 	}
-	if ok, err := path.Match(t.GetName(), g.hostname); t.GetName() != "" && (!ok || err != nil) {
-		return fmt.Errorf("it is for hosts named %q, and this host is named %q", t.GetName(), g.hostname)
+	if ok, err := path.Match(t.GetName(), j.hostname); t.GetName() != "" && (!ok || err != nil) {
+		return fmt.Errorf("it is for hosts named %q, and this host is named %q", t.GetName(), j.hostname)
 	}
-	if !inNetworks(g.address, t.GetFrom()) {
-		return fmt.Errorf("it is for hosts in %s, and this request comes from %s", strings.Join(t.GetFrom(), ", "), g.address)
+	if !inNetworks(j.address, t.GetFrom()) {
+		return fmt.Errorf("it is for hosts in %s, and this request comes from %s", strings.Join(t.GetFrom(), ", "), j.address)
 	}
 	return nil
 }
@@ -148,11 +148,11 @@ func checkRejoinToken(tx *store.Tx, n *modelv1.Node, r authority.Renewal) error 
 	if t.GetApprove() {
 		return authority.RefuseToken(errors.New("a node that rejoins cannot wait for approval: use a token that requires none"))
 	}
-	g := joiner{hostname: n.GetDescription().GetHostname(), address: r.Address, now: tx.Base().Now()}
-	if err := g.checkToken(t, tx.Cluster().GetHistory()); err != nil {
+	j := joiner{hostname: n.GetDescription().GetHostname(), address: r.Address, now: tx.Base().Now()}
+	if err := j.checkToken(t, tx.Cluster().GetHistory()); err != nil {
 		return authority.RefuseToken(err)
 	}
 	return recordUse(tx, t, &modelv1.TokenUse{
-		Node: n.GetId(), Hostname: g.hostname, From: r.Address, At: g.now.UnixNano(), Key: r.Key.SHA256[:],
+		Node: n.GetId(), Hostname: j.hostname, From: r.Address, At: j.now.UnixNano(), Key: r.Key.SHA256[:],
 	})
 }

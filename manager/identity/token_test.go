@@ -27,23 +27,23 @@ import (
 )
 
 // token creates a join token for one worker, valid for an hour.
-func (w *testCluster) token(t *testing.T, change func(*modelv1.JoinToken)) (ca.Token, id.ID) {
+func (tc *testCluster) token(t *testing.T, change func(*modelv1.JoinToken)) (ca.Token, id.ID) {
 	t.Helper()
-	tok, x := ca.Token{Digest: ca.RootDigest(w.root), Secret: ca.NewTokenSecret()}, id.New()
+	tok, x := ca.Token{Digest: ca.RootDigest(tc.root), Secret: ca.NewTokenSecret()}, id.New()
 	hash := sha256.Sum256(tok.Secret.Reveal())
-	w.update(t, func(tx *store.Tx) error {
-		v := &modelv1.JoinToken{Id: x.Bytes(), SecretHash: hash[:], Role: asWorker, Uses: 1, Root: tok.Digest[:],
+	tc.update(t, func(tx *store.Tx) error {
+		token := &modelv1.JoinToken{Id: x.Bytes(), SecretHash: hash[:], Role: asWorker, Uses: 1, Root: tok.Digest[:],
 			ExpiresAt: time.Now().Add(time.Hour).UnixNano(), History: tx.Cluster().GetHistory(), Labels: map[string]string{"zone": "a"}}
 		if change != nil {
-			change(v)
+			change(token)
 		}
-		return tx.PutToken(v)
+		return tx.PutToken(token)
 	})
 	return tok, x
 }
 
 // applicant returns the enrollment request of a machine, for a call without a network.
-func (w *testCluster) applicant(t *testing.T, tok ca.Token) *cav1.EnrollRequest {
+func (tc *testCluster) applicant(t *testing.T, tok ca.Token) *cav1.EnrollRequest {
 	t.Helper()
 	csr, err := ca.NewCSR(newKey(t))
 	if err != nil {
@@ -52,7 +52,7 @@ func (w *testCluster) applicant(t *testing.T, tok ca.Token) *cav1.EnrollRequest 
 	return &cav1.EnrollRequest{Token: tok.Reveal(), Csr: csr, Hostname: "web-1"}
 }
 
-func (w *testCluster) authority(t *testing.T, db *store.DB) *authority.Server {
+func (tc *testCluster) authority(t *testing.T, db *store.DB) *authority.Server {
 	t.Helper()
 	a, err := authority.New(authority.Config{Members: identity.NewRegistry(db), PerAddress: 1e6, Total: 1e6, Log: quiet})
 	if err != nil {
@@ -68,61 +68,61 @@ func from(t *testing.T, address string) context.Context {
 
 func TestJoinTokenRecordsUse(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	tok, x := w.token(t, nil)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	tok, x := tc.token(t, nil)
 	key := newKey(t)
-	got, err := w.join(t, tok, key, m.address)
+	got, err := tc.join(t, tok, key, m.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := w.store.Snapshot().Node(got.Credential.Identity.Node)
+	n := tc.store.Snapshot().Node(got.Credential.Identity.Node)
 	if n.GetSpec().GetLabels()["zone"] != "a" || n.GetSpec().GetRole() != asWorker {
 		t.Errorf("node record is %v, want the label and role of the token", n)
 	}
-	v := w.store.Snapshot().Token(x)
-	if u := v.GetUsed(); len(u) != 1 || u[0].GetHostname() != "h1" || u[0].GetFrom() != "127.0.0.1" || u[0].GetAt() == 0 ||
-		string(u[0].GetNode()) != string(n.GetId()) || v.GetEnd() != modelv1.TokenEnd_TOKEN_END_USED_UP {
-		t.Errorf("token record is %v, want one use by the node", v)
+	token := tc.store.Snapshot().Token(x)
+	if u := token.GetUsed(); len(u) != 1 || u[0].GetHostname() != "h1" || u[0].GetFrom() != "127.0.0.1" || u[0].GetAt() == 0 ||
+		string(u[0].GetNode()) != string(n.GetId()) || token.GetEnd() != modelv1.TokenEnd_TOKEN_END_USED_UP {
+		t.Errorf("token record is %v, want one use by the node", token)
 	}
 	// The answer may have been lost, so the same key repeats the request after the token
 	// is used up.
-	before := w.store.Snapshot().Index()
-	again, err := w.join(t, tok, key, m.address)
+	before := tc.store.Snapshot().Index()
+	again, err := tc.join(t, tok, key, m.address)
 	if err != nil || again.Credential.Identity.Node != got.Credential.Identity.Node || again.Credential.Identity.Generation != 1 {
 		t.Errorf("second join with the same key: %v, %v; want the same node", again, err)
 	}
-	if after := w.store.Snapshot().Index(); after != before {
+	if after := tc.store.Snapshot().Index(); after != before {
 		t.Errorf("the repeated join wrote entries %d to %d, want none", before+1, after)
 	}
-	if _, err := w.join(t, tok, newKey(t), m.address); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "maximum number of uses") {
+	if _, err := tc.join(t, tok, newKey(t), m.address); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "maximum number of uses") {
 		t.Errorf("join of another node with the same token: %v, want PermissionDenied", err)
 	}
 }
 
 func TestJoinTokenErrors(t *testing.T) {
 	t.Parallel()
-	w, other := newTestCluster(t), newTestCluster(t)
-	a := w.authority(t, w.db)
+	tc, other := newTestCluster(t), newTestCluster(t)
+	a := tc.authority(t, tc.db)
 	for name, tt := range map[string]struct {
 		change func(*modelv1.JoinToken)
 		from   string
 		want   string // in the error; "" if the token admits the node
 	}{
-		"expired":            {func(v *modelv1.JoinToken) { v.ExpiresAt = time.Now().Add(-time.Second).UnixNano() }, "", "it expired at "},
-		"revoked":            {func(v *modelv1.JoinToken) { v.End = modelv1.TokenEnd_TOKEN_END_REVOKED }, "", "it was revoked"},
-		"another name":       {func(v *modelv1.JoinToken) { v.Name = "db-*" }, "", `it is for hosts named "db-*", and this host is named "web-1"`},
-		"its name":           {func(v *modelv1.JoinToken) { v.Name = "web-[0-9]" }, "", ""},
-		"another network":    {func(v *modelv1.JoinToken) { v.From = []string{"10.0.0.0/8"} }, "192.0.2.1:99", "it is for hosts in 10.0.0.0/8, and this request comes from 192.0.2.1"},
-		"its network":        {func(v *modelv1.JoinToken) { v.From = []string{"192.168.0.0/16", "10.0.0.0/8"} }, "10.1.2.3:99", ""},
-		"its network, as v6": {func(v *modelv1.JoinToken) { v.From = []string{"10.0.0.0/8"} }, "[::ffff:10.1.2.3]:99", ""},
-		"no address":         {func(v *modelv1.JoinToken) { v.From = []string{"0.0.0.0/0"} }, "", "this request comes from"},
-		"another history":    {func(v *modelv1.JoinToken) { v.History = id.New().Bytes() }, "", "restored or re-created"},
+		"expired":            {func(token *modelv1.JoinToken) { token.ExpiresAt = time.Now().Add(-time.Second).UnixNano() }, "", "it expired at "},
+		"revoked":            {func(token *modelv1.JoinToken) { token.End = modelv1.TokenEnd_TOKEN_END_REVOKED }, "", "it was revoked"},
+		"another name":       {func(token *modelv1.JoinToken) { token.Name = "db-*" }, "", `it is for hosts named "db-*", and this host is named "web-1"`},
+		"its name":           {func(token *modelv1.JoinToken) { token.Name = "web-[0-9]" }, "", ""},
+		"another network":    {func(token *modelv1.JoinToken) { token.From = []string{"10.0.0.0/8"} }, "192.0.2.1:99", "it is for hosts in 10.0.0.0/8, and this request comes from 192.0.2.1"},
+		"its network":        {func(token *modelv1.JoinToken) { token.From = []string{"192.168.0.0/16", "10.0.0.0/8"} }, "10.1.2.3:99", ""},
+		"its network, as v6": {func(token *modelv1.JoinToken) { token.From = []string{"10.0.0.0/8"} }, "[::ffff:10.1.2.3]:99", ""},
+		"no address":         {func(token *modelv1.JoinToken) { token.From = []string{"0.0.0.0/0"} }, "", "this request comes from"},
+		"another history":    {func(token *modelv1.JoinToken) { token.History = id.New().Bytes() }, "", "restored or re-created"},
 	} {
-		tok, _ := w.token(t, tt.change)
-		before := w.store.Snapshot().Index()
-		_, err := a.Enroll(from(t, tt.from), w.applicant(t, tok))
-		switch after := w.store.Snapshot().Index(); {
+		tok, _ := tc.token(t, tt.change)
+		before := tc.store.Snapshot().Index()
+		_, err := a.Enroll(from(t, tt.from), tc.applicant(t, tok))
+		switch after := tc.store.Snapshot().Index(); {
 		case tt.want == "" && err != nil:
 			t.Errorf("%s: %v", name, err)
 		case tt.want != "" && (!errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), tt.want) || rpc.HintOf(err) == ""):
@@ -134,14 +134,14 @@ func TestJoinTokenErrors(t *testing.T) {
 		}
 	}
 	foreign, _ := other.token(t, nil)
-	if _, err := a.Enroll(t.Context(), w.applicant(t, foreign)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "of another cluster") {
+	if _, err := a.Enroll(t.Context(), tc.applicant(t, foreign)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "of another cluster") {
 		t.Errorf("join with a token of another cluster: %v, want PermissionDenied", err)
 	}
 	// The secret is right and the root is wrong: an attacker has replaced the digest to
 	// receive the secret.
-	tok, _ := w.token(t, nil)
+	tok, _ := tc.token(t, nil)
 	tok.Digest = foreign.Digest
-	if _, err := a.Enroll(t.Context(), w.applicant(t, tok)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "of another cluster") {
+	if _, err := a.Enroll(t.Context(), tc.applicant(t, tok)); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "of another cluster") {
 		t.Errorf("join with another root in the token: %v, want PermissionDenied", err)
 	}
 }
@@ -150,11 +150,11 @@ func TestJoinTokenErrors(t *testing.T) {
 // root rotation. Package rotation tests that managers still send the old root.
 func TestTokenSurvivesRootRotation(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
+	tc := newTestCluster(t)
 	former := ca.RootDigest([]byte("a root that was rotated away"))
-	tok, _ := w.token(t, func(v *modelv1.JoinToken) { v.Root = former[:] })
+	tok, _ := tc.token(t, func(token *modelv1.JoinToken) { token.Root = former[:] })
 	tok.Digest = former
-	if _, err := w.authority(t, w.db).Enroll(t.Context(), w.applicant(t, tok)); err != nil {
+	if _, err := tc.authority(t, tc.db).Enroll(t.Context(), tc.applicant(t, tok)); err != nil {
 		t.Errorf("join with a token that pins a previous root: %v, want nil", err)
 	}
 }
@@ -164,23 +164,23 @@ func TestTokenSurvivesRootRotation(t *testing.T) {
 // requested again.
 func TestConcurrentJoinsUseTokenOnce(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	tok, x := w.token(t, nil)
+	tc := newTestCluster(t)
+	tok, x := tc.token(t, nil)
 	// The first committed transaction loses its answer, as if the leader had failed.
 	var commits atomic.Int64
-	lossy := store.NewDB(w.store, proposer(func(ctx context.Context, tx []byte) (uint64, error) {
-		index, err := w.log.Propose(ctx, tx)
+	lossy := store.NewDB(tc.store, proposer(func(ctx context.Context, tx []byte) (uint64, error) {
+		index, err := tc.log.Propose(ctx, tx)
 		if err == nil && commits.Add(1) == 1 {
 			return 0, fmt.Errorf("the leader has failed: %w", errdefs.ErrUnavailable)
 		}
 		return index, err
 	}))
-	leaders := []*authority.Server{w.authority(t, lossy), w.authority(t, w.db)}
+	leaders := []*authority.Server{tc.authority(t, lossy), tc.authority(t, tc.db)}
 	var in, lost atomic.Int64
 	var wg sync.WaitGroup
 	begin := make(chan struct{})
 	for i := range 100 {
-		req := w.applicant(t, tok)
+		req := tc.applicant(t, tok)
 		wg.Go(func() {
 			<-begin
 			_, err := leaders[i%2].Enroll(t.Context(), req)
@@ -199,11 +199,11 @@ func TestConcurrentJoinsUseTokenOnce(t *testing.T) {
 	close(begin)
 	wg.Wait()
 	nodes := 0
-	for range w.store.Snapshot().Nodes() {
+	for range tc.store.Snapshot().Nodes() {
 		nodes++
 	}
-	if v := w.store.Snapshot().Token(x); in.Load() != 1 || nodes != 1 || len(v.GetUsed()) != 1 {
-		t.Errorf("%d joins succeeded with %d nodes and %d recorded uses, want 1 each; lost responses: %d", in.Load(), nodes, len(v.GetUsed()), lost.Load())
+	if token := tc.store.Snapshot().Token(x); in.Load() != 1 || nodes != 1 || len(token.GetUsed()) != 1 {
+		t.Errorf("%d joins succeeded with %d nodes and %d recorded uses, want 1 each; lost responses: %d", in.Load(), nodes, len(token.GetUsed()), lost.Load())
 	}
 }
 
@@ -215,17 +215,17 @@ func (p proposer) Propose(ctx context.Context, tx []byte) (uint64, error) { retu
 // and that the manager soon refuses them without a check of the token.
 func TestRefusedJoinsWriteNoEntries(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	a, err := authority.New(authority.Config{Members: identity.NewRegistry(w.db), Log: quiet})
+	tc := newTestCluster(t)
+	a, err := authority.New(authority.Config{Members: identity.NewRegistry(tc.db), Log: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}
-	wrong, used := ca.Token{Digest: ca.RootDigest(w.root), Secret: ca.NewTokenSecret()}, func() ca.Token {
-		tok, _ := w.token(t, func(v *modelv1.JoinToken) { v.End = modelv1.TokenEnd_TOKEN_END_REVOKED })
+	wrong, used := ca.Token{Digest: ca.RootDigest(tc.root), Secret: ca.NewTokenSecret()}, func() ca.Token {
+		tok, _ := tc.token(t, func(token *modelv1.JoinToken) { token.End = modelv1.TokenEnd_TOKEN_END_REVOKED })
 		return tok
 	}()
-	reqs := []*cav1.EnrollRequest{w.applicant(t, wrong), w.applicant(t, used), {Token: "x"}, {Token: wrong.Reveal(), Csr: make([]byte, 1<<20)}}
-	before, slowed := w.store.Snapshot().Index(), 0
+	reqs := []*cav1.EnrollRequest{tc.applicant(t, wrong), tc.applicant(t, used), {Token: "x"}, {Token: wrong.Reveal(), Csr: make([]byte, 1<<20)}}
+	before, slowed := tc.store.Snapshot().Index(), 0
 	for i := range 5000 {
 		_, err := a.Enroll(from(t, fmt.Sprintf("10.0.%d.%d:1", i/256%8, i%256)), reqs[i%len(reqs)])
 		if err == nil {
@@ -235,7 +235,7 @@ func TestRefusedJoinsWriteNoEntries(t *testing.T) {
 			slowed++
 		}
 	}
-	if after := w.store.Snapshot().Index(); after != before {
+	if after := tc.store.Snapshot().Index(); after != before {
 		t.Errorf("5000 invalid joins wrote %d entries, want none", after-before)
 	}
 	if slowed < 3000 {
@@ -245,57 +245,57 @@ func TestRefusedJoinsWriteNoEntries(t *testing.T) {
 
 func TestJoinWaitsForApproval(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	tok, x := w.token(t, func(v *modelv1.JoinToken) { v.Approve, v.Uses = true, 2 })
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	tok, x := tc.token(t, func(token *modelv1.JoinToken) { token.Approve, token.Uses = true, 2 })
 	key := newKey(t)
-	_, err := w.join(t, tok, key, m.address)
+	_, err := tc.join(t, tok, key, m.address)
 	waits, ok := errors.AsType[*client.PendingError](err)
 	if !ok {
 		t.Fatalf("join = %v, want it to wait for approval", err)
 	}
-	n := w.store.Snapshot().Node(waits.Node)
+	n := tc.store.Snapshot().Node(waits.Node)
 	if n.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING || n.GetCurrent() != nil || string(n.GetEnrolmentKey()) != string(waits.Key[:]) {
 		t.Errorf("pending node is %v, want no certificate", n)
 	}
-	before := w.store.Snapshot().Index()
-	if _, err := w.join(t, tok, key, m.address); !errors.As(err, &waits) || w.store.Snapshot().Index() != before {
-		t.Errorf("repeated join: %v with %d entries, want it to wait and no entries", err, w.store.Snapshot().Index()-before)
+	before := tc.store.Snapshot().Index()
+	if _, err := tc.join(t, tok, key, m.address); !errors.As(err, &waits) || tc.store.Snapshot().Index() != before {
+		t.Errorf("repeated join: %v with %d entries, want it to wait and no entries", err, tc.store.Snapshot().Index()-before)
 	}
-	w.editNode(t, waits.Node, func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_ACCEPTED })
-	got, err := w.join(t, tok, key, m.address)
+	tc.editNode(t, waits.Node, func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_ACCEPTED })
+	got, err := tc.join(t, tok, key, m.address)
 	if err != nil || got.Credential.Identity.Node != waits.Node {
 		t.Fatalf("join after approval: %v, %v; want the same node", got, err)
 	}
-	again, err := w.join(t, tok, key, m.address)
+	again, err := tc.join(t, tok, key, m.address)
 	if err != nil || again.Credential.Identity.Generation != 1 {
 		t.Errorf("repeated join after approval: %v, %v; want generation 1", again, err)
 	}
 	// Another node is rejected. The token does not admit its key again.
 	bad := newKey(t)
-	if _, err = w.join(t, tok, bad, m.address); !errors.As(err, &waits) {
+	if _, err = tc.join(t, tok, bad, m.address); !errors.As(err, &waits) {
 		t.Fatal(err)
 	}
-	w.update(t, func(tx *store.Tx) error {
-		v := proto.CloneOf(tx.Token(x))
-		v.Used[1].Verdict = modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED
-		if err := tx.PutToken(v); err != nil {
+	tc.update(t, func(tx *store.Tx) error {
+		token := proto.CloneOf(tx.Token(x))
+		token.Used[1].Verdict = modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED
+		if err := tx.PutToken(token); err != nil {
 			return err
 		}
 		return tx.Delete(store.KindNode, waits.Node.Bytes())
 	})
-	if _, err := w.join(t, tok, bad, m.address); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "an operator rejected this node") {
+	if _, err := tc.join(t, tok, bad, m.address); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "an operator rejected this node") {
 		t.Errorf("join after a rejection: %v, want PermissionDenied", err)
 	}
 }
 
 func TestPendingNodesAreLimited(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	tok, _ := w.token(t, func(v *modelv1.JoinToken) { v.Approve, v.Uses = true, 1000 })
-	a, waiting := w.authority(t, w.db), 0
+	tc := newTestCluster(t)
+	tok, _ := tc.token(t, func(token *modelv1.JoinToken) { token.Approve, token.Uses = true, 1000 })
+	a, waiting := tc.authority(t, tc.db), 0
 	for {
-		_, err := a.Enroll(t.Context(), w.applicant(t, tok))
+		_, err := a.Enroll(t.Context(), tc.applicant(t, tok))
 		if errdefs.IsResourceExhausted(err) {
 			break
 		}
@@ -313,35 +313,35 @@ func TestPendingNodesAreLimited(t *testing.T) {
 // cluster requires the mode.
 func TestJoinWithoutFIPSIsRefusedAndUsesNoToken(t *testing.T) {
 	t.Parallel()
-	w := newTestClusterWith(t, true)
-	a := w.authority(t, w.db)
-	made, x := w.token(t, nil)
-	approve, y := w.token(t, func(v *modelv1.JoinToken) { v.Approve = true })
-	stranger := ca.Token{Digest: ca.RootDigest(w.root), Secret: ca.NewTokenSecret()}
-	if _, err := a.Enroll(from(t, "10.0.0.1:1"), w.applicant(t, stranger)); !errdefs.IsPermissionDenied(err) {
+	tc := newTestClusterWith(t, true)
+	a := tc.authority(t, tc.db)
+	made, x := tc.token(t, nil)
+	approve, y := tc.token(t, func(token *modelv1.JoinToken) { token.Approve = true })
+	stranger := ca.Token{Digest: ca.RootDigest(tc.root), Secret: ca.NewTokenSecret()}
+	if _, err := a.Enroll(from(t, "10.0.0.1:1"), tc.applicant(t, stranger)); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("join without a valid token: %v, want PermissionDenied", err)
 	}
-	for name, tok := range map[string]ca.Token{"default token": w.worker, "created token": made, "token with approval": approve} {
-		req := w.applicant(t, tok)
+	for name, tok := range map[string]ca.Token{"default token": tc.worker, "created token": made, "token with approval": approve} {
+		req := tc.applicant(t, tok)
 		_, err := a.Enroll(from(t, "10.0.0.1:1"), req)
 		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "FIPS 140-3") || rpc.HintOf(err) != rpc.FIPSHint {
 			t.Errorf("%s: %v (hint %q), want FailedPrecondition with the FIPS hint", name, err, rpc.HintOf(err))
 		}
 	}
-	snap := w.store.Snapshot()
+	snap := tc.store.Snapshot()
 	for range snap.Nodes() {
 		t.Error("a node joined, want none")
 	}
 	if len(snap.Token(x).GetUsed())+len(snap.Token(y).GetUsed()) > 0 {
 		t.Error("a token was used")
 	}
-	req := w.applicant(t, made)
+	req := tc.applicant(t, made)
 	req.Fips = true
 	resp, err := a.Enroll(from(t, "10.0.0.1:1"), req)
 	if err != nil || !resp.GetIssued().GetFips() {
 		t.Fatalf("join in FIPS mode: %v, %v; want a certificate that reports the mode", resp, err)
 	}
-	if n := w.store.Snapshot().Node(id.ID(resp.GetIssued().GetNode())); !n.GetDescription().GetFips() {
+	if n := tc.store.Snapshot().Node(id.ID(resp.GetIssued().GetNode())); !n.GetDescription().GetFips() {
 		t.Errorf("node description is %v, want FIPS mode", n.GetDescription())
 	}
 }

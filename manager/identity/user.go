@@ -16,10 +16,10 @@ func (a *Authorizer) User(ctx context.Context, p rpc.UserProof) (modelv1.UserRol
 	if err := a.checkContact(ctx, p.Open, p.Stale); err != nil {
 		return 0, err
 	}
-	u, v := a.findUser(p)
+	u, status := a.findUser(p)
 	switch {
-	case v != certNewer && v != certUnknown:
-	case p.Open && v == certNewer:
+	case status != certNewer && status != certUnknown:
+	case p.Open && status == certNewer:
 		// Another manager accepted the certificate when the stream was opened, so this
 		// replica is behind.
 		return u.GetRole(), nil
@@ -32,9 +32,9 @@ func (a *Authorizer) User(ctx context.Context, p rpc.UserProof) (modelv1.UserRol
 		if err := a.Barrier(wait); err != nil {
 			return 0, fmt.Errorf("user %s: this manager's copy of the record is out of date: %w", p.Name, err)
 		}
-		u, v = a.findUser(p)
+		u, status = a.findUser(p)
 	}
-	return u.GetRole(), userResult(u, v, p)
+	return u.GetRole(), userResult(u, status, p)
 }
 
 func (a *Authorizer) findUser(p rpc.UserProof) (*modelv1.User, certStatus) {
@@ -47,8 +47,8 @@ func (a *Authorizer) findUser(p rpc.UserProof) (*modelv1.User, certStatus) {
 }
 
 // userResult returns the reason why a user is refused, or nil.
-func userResult(u *modelv1.User, v certStatus, p rpc.UserProof) error {
-	switch v {
+func userResult(u *modelv1.User, status certStatus, p rpc.UserProof) error {
+	switch status {
 	case certCurrent:
 		return nil
 	case certPrevious:

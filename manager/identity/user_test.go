@@ -29,7 +29,7 @@ const (
 )
 
 // certified creates a certificate of a user without a record.
-func (w *testCluster) certified(t *testing.T, user id.ID, generation uint64, at time.Time, life time.Duration) (*ca.UserCredential, *modelv1.Certificate) {
+func (tc *testCluster) certified(t *testing.T, user id.ID, generation uint64, at time.Time, life time.Duration) (*ca.UserCredential, *modelv1.Certificate) {
 	t.Helper()
 	key := newKey(t)
 	csr, err := ca.NewCSR(key)
@@ -40,16 +40,16 @@ func (w *testCluster) certified(t *testing.T, user id.ID, generation uint64, at 
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := ca.UserProfile{Cluster: w.id, User: user, Name: "alice", Generation: generation, Lifetime: life}
-	record, err := w.issuer.PrepareUser(p, pub, at)
+	p := ca.UserProfile{Cluster: tc.id, User: user, Name: "alice", Generation: generation, Lifetime: life}
+	record, err := tc.issuer.PrepareUser(p, pub, at)
 	if err != nil {
 		t.Fatal(err)
 	}
-	chain, err := w.issuer.SignUser(p, record, csr)
+	chain, err := tc.issuer.SignUser(p, record, csr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cred, err := ca.NewUserCredential(chain, key, w.issuer.Roots())
+	cred, err := ca.NewUserCredential(chain, key, tc.issuer.Roots())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,25 +57,25 @@ func (w *testCluster) certified(t *testing.T, user id.ID, generation uint64, at 
 }
 
 // user creates a user with a record.
-func (w *testCluster) user(t *testing.T, role modelv1.UserRole) *ca.UserCredential {
+func (tc *testCluster) user(t *testing.T, role modelv1.UserRole) *ca.UserCredential {
 	t.Helper()
-	cred, record := w.certified(t, id.New(), 1, time.Now(), time.Hour)
-	w.update(t, func(tx *store.Tx) error {
+	cred, record := tc.certified(t, id.New(), 1, time.Now(), time.Hour)
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutUser(&modelv1.User{Id: cred.Identity.User.Bytes(), Name: "alice", Role: role, Current: record})
 	})
 	return cred
 }
 
-func (w *testCluster) editUser(t *testing.T, x id.ID, change func(*modelv1.User)) {
+func (tc *testCluster) editUser(t *testing.T, x id.ID, change func(*modelv1.User)) {
 	t.Helper()
-	w.update(t, func(tx *store.Tx) error {
+	tc.update(t, func(tx *store.Tx) error {
 		u := proto.CloneOf(tx.User(x))
 		change(u)
 		return tx.PutUser(u)
 	})
 }
 
-func (w *testCluster) call(t *testing.T, to *host, as *ca.UserCredential) controlv1.ControlClient {
+func (tc *testCluster) call(t *testing.T, to *host, as *ca.UserCredential) controlv1.ControlClient {
 	t.Helper()
 	cc, err := rpc.Dial(to.address, rpc.UserTLS(as, rpc.Peer{}))
 	if err != nil {
@@ -93,10 +93,10 @@ func look(t *testing.T, api controlv1.ControlClient) error {
 
 func TestUserRoleComesFromRecord(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	alice := w.user(t, asViewer)
-	api := w.call(t, m, alice)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	alice := tc.user(t, asViewer)
+	api := tc.call(t, m, alice)
 	resp, err := api.GetCluster(t.Context(), &controlv1.GetClusterRequest{})
 	if err != nil || resp.GetManagerAddresses()[0] != "user:alice" {
 		t.Fatalf("GetCluster by a viewer = %v, %v; want user:alice", resp, err)
@@ -110,11 +110,11 @@ func TestUserRoleComesFromRecord(t *testing.T) {
 	}
 	// The same connection gets another role, because the role is in the record and not in
 	// the certificate.
-	w.editUser(t, alice.Identity.User, func(u *modelv1.User) { u.Role = asAdmin })
+	tc.editUser(t, alice.Identity.User, func(u *modelv1.User) { u.Role = asAdmin })
 	if err := remove(); !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), "for user:alice via") {
 		t.Errorf("RemoveNode by an admin = %v, want the response of the handler", err)
 	}
-	w.update(t, func(tx *store.Tx) error { return tx.Delete(store.KindUser, alice.Identity.User.Bytes()) })
+	tc.update(t, func(tx *store.Tx) error { return tx.Delete(store.KindUser, alice.Identity.User.Bytes()) })
 	if err := look(t, api); !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "user alice was removed") {
 		t.Errorf("GetCluster by a removed user = %v, want PermissionDenied", err)
 	}
@@ -122,12 +122,12 @@ func TestUserRoleComesFromRecord(t *testing.T) {
 
 func TestForwardedCallKeepsUser(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	leader, follower := w.serve(t, w.node(t, asManager)), w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	leader, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager))
 	follower.leads.Store(false)
 	follower.leader.Store(leader)
-	alice := w.user(t, asAdmin)
-	_, err := w.call(t, follower, alice).RemoveNode(t.Context(), &controlv1.RemoveNodeRequest{Ref: "n"})
+	alice := tc.user(t, asAdmin)
+	_, err := tc.call(t, follower, alice).RemoveNode(t.Context(), &controlv1.RemoveNodeRequest{Ref: "n"})
 	if want := "remove for user:alice via " + follower.holder.Get().Identity.Node.String(); !errdefs.IsNotFound(err) || !strings.Contains(err.Error(), want) {
 		t.Errorf("call through a follower: %v, want %q", err, want)
 	}
@@ -135,10 +135,10 @@ func TestForwardedCallKeepsUser(t *testing.T) {
 
 func TestUserCannotForwardCalls(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "skep-forwarded", "1", "skep-caller-bin", `{"kind":2,"user":"uid:0"}`)
-	_, err := w.call(t, m, w.user(t, asViewer)).RemoveNode(ctx, &controlv1.RemoveNodeRequest{Ref: "n"})
+	_, err := tc.call(t, m, tc.user(t, asViewer)).RemoveNode(ctx, &controlv1.RemoveNodeRequest{Ref: "n"})
 	if !errdefs.IsPermissionDenied(err) || !strings.Contains(err.Error(), "may not forward calls") {
 		t.Errorf("call forwarded by a viewer: %v, want PermissionDenied", err)
 	}
@@ -146,12 +146,12 @@ func TestUserCannotForwardCalls(t *testing.T) {
 
 func TestUserCertificateMustMatchRecord(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	alice := w.user(t, asViewer)
-	next, record := w.certified(t, alice.Identity.User, 2, time.Now(), time.Hour)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	alice := tc.user(t, asViewer)
+	next, record := tc.certified(t, alice.Identity.User, 2, time.Now(), time.Hour)
 	supersede := func(ago time.Duration) {
-		w.editUser(t, alice.Identity.User, func(u *modelv1.User) {
+		tc.editUser(t, alice.Identity.User, func(u *modelv1.User) {
 			if u.GetPrevious() == nil {
 				u.Previous, u.Current = u.GetCurrent(), record
 			}
@@ -159,11 +159,11 @@ func TestUserCertificateMustMatchRecord(t *testing.T) {
 		})
 	}
 	supersede(0)
-	if err := errors.Join(look(t, w.call(t, m, alice)), look(t, w.call(t, m, next))); err != nil {
+	if err := errors.Join(look(t, tc.call(t, m, alice)), look(t, tc.call(t, m, next))); err != nil {
 		t.Errorf("calls just after a renewal: %v, want nil", err)
 	}
 	supersede(2 * time.Minute)
-	former := w.call(t, m, alice)
+	former := tc.call(t, m, alice)
 	if err := look(t, former); !errdefs.IsUnauthorized(err) || !strings.Contains(rpc.HintOf(err), "ctl user renew alice") {
 		t.Errorf("call with the previous certificate after two minutes: %v, hint %q; want Unauthenticated", err, rpc.HintOf(err))
 	}
@@ -171,57 +171,57 @@ func TestUserCertificateMustMatchRecord(t *testing.T) {
 	if _, err := former.RenewUser(t.Context(), &controlv1.RenewUserRequest{}); !errdefs.IsNotImplemented(err) {
 		t.Errorf("renewal with the previous certificate: %v, want it accepted", err)
 	}
-	w.editUser(t, alice.Identity.User, func(u *modelv1.User) { u.Previous = nil })
-	if err := look(t, w.call(t, m, alice)); !errdefs.IsUnauthorized(err) {
+	tc.editUser(t, alice.Identity.User, func(u *modelv1.User) { u.Previous = nil })
+	if err := look(t, tc.call(t, m, alice)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("call with an unrecorded previous certificate: %v, want Unauthenticated", err)
 	}
-	forged, _ := w.certified(t, alice.Identity.User, 2, time.Now(), time.Hour)
-	if err := look(t, w.call(t, m, forged)); !errdefs.IsUnauthorized(err) {
+	forged, _ := tc.certified(t, alice.Identity.User, 2, time.Now(), time.Hour)
+	if err := look(t, tc.call(t, m, forged)); !errdefs.IsUnauthorized(err) {
 		t.Errorf("call with another key of the same generation: %v, want Unauthenticated", err)
 	}
-	far, _ := w.certified(t, alice.Identity.User, 9, time.Now(), time.Hour)
-	if err := look(t, w.call(t, m, far)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "restored") {
+	far, _ := tc.certified(t, alice.Identity.User, 9, time.Now(), time.Hour)
+	if err := look(t, tc.call(t, m, far)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "restored") {
 		t.Errorf("call with an unrecorded generation: %v, want Unauthenticated", err)
 	}
 }
 
 func TestReplicaCatchesUpForNewUser(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	cred, record := w.certified(t, id.New(), 1, time.Now(), time.Hour)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	cred, record := tc.certified(t, id.New(), 1, time.Now(), time.Hour)
 	arrive := func() error {
-		if w.store.Snapshot().User(cred.Identity.User) == nil {
-			w.update(t, func(tx *store.Tx) error {
+		if tc.store.Snapshot().User(cred.Identity.User) == nil {
+			tc.update(t, func(tx *store.Tx) error {
 				return tx.PutUser(&modelv1.User{Id: cred.Identity.User.Bytes(), Name: "alice", Role: asViewer, Current: record})
 			})
 		}
 		return nil
 	}
 	m.barrier.Store(&arrive)
-	if err := look(t, w.call(t, m, cred)); err != nil {
+	if err := look(t, tc.call(t, m, cred)); err != nil {
 		t.Errorf("call of a user created just now: %v, want nil", err)
 	}
 }
 
 func TestExpiredUserCertificateError(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	late, record := w.certified(t, id.New(), 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
-	w.update(t, func(tx *store.Tx) error {
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	late, record := tc.certified(t, id.New(), 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
+	tc.update(t, func(tx *store.Tx) error {
 		return tx.PutUser(&modelv1.User{Id: late.Identity.User.Bytes(), Name: "alice", Role: asAdmin, Current: record})
 	})
-	if err := look(t, w.call(t, m, late)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "certificate of user alice expired at ") {
+	if err := look(t, tc.call(t, m, late)); !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "certificate of user alice expired at ") {
 		t.Errorf("GetCluster = %v, want an error with the expiry time", err)
 	}
 }
 
 func TestOutOfContactUserGetsOnlyStaleReads(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	api := w.call(t, m, w.user(t, asViewer))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	api := tc.call(t, m, tc.user(t, asViewer))
 	m.contact.Store(false)
 	if err := look(t, api); !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "out of contact") {
 		t.Errorf("read out of contact: %v, want Unavailable", err)
@@ -234,21 +234,21 @@ func TestOutOfContactUserGetsOnlyStaleReads(t *testing.T) {
 
 func TestRemovingUserClosesStreams(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	ctx, stop := context.WithCancel(t.Context())
 	watching := make(chan error, 1)
 	go func() { watching <- m.auth.Watch(ctx, m.server.Recheck) }()
 	defer func() { stop(); <-watching }()
-	alice := w.user(t, asViewer)
-	s, err := w.call(t, m, alice).WatchService(t.Context(), &controlv1.WatchServiceRequest{})
+	alice := tc.user(t, asViewer)
+	s, err := tc.call(t, m, alice).WatchService(t.Context(), &controlv1.WatchServiceRequest{})
 	if err == nil {
 		_, err = s.Recv()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.update(t, func(tx *store.Tx) error { return tx.Delete(store.KindUser, alice.Identity.User.Bytes()) })
+	tc.update(t, func(tx *store.Tx) error { return tx.Delete(store.KindUser, alice.Identity.User.Bytes()) })
 	if _, err := s.Recv(); !errdefs.IsPermissionDenied(err) || errors.Is(err, io.EOF) || !strings.Contains(err.Error(), "alice was removed") {
 		t.Errorf("watch of a removed user ended with %v, want PermissionDenied", err)
 	}
@@ -256,9 +256,9 @@ func TestRemovingUserClosesStreams(t *testing.T) {
 
 func TestUserCertificateCannotActAsNode(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
-	alice := w.user(t, asAdmin)
+	tc := newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
+	alice := tc.user(t, asAdmin)
 	cc, err := rpc.Dial(m.address, rpc.UserTLS(alice, rpc.Peer{}))
 	if err != nil {
 		t.Fatal(err)
@@ -271,7 +271,7 @@ func TestUserCertificateCannotActAsNode(t *testing.T) {
 		t.Errorf("node renewal with a user certificate: %v, want PermissionDenied", err)
 	}
 	// A client with a user certificate accepts neither a user nor a worker as a manager.
-	for name, cert := range map[string]*tls.Certificate{"user": alice.TLS(), "worker": w.node(t, asWorker).Get().TLS()} {
+	for name, cert := range map[string]*tls.Certificate{"user": alice.TLS(), "worker": tc.node(t, asWorker).Get().TLS()} {
 		l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{*cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"}})
 		if err != nil {
 			t.Fatal(err)
@@ -279,7 +279,7 @@ func TestUserCertificateCannotActAsNode(t *testing.T) {
 		srv := grpc.NewServer()
 		done := make(chan error, 1)
 		go func() { done <- srv.Serve(l) }()
-		err = look(t, w.call(t, &host{address: l.Addr().String()}, alice))
+		err = look(t, tc.call(t, &host{address: l.Addr().String()}, alice))
 		if !errdefs.IsUnavailable(err) || !strings.Contains(err.Error(), "worker's certificate") && !strings.Contains(err.Error(), "certificate:") {
 			t.Errorf("connection to a %s at a manager's address: %v, want Unavailable", name, err)
 		}
@@ -290,15 +290,15 @@ func TestUserCertificateCannotActAsNode(t *testing.T) {
 
 func TestUserOfAnotherClusterIsRefused(t *testing.T) {
 	t.Parallel()
-	w, other := newTestCluster(t), newTestCluster(t)
-	m := w.serve(t, w.node(t, asManager))
+	tc, other := newTestCluster(t), newTestCluster(t)
+	m := tc.serve(t, tc.node(t, asManager))
 	stranger := other.user(t, asAdmin)
-	if err := look(t, w.call(t, m, stranger)); !errdefs.IsUnavailable(err) {
+	if err := look(t, tc.call(t, m, stranger)); !errdefs.IsUnavailable(err) {
 		t.Errorf("client of another swarm: %v, want Unavailable", err)
 	}
 	// This client trusts the roots of this cluster but presents a certificate of the
 	// other one.
-	conf := rpc.UserTLS(w.user(t, asViewer), rpc.Peer{})
+	conf := rpc.UserTLS(tc.user(t, asViewer), rpc.Peer{})
 	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return stranger.TLS(), nil }
 	cc, err := rpc.Dial(m.address, conf)
 	if err != nil {

@@ -21,16 +21,16 @@ const minVoters = 3
 type unreachableTicks map[uint64]int
 
 // tick counts one tick.
-func (v unreachableTicks) tick(voters []Voter) {
+func (t unreachableTicks) tick(voters []Voter) {
 	absent := make(map[uint64]bool, len(voters))
 	for _, m := range voters {
 		if absent[m.RaftID] = !m.Active; !m.Active {
-			v[m.RaftID]++
+			t[m.RaftID]++
 		}
 	}
-	for m := range v {
+	for m := range t {
 		if !absent[m] {
-			delete(v, m)
+			delete(t, m)
 		}
 	}
 }
@@ -43,13 +43,13 @@ func (v unreachableTicks) tick(voters []Voter) {
 // voters reachable it tolerates one before (4 of 5, quorum 3) and one after (4 of 4,
 // quorum 3). With 3 of 5 it tolerates none, then none (3 of 4), then one (3 of 3). With 3
 // of 4 it tolerates none, then one.
-func (v unreachableTicks) removable(voters []Voter, after int) (raftID uint64, found bool) {
+func (t unreachableTicks) removable(voters []Voter, after int) (raftID uint64, found bool) {
 	heard := 0
 	for _, m := range voters {
-		switch unheard := v[m.RaftID]; {
+		switch unheard := t[m.RaftID]; {
 		case m.Active:
 			heard++
-		case m.Witness, unheard < after, found && (unheard < v[raftID] || unheard == v[raftID] && m.RaftID > raftID):
+		case m.Witness, unheard < after, found && (unheard < t[raftID] || unheard == t[raftID] && m.RaftID > raftID):
 		default:
 			raftID, found = m.RaftID, true
 		}

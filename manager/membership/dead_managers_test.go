@@ -39,7 +39,7 @@ func TestAnUnreachableManagerIsRemovedOnlyIfTheQuorumIsSafe(t *testing.T) {
 		for n := range rapid.IntRange(1, 9).Draw(t, "voters") {
 			voters = append(voters, Voter{RaftID: uint64(n) + 1, Active: true})
 		}
-		v, silent := unreachableTicks{}, map[uint64]int{}
+		u, silent := unreachableTicks{}, map[uint64]int{}
 		for range rapid.IntRange(1, 40).Draw(t, "ticks") {
 			for i := 1; i < len(voters); i++ { // the first is the leader
 				voters[i].Active = rapid.IntRange(0, 3).Draw(t, "heard") == 0
@@ -50,8 +50,8 @@ func TestAnUnreachableManagerIsRemovedOnlyIfTheQuorumIsSafe(t *testing.T) {
 					silent[m.RaftID] = 0
 				}
 			}
-			v.tick(voters)
-			raftID, found := v.removable(voters, after)
+			u.tick(voters)
+			raftID, found := u.removable(voters, after)
 			if !found {
 				checkNotRemoved(t, voters, silent, after)
 				continue
@@ -96,9 +96,9 @@ func TestToleratedFailuresBeforeAndAfterARemoval(t *testing.T) {
 		for n := range tt.voters {
 			voters = append(voters, Voter{RaftID: uint64(n) + 1, Active: n < tt.heard})
 		}
-		v := unreachableTicks{}
-		v.tick(voters)
-		raftID, took := v.removable(voters, 1)
+		u := unreachableTicks{}
+		u.tick(voters)
+		raftID, took := u.removable(voters, 1)
 		if took != tt.took || tolerated(voters) != tt.before {
 			t.Errorf("%d of %d reachable: removed %v, tolerates %d; want %v and %d", tt.heard, tt.voters, took, tolerated(voters), tt.took, tt.before)
 		}
@@ -111,40 +111,40 @@ func TestToleratedFailuresBeforeAndAfterARemoval(t *testing.T) {
 // fiveManagers returns a world with five voters, of which the last is unreachable.
 func fiveManagers(t *testing.T, removal time.Duration) *fixture {
 	t.Helper()
-	w := newFixture(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
+	f := newFixture(t)
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
 		Id: nodeN(9).Bytes(), Spec: &modelv1.ClusterSpec{DeadManagerRemoval: int64(removal)},
 	}}})
 	for n := byte(2); n <= 5; n++ {
-		w.node(n, modelv1.Role_ROLE_MANAGER)
-		w.do(putMember(&modelv1.Member{RaftId: uint64(n), Node: nodeN(n).Bytes(), Address: "10.0.0.2:2377", Voter: true}),
+		f.node(n, modelv1.Role_ROLE_MANAGER)
+		f.do(putMember(&modelv1.Member{RaftId: uint64(n), Node: nodeN(n).Bytes(), Address: "10.0.0.2:2377", Voter: true}),
 			putRole(nodeN(n).Bytes(), modelv1.Role_ROLE_MANAGER))
-		w.group.voters = append(w.group.voters, Voter{RaftID: uint64(n), Active: n != 5})
+		f.group.voters = append(f.group.voters, Voter{RaftID: uint64(n), Active: n != 5})
 	}
-	return w
+	return f
 }
 
 func TestAnUnreachableManagerIsRemovedWithAReason(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := fiveManagers(t, 10*time.Minute)
+		f := fiveManagers(t, 10*time.Minute)
 		ctx, stop := context.WithCancel(t.Context())
 		over := make(chan struct{})
-		go func() { defer close(over); _ = w.Run(ctx) }()
+		go func() { defer close(over); _ = f.Run(ctx) }()
 		time.Sleep(10*time.Minute - time.Second)
 		synctest.Wait()
-		w.lock(func() {
-			if len(w.group.changes) != 0 {
-				t.Errorf("changes before its time: %q", w.group.changes)
+		f.lock(func() {
+			if len(f.group.changes) != 0 {
+				t.Errorf("changes before its time: %q", f.group.changes)
 			}
 		})
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		stop()
 		<-over
-		n := w.store.Snapshot().Node(nodeN(5))
-		if w.store.Snapshot().Member(5) != nil || !slices.Equal(w.group.changes, []string{"remove"}) {
-			t.Errorf("changes %q, want only the unreachable member removed", w.group.changes)
+		n := f.store.Snapshot().Node(nodeN(5))
+		if f.store.Snapshot().Member(5) != nil || !slices.Equal(f.group.changes, []string{"remove"}) {
+			t.Errorf("changes %q, want only the unreachable member removed", f.group.changes)
 		}
 		if n.GetRole() != modelv1.Role_ROLE_WORKER || n.GetSpec().GetRole() != modelv1.Role_ROLE_WORKER {
 			t.Errorf("role = %v, desired role = %v, want worker for both", n.GetRole(), n.GetSpec().GetRole())
@@ -157,44 +157,44 @@ func TestAnUnreachableManagerIsRemovedWithAReason(t *testing.T) {
 
 func TestNoManagerIsRemovedByDefault(t *testing.T) {
 	t.Parallel()
-	w := fiveManagers(t, 0)
+	f := fiveManagers(t, 0)
 	for range 100_000 {
-		w.unreachableFor.tick(w.group.voters)
+		f.unreachableFor.tick(f.group.voters)
 	}
-	w.round(t.Context())
-	if len(w.group.changes) != 0 {
-		t.Errorf("changes %q, want none", w.group.changes)
+	f.round(t.Context())
+	if len(f.group.changes) != 0 {
+		t.Errorf("changes %q, want none", f.group.changes)
 	}
 }
 
 func TestANewLeaderCountsUnreachableTimeFromZero(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := fiveManagers(t, time.Minute)
+		f := fiveManagers(t, time.Minute)
 		for range 3 { // each leads for less than the removal time
 			ctx, stop := context.WithTimeout(t.Context(), 59*time.Second)
-			if err := w.Run(ctx); err != nil {
+			if err := f.Run(ctx); err != nil {
 				t.Error(err)
 			}
 			stop()
 		}
-		if len(w.group.changes) != 0 {
-			t.Errorf("changes %q, want none", w.group.changes)
+		if len(f.group.changes) != 0 {
+			t.Errorf("changes %q, want none", f.group.changes)
 		}
 	})
 }
 
 func TestAPromotionClearsTheReason(t *testing.T) {
 	t.Parallel()
-	w := fiveManagers(t, time.Minute)
+	f := fiveManagers(t, time.Minute)
 	why := putRole(nodeN(5).Bytes(), modelv1.Role_ROLE_WORKER)
 	why.GetNodeRole().Reason = "because"
-	w.do(why)
-	if got := w.store.Snapshot().Node(nodeN(5)).GetRoleReason(); got != "because" {
+	f.do(why)
+	if got := f.store.Snapshot().Node(nodeN(5)).GetRoleReason(); got != "because" {
 		t.Errorf("reason %q, want because", got)
 	}
-	w.do(putRole(nodeN(5).Bytes(), modelv1.Role_ROLE_MANAGER))
-	if got := w.store.Snapshot().Node(nodeN(5)).GetRoleReason(); got != "" {
+	f.do(putRole(nodeN(5).Bytes(), modelv1.Role_ROLE_MANAGER))
+	if got := f.store.Snapshot().Node(nodeN(5)).GetRoleReason(); got != "" {
 		t.Errorf("reason %q of a manager, want none", got)
 	}
 }

@@ -11,38 +11,38 @@ import (
 
 func TestOnlyMembersWithTheManagerRoleGetTheKeyring(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	if _, err := w.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	if _, err := f.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("GetKeyring before the node is a member: %v, want PermissionDenied", err)
 	}
-	w.addLearner(2, 22)
-	resp, err := w.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{})
+	f.addLearner(2, 22)
+	resp, err := f.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{})
 	if err != nil || resp.GetRing().GetActive() != 7 {
 		t.Errorf("GetKeyring of a learner = %v, %v; want the keyring", resp, err)
 	}
-	w.node(2, modelv1.Role_ROLE_WORKER) // demoted, but still a member
-	if _, err := w.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
+	f.node(2, modelv1.Role_ROLE_WORKER) // demoted, but still a member
+	if _, err := f.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("GetKeyring of a demoted member: %v, want PermissionDenied", err)
 	}
-	if _, err := w.Kept(asNode(t.Context(), 2), &raftv1.KeptRequest{Kept: 9}); !errdefs.IsPermissionDenied(err) || len(w.kept) > 0 {
-		t.Errorf("ReportKeys of a demoted member recorded %v, %v; want PermissionDenied", w.kept, err)
+	if _, err := f.Kept(asNode(t.Context(), 2), &raftv1.KeptRequest{Kept: 9}); !errdefs.IsPermissionDenied(err) || len(f.kept) > 0 {
+		t.Errorf("ReportKeys of a demoted member recorded %v, %v; want PermissionDenied", f.kept, err)
 	}
-	if _, err := w.Ring(t.Context(), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
+	if _, err := f.Ring(t.Context(), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("GetKeyring without a caller: %v, want PermissionDenied", err)
 	}
 }
 
 func TestTheRecipientOfTheKeyringIsRecordedFirst(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.recipientErr = errdefs.ErrUnavailable
-	if resp, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"}); !errdefs.IsUnavailable(err) {
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.recipientErr = errdefs.ErrUnavailable
+	if resp, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"}); !errdefs.IsUnavailable(err) {
 		t.Errorf("Join without a record of the recipient = %v, %v; want Unavailable", resp, err)
 	}
-	w.recipientErr = nil
-	if _, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"}); err != nil || len(w.keyringRecipients) != 2 || w.keyringRecipients[1] != nodeN(2) {
-		t.Errorf("recipients of the keyring = %v, %v; want node 2", w.keyringRecipients, err)
+	f.recipientErr = nil
+	if _, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"}); err != nil || len(f.keyringRecipients) != 2 || f.keyringRecipients[1] != nodeN(2) {
+		t.Errorf("recipients of the keyring = %v, %v; want node 2", f.keyringRecipients, err)
 	}
 }

@@ -320,8 +320,8 @@ func refusePublishedPort(ctx context.Context, snap *store.Snapshot, node id.ID, 
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "address of the manager on node %s: %q is not host:port", node, address)
 	}
-	if v := snap.Publisher(&modelv1.PublishedPort{Published: uint32(port)}); v != nil {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "address of the manager on node %s: port %d is published by service %s", node, port, v.GetSpec().GetName()),
+	if svc := snap.Publisher(&modelv1.PublishedPort{Published: uint32(port)}); svc != nil {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "address of the manager on node %s: port %d is published by service %s", node, port, svc.GetSpec().GetName()),
 			"choose another port for the daemon with --listen-addr, or change the service")
 	}
 	return nil

@@ -90,42 +90,42 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	s, _, log := storetest.New()
-	w := &fixture{t: t, store: s, log: log, kept: map[id.ID]*raftv1.KeptRequest{}, group: &group{log: log, self: 1, voters: []Voter{{RaftID: 1, Active: true}}}}
-	w.Server = New(Config{
-		Store: s, Group: w.group, Keyring: func() *logv1.Keyring { return &logv1.Keyring{Active: 7} },
+	f := &fixture{t: t, store: s, log: log, kept: map[id.ID]*raftv1.KeptRequest{}, group: &group{log: log, self: 1, voters: []Voter{{RaftID: 1, Active: true}}}}
+	f.Server = New(Config{
+		Store: s, Group: f.group, Keyring: func() *logv1.Keyring { return &logv1.Keyring{Active: 7} },
 		Commit: func(ctx context.Context, tx []byte) error { _, err := log.Propose(ctx, tx); return err },
 		Ping: func(context.Context, id.ID, string) error {
-			if w.unreachable {
+			if f.unreachable {
 				return errors.New("connection refused")
 			}
 			return nil
 		},
 		RecordRecipient: func(_ context.Context, node id.ID) error {
-			w.keyringRecipients = append(w.keyringRecipients, node)
-			return w.recipientErr
+			f.keyringRecipients = append(f.keyringRecipients, node)
+			return f.recipientErr
 		},
-		RecordKeys: func(_ context.Context, node id.ID, kept *raftv1.KeptRequest) error { w.kept[node] = kept; return nil },
+		RecordKeys: func(_ context.Context, node id.ID, kept *raftv1.KeptRequest) error { f.kept[node] = kept; return nil },
 		Log:        slog.New(slog.DiscardHandler),
 	})
-	w.node(1, modelv1.Role_ROLE_MANAGER)
-	w.do(putMember(&modelv1.Member{RaftId: 1, Node: nodeN(1).Bytes(), Address: "10.0.0.1:2377", Voter: true}))
-	return w
+	f.node(1, modelv1.Role_ROLE_MANAGER)
+	f.do(putMember(&modelv1.Member{RaftId: 1, Node: nodeN(1).Bytes(), Address: "10.0.0.1:2377", Voter: true}))
+	return f
 }
 
-func (w *fixture) do(ops ...*logv1.Operation) {
-	w.t.Helper()
+func (f *fixture) do(ops ...*logv1.Operation) {
+	f.t.Helper()
 	tx, err := encode(nil, ops...)
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
-	if _, err := w.log.Propose(w.t.Context(), tx); err != nil {
-		w.t.Fatal(err)
+	if _, err := f.log.Propose(f.t.Context(), tx); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
-func (w *fixture) node(n byte, wants modelv1.Role) {
-	w.t.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
+func (f *fixture) node(n byte, wants modelv1.Role) {
+	f.t.Helper()
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 		Id: nodeN(n).Bytes(), Spec: &modelv1.NodeSpec{Role: wants}, Role: modelv1.Role_ROLE_WORKER,
 	}}})
 }
@@ -135,48 +135,48 @@ func asNode(ctx context.Context, n byte) context.Context {
 }
 
 // addLearner adds node n as the learner raftID.
-func (w *fixture) addLearner(n byte, raftID uint64) {
-	w.t.Helper()
-	if _, err := w.Ready(asNode(w.t.Context(), n), &raftv1.ReadyRequest{RaftId: raftID, Address: "10.0.0.2:2377"}); err != nil {
-		w.t.Fatal(err)
+func (f *fixture) addLearner(n byte, raftID uint64) {
+	f.t.Helper()
+	if _, err := f.Ready(asNode(f.t.Context(), n), &raftv1.ReadyRequest{RaftId: raftID, Address: "10.0.0.2:2377"}); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
 func TestJoinSendsTheKeyringBeforeAnyChange(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	resp, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	resp, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if resp.GetRing().GetActive() != 7 || len(resp.GetPeers()) != 1 || len(w.group.changes) != 0 {
-		t.Errorf("join = %v with changes %q, want the keyring, one peer and no change", resp, w.group.changes)
+	if resp.GetRing().GetActive() != 7 || len(resp.GetPeers()) != 1 || len(f.group.changes) != 0 {
+		t.Errorf("join = %v with changes %q, want the keyring, one peer and no change", resp, f.group.changes)
 	}
 }
 
 func TestAWorkerGetsNoKeyring(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_WORKER)
-	_, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_WORKER)
+	_, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
 	if !errdefs.IsPermissionDenied(err) || !strings.Contains(rpc.HintOf(err), "node promote") {
 		t.Errorf("join of a worker = %v (hint %q), want PermissionDenied and a hint to promote the node", err, rpc.HintOf(err))
 	}
-	if _, err := w.Ready(asNode(t.Context(), 2), &raftv1.ReadyRequest{RaftId: 22}); !errdefs.IsPermissionDenied(err) {
+	if _, err := f.Ready(asNode(t.Context(), 2), &raftv1.ReadyRequest{RaftId: 22}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("ready of a worker = %v, want PermissionDenied", err)
 	}
-	if _, err := w.Join(t.Context(), &raftv1.JoinRequest{RaftId: 22, Address: "x"}); !errdefs.IsPermissionDenied(err) {
+	if _, err := f.Join(t.Context(), &raftv1.JoinRequest{RaftId: 22, Address: "x"}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("join without a caller = %v, want PermissionDenied", err)
 	}
 }
 
 func TestAManagerThatCannotBeDialledBackIsRefused(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.unreachable = true
-	_, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.unreachable = true
+	_, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377"})
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "10.0.0.2:2377") {
 		t.Errorf("join = %v, want FailedPrecondition that names the address", err)
 	}
@@ -184,37 +184,37 @@ func TestAManagerThatCannotBeDialledBackIsRefused(t *testing.T) {
 
 func TestAManagerAtAPublishedPortIsRefused(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.addLearner(2, 22)
-	w.node(3, modelv1.Role_ROLE_MANAGER)
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.node(3, modelv1.Role_ROLE_MANAGER)
 	every, single := &modelv1.PublishedPort{Published: 2400}, &modelv1.PublishedPort{Published: 2500}
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: nodeN(90).Bytes(), Spec: &modelv1.ServiceSpec{Name: "web"}}}})
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: nodeN(90).Bytes(), Spec: &modelv1.ServiceSpec{Name: "web"}}}})
 	for _, key := range []string{store.PortKey(every), store.HostPortKey(single, nodeN(90))} {
-		w.do(&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimPort, Key: key, Owner: nodeN(90).Bytes()}}})
+		f.do(&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimPort, Key: key, Owner: nodeN(90).Bytes()}}})
 	}
 	for _, port := range []string{"2400", "2500"} {
 		want := "port " + port + " is published by service web"
-		_, err := w.Join(asNode(t.Context(), 3), &raftv1.JoinRequest{RaftId: 33, Address: "10.0.0.3:" + port})
+		_, err := f.Join(asNode(t.Context(), 3), &raftv1.JoinRequest{RaftId: 33, Address: "10.0.0.3:" + port})
 		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("join = %v, want FailedPrecondition: %s", err, want)
 		}
-		_, err = w.Move(asNode(t.Context(), 2), &raftv1.MoveRequest{RaftId: 22, Address: "10.0.0.2:" + port})
+		_, err = f.Move(asNode(t.Context(), 2), &raftv1.MoveRequest{RaftId: 22, Address: "10.0.0.2:" + port})
 		if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("change of the address = %v, want FailedPrecondition: %s", err, want)
 		}
 	}
-	if _, err := w.Join(asNode(t.Context(), 3), &raftv1.JoinRequest{RaftId: 33, Address: "10.0.0.3:2377"}); err != nil {
+	if _, err := f.Join(asNode(t.Context(), 3), &raftv1.JoinRequest{RaftId: 33, Address: "10.0.0.3:2377"}); err != nil {
 		t.Errorf("join at another port = %v", err)
 	}
 }
 
 func TestAnOlderVersionIsRefused(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: nodeN(9).Bytes(), FeatureLevel: 2}}})
-	_, err := w.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: nodeN(9).Bytes(), FeatureLevel: 2}}})
+	_, err := f.Join(asNode(t.Context(), 2), &raftv1.JoinRequest{
 		RaftId: 22, Address: "10.0.0.2:2377", Hello: &rpcv1.Hello{Version: "v0.1.0", FeatureLevel: 1},
 	})
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "v0.1.0 supports feature levels up to 1, the swarm uses level 2") {
@@ -224,60 +224,60 @@ func TestAnOlderVersionIsRefused(t *testing.T) {
 
 func TestAManagerWithoutFIPSModeIsRefusedIfTheClusterRequiresIt(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: nodeN(99).Bytes(), Fips: true}}})
-	w.node(2, modelv1.Role_ROLE_MANAGER)
+	f := newFixture(t)
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: nodeN(99).Bytes(), Fips: true}}})
+	f.node(2, modelv1.Role_ROLE_MANAGER)
 	req := &raftv1.JoinRequest{RaftId: 22, Address: "10.0.0.2:2377", Hello: &rpcv1.Hello{}}
-	_, err := w.Join(asNode(t.Context(), 2), req)
-	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "FIPS 140-3") || rpc.HintOf(err) != rpc.FIPSHint || len(w.keyringRecipients) > 0 {
-		t.Errorf("join without FIPS mode = %v (hint %q), %d keyrings given; want FailedPrecondition, the hint and none", err, rpc.HintOf(err), len(w.keyringRecipients))
+	_, err := f.Join(asNode(t.Context(), 2), req)
+	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "FIPS 140-3") || rpc.HintOf(err) != rpc.FIPSHint || len(f.keyringRecipients) > 0 {
+		t.Errorf("join without FIPS mode = %v (hint %q), %d keyrings given; want FailedPrecondition, the hint and none", err, rpc.HintOf(err), len(f.keyringRecipients))
 	}
 	req.Hello.Fips = true
-	if _, err := w.Join(asNode(t.Context(), 2), req); err != nil {
+	if _, err := f.Join(asNode(t.Context(), 2), req); err != nil {
 		t.Errorf("join with FIPS mode = %v", err)
 	}
 }
 
 func TestReadyIsIdempotent(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.addLearner(2, 22)
-	w.addLearner(2, 22)
-	if !slices.Equal(w.group.changes, []string{"add"}) {
-		t.Errorf("changes = %q, want one", w.group.changes)
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.addLearner(2, 22)
+	if !slices.Equal(f.group.changes, []string{"add"}) {
+		t.Errorf("changes = %q, want one", f.group.changes)
 	}
-	if m := w.store.Snapshot().MemberByNode(nodeN(2)); m.GetRaftId() != 22 || m.GetVoter() {
+	if m := f.store.Snapshot().MemberByNode(nodeN(2)); m.GetRaftId() != 22 || m.GetVoter() {
 		t.Errorf("member = %v, want learner 22", m)
 	}
 }
 
 func TestANewRaftIDReplacesThePreviousOne(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.addLearner(2, 22)
-	w.addLearner(2, 23)
-	if !slices.Equal(w.group.changes, []string{"add", "remove", "add"}) {
-		t.Errorf("changes = %q, want the previous learner removed first", w.group.changes)
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.addLearner(2, 23)
+	if !slices.Equal(f.group.changes, []string{"add", "remove", "add"}) {
+		t.Errorf("changes = %q, want the previous learner removed first", f.group.changes)
 	}
-	if m := w.store.Snapshot().MemberByNode(nodeN(2)); m.GetRaftId() != 23 {
+	if m := f.store.Snapshot().MemberByNode(nodeN(2)); m.GetRaftId() != 23 {
 		t.Errorf("member = %v, want 23", m)
 	}
 }
 
 func TestALearnerThatHasCaughtUpBecomesAVoterAndManager(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.addLearner(2, 22)
-	w.round(t.Context())
-	if len(w.group.learners) != 1 {
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.round(t.Context())
+	if len(f.group.learners) != 1 {
 		t.Fatal("a learner that has not caught up was made a voter")
 	}
-	w.group.learners[0].CaughtUp = true
-	w.round(t.Context())
-	snap := w.store.Snapshot()
+	f.group.learners[0].CaughtUp = true
+	f.round(t.Context())
+	snap := f.store.Snapshot()
 	if !snap.Member(22).GetVoter() || snap.Node(nodeN(2)).GetRole() != modelv1.Role_ROLE_MANAGER {
 		t.Errorf("member %v, node role %v; want a voter and a manager", snap.Member(22), snap.Node(nodeN(2)).GetRole())
 	}
@@ -288,14 +288,14 @@ func TestALearnerThatHasCaughtUpBecomesAVoterAndManager(t *testing.T) {
 
 func TestADemotedMemberIsRemoved(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.node(2, modelv1.Role_ROLE_MANAGER)
-	w.addLearner(2, 22)
-	w.group.learners[0].CaughtUp = true
-	w.round(t.Context())
-	w.node(2, modelv1.Role_ROLE_WORKER) // demoted
-	w.round(t.Context())
-	snap := w.store.Snapshot()
+	f := newFixture(t)
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.group.learners[0].CaughtUp = true
+	f.round(t.Context())
+	f.node(2, modelv1.Role_ROLE_WORKER) // demoted
+	f.round(t.Context())
+	snap := f.store.Snapshot()
 	if snap.Member(22) != nil || snap.Node(nodeN(2)).GetRole() != modelv1.Role_ROLE_WORKER {
 		t.Errorf("member %v, role %v; want none and a worker", snap.Member(22), snap.Node(nodeN(2)).GetRole())
 	}
@@ -304,24 +304,24 @@ func TestADemotedMemberIsRemoved(t *testing.T) {
 func TestTheLeaderStaysWhileAVoterIsOnTrial(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newFixture(t)
-		w.group.voters = append(w.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true, OnTrial: true})
-		_, err := w.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{})
-		if !errdefs.IsUnavailable(err) || w.group.transfers != 0 {
-			t.Errorf("leave of the leader = %v after %d transfers, want Unavailable after none", err, w.group.transfers)
+		f := newFixture(t)
+		f.group.voters = append(f.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true, OnTrial: true})
+		_, err := f.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{})
+		if !errdefs.IsUnavailable(err) || f.group.transfers != 0 {
+			t.Errorf("leave of the leader = %v after %d transfers, want Unavailable after none", err, f.group.transfers)
 		}
 	})
 }
 
 func TestTheLeaderTransfersLeadershipBeforeItsRemoval(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.group.voters = append(w.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true})
-	if _, err := w.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{}); !errdefs.IsUnavailable(err) {
+	f := newFixture(t)
+	f.group.voters = append(f.group.voters, Voter{RaftID: 2, Active: true}, Voter{RaftID: 3, Active: true})
+	if _, err := f.Leave(asNode(t.Context(), 1), &raftv1.LeaveRequest{}); !errdefs.IsUnavailable(err) {
 		t.Errorf("leave of the leader = %v, want Unavailable", err)
 	}
-	if w.group.transfers != 1 || len(w.group.changes) != 0 {
-		t.Errorf("leadership transferred %d times, changes %q; want once and none", w.group.transfers, w.group.changes)
+	if f.group.transfers != 1 || len(f.group.changes) != 0 {
+		t.Errorf("leadership transferred %d times, changes %q; want once and none", f.group.transfers, f.group.changes)
 	}
 }
 
@@ -339,9 +339,9 @@ func TestNoChangeLosesTheQuorum(t *testing.T) {
 		{"a new leader needs no answer of the third", []Voter{{RaftID: 1, Unjudged: true}, {RaftID: 2, Active: true}, {RaftID: 3, Active: true}}, ""},
 		{"of three reachable ones, one can be removed", []Voter{{RaftID: 1, Active: true}, {RaftID: 2, Active: true}, {RaftID: 3, Active: true}}, ""},
 	} {
-		w := newFixture(t)
-		w.group.voters = tt.voters
-		err := w.CanLose(nodeN(1))
+		f := newFixture(t)
+		f.group.voters = tt.voters
+		err := f.CanLose(nodeN(1))
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: CanLose = %v, want %q", tt.name, err, tt.want)
 		}
@@ -353,14 +353,14 @@ func TestNoChangeLosesTheQuorum(t *testing.T) {
 
 func TestANewManagerAddressIsRecorded(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	if _, err := w.Move(asNode(t.Context(), 1), &raftv1.MoveRequest{RaftId: 1, Address: "10.0.0.9:2377"}); err != nil {
+	f := newFixture(t)
+	if _, err := f.Move(asNode(t.Context(), 1), &raftv1.MoveRequest{RaftId: 1, Address: "10.0.0.9:2377"}); err != nil {
 		t.Fatal(err)
 	}
-	if got := w.store.Snapshot().Member(1).GetAddress(); got != "10.0.0.9:2377" {
+	if got := f.store.Snapshot().Member(1).GetAddress(); got != "10.0.0.9:2377" {
 		t.Errorf("address = %q, want the new one", got)
 	}
-	if _, err := w.Move(asNode(t.Context(), 1), &raftv1.MoveRequest{RaftId: 99, Address: "x"}); !errdefs.IsFailedPrecondition(err) {
+	if _, err := f.Move(asNode(t.Context(), 1), &raftv1.MoveRequest{RaftId: 99, Address: "x"}); !errdefs.IsFailedPrecondition(err) {
 		t.Errorf("move of another member = %v, want FailedPrecondition", err)
 	}
 }
@@ -368,11 +368,11 @@ func TestANewManagerAddressIsRecorded(t *testing.T) {
 func TestARequestWaitsForAnotherChangeOnlyUntilItsDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newFixture(t)
-		w.lock(func() {
+		f := newFixture(t)
+		f.lock(func() {
 			ctx, stop := context.WithTimeout(t.Context(), time.Second)
 			defer stop()
-			if _, err := w.Leave(asNode(ctx, 1), &raftv1.LeaveRequest{}); !errors.Is(err, context.DeadlineExceeded) {
+			if _, err := f.Leave(asNode(ctx, 1), &raftv1.LeaveRequest{}); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("leave during another change = %v, want %v", err, context.DeadlineExceeded)
 			}
 		})
@@ -382,21 +382,21 @@ func TestARequestWaitsForAnotherChangeOnlyUntilItsDeadline(t *testing.T) {
 func TestRunPromotesALearnerThatHasCaughtUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newFixture(t)
+		f := newFixture(t)
 		ctx, stop := context.WithCancel(t.Context())
 		over := make(chan struct{})
-		go func() { defer close(over); _ = w.Run(ctx) }()
-		w.node(2, modelv1.Role_ROLE_MANAGER)
-		w.addLearner(2, 22)
+		go func() { defer close(over); _ = f.Run(ctx) }()
+		f.node(2, modelv1.Role_ROLE_MANAGER)
+		f.addLearner(2, 22)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if w.store.Snapshot().Member(22).GetVoter() {
+		if f.store.Snapshot().Member(22).GetVoter() {
 			t.Error("the learner votes before it has caught up")
 		}
-		w.lock(func() { w.group.learners[0].CaughtUp = true })
+		f.lock(func() { f.group.learners[0].CaughtUp = true })
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if !w.store.Snapshot().Member(22).GetVoter() {
+		if !f.store.Snapshot().Member(22).GetVoter() {
 			t.Error("the learner has caught up and does not vote")
 		}
 		stop()

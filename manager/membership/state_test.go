@@ -8,14 +8,14 @@ import (
 
 func TestRecordStateStoresTheTimeOfADifference(t *testing.T) {
 	t.Parallel()
-	w := newFixture(t)
-	w.do(putMember(&modelv1.Member{RaftId: 2, Node: nodeN(2).Bytes(), Address: "10.0.0.2:2377", Voter: true}))
+	f := newFixture(t)
+	f.do(putMember(&modelv1.Member{RaftId: 2, Node: nodeN(2).Bytes(), Address: "10.0.0.2:2377", Voter: true}))
 	record := func(n byte, differs bool) *modelv1.Member {
 		t.Helper()
-		if err := w.RecordState(t.Context(), nodeN(n), differs); err != nil {
+		if err := f.RecordState(t.Context(), nodeN(n), differs); err != nil {
 			t.Fatal(err)
 		}
-		return w.store.Snapshot().MemberByNode(nodeN(n))
+		return f.store.Snapshot().MemberByNode(nodeN(n))
 	}
 	if m := record(2, false); m.GetStateDiffersSince() != 0 {
 		t.Errorf("a state that does not differ is recorded: %v", m)

@@ -23,39 +23,39 @@ import (
 // members from 1 up.
 func newWitnessFixture(t *testing.T, managers int) *fixture {
 	t.Helper()
-	w := newFixture(t)
-	w.cluster(func(*modelv1.Cluster) {})
+	f := newFixture(t)
+	f.cluster(func(*modelv1.Cluster) {})
 	for n := byte(2); n <= byte(managers); n++ {
-		w.addManager(n)
+		f.addManager(n)
 	}
-	return w
+	return f
 }
 
 // cluster changes the cluster object.
-func (w *fixture) cluster(change func(*modelv1.Cluster)) {
-	w.t.Helper()
+func (f *fixture) cluster(change func(*modelv1.Cluster)) {
+	f.t.Helper()
 	c := &modelv1.Cluster{Id: nodeN(99).Bytes(), Spec: &modelv1.ClusterSpec{}}
-	if old := w.store.Snapshot().Cluster(); old != nil {
+	if old := f.store.Snapshot().Cluster(); old != nil {
 		c = proto.CloneOf(old)
 	}
 	c.FeatureLevel = 2
 	change(c)
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 }
 
 // addManager makes node n a manager with the raft id n.
-func (w *fixture) addManager(n byte) {
-	w.t.Helper()
-	w.node(n, modelv1.Role_ROLE_MANAGER)
-	w.ready(n, false)
-	w.catchUp()
-	w.rounds()
+func (f *fixture) addManager(n byte) {
+	f.t.Helper()
+	f.node(n, modelv1.Role_ROLE_MANAGER)
+	f.ready(n, false)
+	f.catchUp()
+	f.rounds()
 }
 
-func (w *fixture) ready(n byte, witness bool) {
-	w.t.Helper()
-	if _, err := w.Ready(asNode(w.t.Context(), n), readyAt2(uint64(n), witness)); err != nil {
-		w.t.Fatal(err)
+func (f *fixture) ready(n byte, witness bool) {
+	f.t.Helper()
+	if _, err := f.Ready(asNode(f.t.Context(), n), readyAt2(uint64(n), witness)); err != nil {
+		f.t.Fatal(err)
 	}
 }
 
@@ -63,119 +63,119 @@ func readyAt2(raftID uint64, witness bool) *raftv1.ReadyRequest {
 	return &raftv1.ReadyRequest{RaftId: raftID, Address: "10.0.0.9:2377", Hello: &rpcv1.Hello{FeatureLevel: 2}, Witness: witness}
 }
 
-func (w *fixture) catchUp() {
-	for i := range w.group.learners {
-		w.group.learners[i].CaughtUp = true
+func (f *fixture) catchUp() {
+	for i := range f.group.learners {
+		f.group.learners[i].CaughtUp = true
 	}
 }
 
 // rounds runs the membership loop until it makes no more changes.
-func (w *fixture) rounds() {
+func (f *fixture) rounds() {
 	for range 10 {
-		w.round(w.t.Context())
+		f.round(f.t.Context())
 	}
 }
 
 // wantWitness writes a worker that is to be the witness, or not.
-func (w *fixture) wantWitness(n byte, witness bool) {
-	w.t.Helper()
-	w.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
+func (f *fixture) wantWitness(n byte, witness bool) {
+	f.t.Helper()
+	f.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 		Id: nodeN(n).Bytes(), Role: modelv1.Role_ROLE_WORKER, Spec: &modelv1.NodeSpec{Role: modelv1.Role_ROLE_WORKER, Witness: witness},
 	}}})
 }
 
 func TestTheWitnessGetsNoKeyring(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 2)
-	w.wantWitness(5, true)
-	w.ready(5, true)
-	if _, err := w.Join(asNode(t.Context(), 5), &raftv1.JoinRequest{RaftId: 5, Address: "10.0.0.9:2377"}); !errdefs.IsPermissionDenied(err) {
+	f := newWitnessFixture(t, 2)
+	f.wantWitness(5, true)
+	f.ready(5, true)
+	if _, err := f.Join(asNode(t.Context(), 5), &raftv1.JoinRequest{RaftId: 5, Address: "10.0.0.9:2377"}); !errdefs.IsPermissionDenied(err) {
 		t.Errorf("join of the witness = %v, want PermissionDenied", err)
 	}
-	if resp, err := w.Ring(asNode(t.Context(), 5), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) || resp != nil {
+	if resp, err := f.Ring(asNode(t.Context(), 5), &raftv1.RingRequest{}); !errdefs.IsPermissionDenied(err) || resp != nil {
 		t.Errorf("keyring for the witness = %v, %v; want none and PermissionDenied", resp, err)
 	}
-	if slices.Contains(w.keyringRecipients, nodeN(5)) {
+	if slices.Contains(f.keyringRecipients, nodeN(5)) {
 		t.Error("the witness is recorded as a recipient of the keyring")
 	}
 }
 
 func TestTheWitnessVotesBesideAnEvenNumberOfManagers(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 1)
-	w.wantWitness(5, true)
-	w.ready(5, true)
-	w.catchUp()
-	w.rounds()
+	f := newWitnessFixture(t, 1)
+	f.wantWitness(5, true)
+	f.ready(5, true)
+	f.catchUp()
+	f.rounds()
 	check := func(managers int, votes bool) {
 		t.Helper()
-		if m := w.store.Snapshot().Member(5); m.GetVoter() != votes || m.GetKind() != modelv1.MemberKind_MEMBER_KIND_WITNESS {
+		if m := f.store.Snapshot().Member(5); m.GetVoter() != votes || m.GetKind() != modelv1.MemberKind_MEMBER_KIND_WITNESS {
 			t.Errorf("witness beside %d managers = %v, want a vote: %v", managers, m, votes)
 		}
 	}
 	check(1, false)
 	for n := byte(2); n <= 4; n++ {
-		w.addManager(n)
+		f.addManager(n)
 		check(int(n), n%2 == 0)
 	}
-	if role := w.store.Snapshot().Node(nodeN(5)).GetRole(); role != modelv1.Role_ROLE_WORKER {
+	if role := f.store.Snapshot().Node(nodeN(5)).GetRole(); role != modelv1.Role_ROLE_WORKER {
 		t.Errorf("role of the witness = %v, want worker", role)
 	}
-	w.group.changes = nil
-	w.node(4, modelv1.Role_ROLE_WORKER)
-	w.rounds()
-	w.node(3, modelv1.Role_ROLE_WORKER)
-	w.rounds()
+	f.group.changes = nil
+	f.node(4, modelv1.Role_ROLE_WORKER)
+	f.rounds()
+	f.node(3, modelv1.Role_ROLE_WORKER)
+	f.rounds()
 	check(2, true)
-	if want := []string{"remove", "retire", "promote", "remove"}; !slices.Equal(w.group.changes, want) {
-		t.Errorf("demotion of two of four managers: changes %q, want %q: the witness votes before the third manager leaves", w.group.changes, want)
+	if want := []string{"remove", "retire", "promote", "remove"}; !slices.Equal(f.group.changes, want) {
+		t.Errorf("demotion of two of four managers: changes %q, want %q: the witness votes before the third manager leaves", f.group.changes, want)
 	}
-	w.wantWitness(5, false)
-	w.rounds()
-	if m := w.store.Snapshot().Member(5); m != nil {
+	f.wantWitness(5, false)
+	f.rounds()
+	if m := f.store.Snapshot().Member(5); m != nil {
 		t.Errorf("member %v after the witness was demoted, want none", m)
 	}
 }
 
 func TestAManagerLeavesWithoutAWitnessThatDoesNotRespond(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 3)
-	w.wantWitness(5, true)
-	w.ready(5, true)
-	w.node(3, modelv1.Role_ROLE_WORKER)
-	w.rounds()
-	if m := w.store.Snapshot().Member(3); m != nil {
+	f := newWitnessFixture(t, 3)
+	f.wantWitness(5, true)
+	f.ready(5, true)
+	f.node(3, modelv1.Role_ROLE_WORKER)
+	f.rounds()
+	if m := f.store.Snapshot().Member(3); m != nil {
 		t.Errorf("member %v, want it removed although the witness has not caught up", m)
 	}
 }
 
 func TestANewWitnessReplacesThePreviousOneWhenItHasCaughtUp(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 2)
-	w.wantWitness(5, true)
-	w.ready(5, true)
-	w.catchUp()
-	w.rounds()
-	w.wantWitness(5, false)
-	w.wantWitness(6, true)
-	w.rounds()
-	w.ready(6, true)
-	w.rounds()
-	if m := w.store.Snapshot().Member(5); !m.GetVoter() {
+	f := newWitnessFixture(t, 2)
+	f.wantWitness(5, true)
+	f.ready(5, true)
+	f.catchUp()
+	f.rounds()
+	f.wantWitness(5, false)
+	f.wantWitness(6, true)
+	f.rounds()
+	f.ready(6, true)
+	f.rounds()
+	if m := f.store.Snapshot().Member(5); !m.GetVoter() {
 		t.Errorf("previous witness = %v, want a voter until the next one has caught up", m)
 	}
-	w.catchUp()
-	w.rounds()
-	if old, next := w.store.Snapshot().Member(5), w.store.Snapshot().Member(6); old != nil || !next.GetVoter() {
+	f.catchUp()
+	f.rounds()
+	if old, next := f.store.Snapshot().Member(5), f.store.Snapshot().Member(6); old != nil || !next.GetVoter() {
 		t.Errorf("previous witness = %v, next one %v; want none and a voter", old, next)
 	}
 }
 
 func TestTheWitnessCannotReplaceTheLastManager(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 1)
-	w.group.voters = append(w.group.voters, Voter{RaftID: 5, Active: true, Witness: true})
-	if err := w.CanLose(nodeN(1)); err == nil || !strings.Contains(err.Error(), "last manager") {
+	f := newWitnessFixture(t, 1)
+	f.group.voters = append(f.group.voters, Voter{RaftID: 5, Active: true, Witness: true})
+	if err := f.CanLose(nodeN(1)); err == nil || !strings.Contains(err.Error(), "last manager") {
 		t.Errorf("CanLose of the last manager beside a witness = %v, want an error", err)
 	}
 }
@@ -188,14 +188,14 @@ func TestRefusedWitnesses(t *testing.T) {
 		want    string
 		refused func(error) bool
 	}{
-		{"a worker", func(w *fixture) { w.wantWitness(5, false) }, "not to be the witness", errdefs.IsPermissionDenied},
-		{"a manager", func(w *fixture) { w.node(5, modelv1.Role_ROLE_MANAGER) }, "not to be the witness", errdefs.IsPermissionDenied},
-		{"an unreachable node", func(w *fixture) { w.unreachable = true }, "cannot reach node", errdefs.IsFailedPrecondition},
+		{"a worker", func(f *fixture) { f.wantWitness(5, false) }, "not to be the witness", errdefs.IsPermissionDenied},
+		{"a manager", func(f *fixture) { f.node(5, modelv1.Role_ROLE_MANAGER) }, "not to be the witness", errdefs.IsPermissionDenied},
+		{"an unreachable node", func(f *fixture) { f.unreachable = true }, "cannot reach node", errdefs.IsFailedPrecondition},
 	} {
-		w := newWitnessFixture(t, 2)
-		w.wantWitness(5, true)
-		tt.change(w)
-		_, err := w.Ready(asNode(t.Context(), 5), readyAt2(5, true))
+		f := newWitnessFixture(t, 2)
+		f.wantWitness(5, true)
+		tt.change(f)
+		_, err := f.Ready(asNode(t.Context(), 5), readyAt2(5, true))
 		if !tt.refused(err) || !strings.Contains(err.Error(), tt.want) || rpc.HintOf(err) == "" {
 			t.Errorf("%s as the witness: %v (hint %q), want an error with %q and a hint", tt.name, err, rpc.HintOf(err), tt.want)
 		}
@@ -204,8 +204,8 @@ func TestRefusedWitnesses(t *testing.T) {
 
 func TestAFormerManagerBecomesTheWitnessAfterTheKeyWasReplaced(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 2)
-	w.wantWitness(5, true)
+	f := newWitnessFixture(t, 2)
+	f.wantWitness(5, true)
 	holders := func(clean uint32) []*modelv1.KeyHolder {
 		return []*modelv1.KeyHolder{{Node: nodeN(1).Bytes(), Kept: 2, Clean: clean}, {Node: nodeN(2).Bytes(), Kept: 2, Clean: clean}}
 	}
@@ -222,8 +222,8 @@ func TestAFormerManagerBecomesTheWitnessAfterTheKeyWasReplaced(t *testing.T) {
 		{"the managers still have such entries", &modelv1.DataKey{Active: 2, Stale: 1, Settled: true}, holders(1), false},
 		{"the managers have dropped them", &modelv1.DataKey{Active: 2, Stale: 1, Settled: true}, holders(2), true},
 	} {
-		w.cluster(func(c *modelv1.Cluster) { c.DataKey, c.KeyHolders = tt.key, tt.holders })
-		_, err := w.Ready(asNode(t.Context(), 5), readyAt2(5, true))
+		f.cluster(func(c *modelv1.Cluster) { c.DataKey, c.KeyHolders = tt.key, tt.holders })
+		_, err := f.Ready(asNode(t.Context(), 5), readyAt2(5, true))
 		if (err == nil) != tt.ready || err != nil && !errdefs.IsUnavailable(err) {
 			t.Errorf("%s: ready = %v, want success: %v, or an error of kind Unavailable", tt.name, err, tt.ready)
 		}
@@ -234,29 +234,29 @@ func TestAFormerManagerBecomesTheWitnessAfterTheKeyWasReplaced(t *testing.T) {
 // every change of the group as accepted.
 func TestApplyNeverRefusesAChangeOfTheGroup(t *testing.T) {
 	t.Parallel()
-	w := newWitnessFixture(t, 2)
-	g := &refusals{group: w.group}
-	w.Server.cfg.Group = g
-	w.wantWitness(5, true)
-	w.ready(5, true)
-	w.catchUp()
-	m := w.store.Snapshot().Member(5)
+	f := newWitnessFixture(t, 2)
+	r := &refusals{group: f.group}
+	f.Server.cfg.Group = r
+	f.wantWitness(5, true)
+	f.ready(5, true)
+	f.catchUp()
+	m := f.store.Snapshot().Member(5)
 	for _, op := range []*logv1.Operation{
 		{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_MEMBER, Key: []byte{0, 0, 0, 0, 0, 0, 0, 5}}}},
 		{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: logv1.Kind_KIND_NODE, Key: nodeN(5).Bytes()}}},
 	} {
-		w.do(op)
+		f.do(op)
 	}
 	full := &modelv1.Member{RaftId: 6, Node: nodeN(6).Bytes(), Address: "10.0.0.6:2377"} // without a node and a record
 	for name, do := range map[string]change{"promote": (*Server).promote, "retire": (*Server).retire, "remove": (*Server).remove} {
 		for _, m := range []*modelv1.Member{m, full} {
-			if err := do(w.Server, t.Context(), m); err != nil {
+			if err := do(f.Server, t.Context(), m); err != nil {
 				t.Errorf("%s of member %d without its objects: %v", name, m.GetRaftId(), err)
 			}
 		}
 	}
-	if g.err != nil || len(g.changes) < 7 {
-		t.Errorf("apply refused a change: %v; changes %q, want all accepted", g.err, g.changes)
+	if r.err != nil || len(r.changes) < 7 {
+		t.Errorf("apply refused a change: %v; changes %q, want all accepted", r.err, r.changes)
 	}
 }
 
@@ -266,57 +266,57 @@ type refusals struct {
 	err error
 }
 
-func (g *refusals) note(err error) error { g.err = errors.Join(g.err, err); return err }
+func (r *refusals) note(err error) error { r.err = errors.Join(r.err, err); return err }
 
-func (g *refusals) AddLearner(ctx context.Context, raftID uint64, address string, tx []byte) error {
-	return g.note(g.group.AddLearner(ctx, raftID, address, tx))
+func (r *refusals) AddLearner(ctx context.Context, raftID uint64, address string, tx []byte) error {
+	return r.note(r.group.AddLearner(ctx, raftID, address, tx))
 }
 
-func (g *refusals) Promote(ctx context.Context, raftID uint64, tx []byte) error {
-	return g.note(g.group.Promote(ctx, raftID, tx))
+func (r *refusals) Promote(ctx context.Context, raftID uint64, tx []byte) error {
+	return r.note(r.group.Promote(ctx, raftID, tx))
 }
 
-func (g *refusals) Retire(ctx context.Context, raftID uint64, tx []byte) error {
-	return g.note(g.group.Retire(ctx, raftID, tx))
+func (r *refusals) Retire(ctx context.Context, raftID uint64, tx []byte) error {
+	return r.note(r.group.Retire(ctx, raftID, tx))
 }
 
-func (g *refusals) Remove(ctx context.Context, raftID uint64, tx []byte) error {
-	return g.note(g.group.Remove(ctx, raftID, tx))
+func (r *refusals) Remove(ctx context.Context, raftID uint64, tx []byte) error {
+	return r.note(r.group.Remove(ctx, raftID, tx))
 }
 
 func TestTheLeaderChoosesAWitnessThatJoins(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWitnessFixture(t, 2)
+		f := newWitnessFixture(t, 2)
 		for n := byte(5); n <= 7; n++ {
-			w.readyWorker(n)
+			f.readyWorker(n)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		over := make(chan struct{})
-		go func() { defer close(over); _ = w.Run(ctx) }()
+		go func() { defer close(over); _ = f.Run(ctx) }()
 		time.Sleep(time.Minute)
-		if n := w.chosen(); n != 0 {
+		if n := f.chosen(); n != 0 {
 			t.Errorf("node %d is the witness, want none in mode manual", n)
 		}
-		w.cluster(func(c *modelv1.Cluster) { c.Spec.Witness = modelv1.WitnessMode_WITNESS_MODE_AUTO })
+		f.cluster(func(c *modelv1.Cluster) { c.Spec.Witness = modelv1.WitnessMode_WITNESS_MODE_AUTO })
 		time.Sleep(time.Second)
-		if n := w.chosen(); n != 5 {
+		if n := f.chosen(); n != 5 {
 			t.Errorf("node %d is the witness, want 5, which has been up longest", n)
 		}
 		time.Sleep(witnessJoinTime) // it does not join
-		if n := w.chosen(); n != 6 {
+		if n := f.chosen(); n != 6 {
 			t.Errorf("node %d is the witness, want 6 after 5 did not join", n)
 		}
-		w.ready(6, true)
-		w.lock(w.catchUp)
+		f.ready(6, true)
+		f.lock(f.catchUp)
 		time.Sleep(time.Second)
-		w.lock(func() { w.group.voters[len(w.group.voters)-1].Active = false })
+		f.lock(func() { f.group.voters[len(f.group.voters)-1].Active = false })
 		time.Sleep(witnessAbsence - 5*time.Second)
-		if n := w.chosen(); n != 6 {
+		if n := f.chosen(); n != 6 {
 			t.Errorf("node %d is the witness, want 6 until it has been away for %v", n, witnessAbsence)
 		}
 		time.Sleep(10 * time.Second)
-		if n := w.chosen(); n != 7 {
+		if n := f.chosen(); n != 7 {
 			t.Errorf("node %d is the witness, want 7 after 6 was away for %v", n, witnessAbsence)
 		}
 		stop()
@@ -325,19 +325,19 @@ func TestTheLeaderChoosesAWitnessThatJoins(t *testing.T) {
 }
 
 // lock runs do while the membership loop is idle.
-func (w *fixture) lock(do func()) {
-	w.t.Helper()
-	leave, err := w.lockChange(w.t.Context())
+func (f *fixture) lock(do func()) {
+	f.t.Helper()
+	leave, err := f.lockChange(f.t.Context())
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	defer leave()
 	do()
 }
 
 // chosen returns the number of the node that is to be the witness, 0 if there is none.
-func (w *fixture) chosen() byte {
-	for n := range w.store.Snapshot().Nodes() {
+func (f *fixture) chosen() byte {
+	for n := range f.store.Snapshot().Nodes() {
 		if isWitnessNode(n) {
 			return n.GetId()[15]
 		}
@@ -346,10 +346,10 @@ func (w *fixture) chosen() byte {
 }
 
 // readyWorker writes a worker that responds and supports a witness.
-func (w *fixture) readyWorker(n byte) {
-	w.t.Helper()
-	w.node(n, modelv1.Role_ROLE_WORKER)
-	w.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+func (f *fixture) readyWorker(n byte) {
+	f.t.Helper()
+	f.node(n, modelv1.Role_ROLE_WORKER)
+	f.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
 		Node: nodeN(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}, Description: &modelv1.NodeDescription{FeatureLevel: 2},
 	}}})
 }

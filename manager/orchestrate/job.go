@@ -91,8 +91,8 @@ func (p *jobPlanner) revision() uint64 {
 // collectSlots creates the slots of the current run and those that still have tasks.
 func (p *jobPlanner) collectSlots() {
 	p.slots = make([]jobSlot, 0, len(p.planner.slots))
-	for _, v := range p.planner.slots {
-		p.slots = append(p.slots, jobSlot{SlotPlan: SlotPlan{Slot: v.number, Node: v.node}, tasks: v.tasks})
+	for _, s := range p.planner.slots {
+		p.slots = append(p.slots, jobSlot{SlotPlan: SlotPlan{Slot: s.number, Node: s.node}, tasks: s.tasks})
 	}
 	switch {
 	case p.frozen():
@@ -126,8 +126,8 @@ func (p *jobPlanner) selectJobNumbers() {
 func (p *jobPlanner) selectJobNodes() {
 	seen := make(map[id.ID]bool, len(p.slots))
 	for i := range p.slots {
-		v := &p.slots[i]
-		seen[v.Node], v.wanted = true, p.inRun(v.Node)
+		s := &p.slots[i]
+		seen[s.Node], s.wanted = true, p.inRun(s.Node)
 	}
 	for node := range p.Nodes {
 		if !seen[node] && p.inRun(node) {
@@ -144,8 +144,8 @@ func (p *jobPlanner) inRun(node id.ID) bool {
 
 // skipsNode reports whether the run does not wait for a slot without a task, because its node gets
 // no new tasks. It waits for a node whose state is unknown, and for free resources.
-func (p *jobPlanner) skipsNode(v *jobSlot) bool {
-	return p.global() && !p.isUnknown(v.Node) && !p.acceptsRevision(p.revision(), v.Node, false)
+func (p *jobPlanner) skipsNode(s *jobSlot) bool {
+	return p.global() && !p.isUnknown(s.Node) && !p.acceptsRevision(p.revision(), s.Node, false)
 }
 
 // hasLaterNode reports whether a node that joined after the start of the run can run its task.
@@ -163,29 +163,29 @@ func (p *jobPlanner) isUnknown(node id.ID) bool {
 }
 
 // classifyJobSlot derives the state of a slot from its tasks, and stops those that must not run.
-func (p *jobPlanner) classifyJobSlot(v *jobSlot) {
-	run := v.tasksOf(p.run.GetNumber())
-	if v.wanted && slices.ContainsFunc(run, succeeded) {
-		v.state = completed
+func (p *jobPlanner) classifyJobSlot(s *jobSlot) {
+	run := s.tasksOf(p.run.GetNumber())
+	if s.wanted && slices.ContainsFunc(run, succeeded) {
+		s.state = completed
 	}
-	needed := v.wanted && v.state != completed
-	for i := range v.tasks {
-		t := &v.tasks[i]
+	needed := s.wanted && s.state != completed
+	for i := range s.tasks {
+		t := &s.tasks[i]
 		class, why := p.classifyTask(t)
 		if class > lost {
 			p.busy++
-			v.state = max(v.state, active)
+			s.state = max(s.state, active)
 		}
 		if class == live && needed && t.Run == p.run.GetNumber() {
 			needed = false
 			continue
 		}
 		if class != dead && t.Desired <= taskstate.Running {
-			v.Updates = append(v.Updates, p.shutdown(t, cmp.Or(why, p.stopReason(t))))
+			s.Updates = append(s.Updates, p.shutdown(t, cmp.Or(why, p.stopReason(t))))
 		}
 	}
-	if v.state == open && len(run) > 0 {
-		p.retry(v, run)
+	if s.state == open && len(run) > 0 {
+		p.retry(s, run)
 	}
 }
 
@@ -204,14 +204,14 @@ func (p *jobPlanner) stopReason(t *Task) string {
 }
 
 // retry decides about the next task after the last one of the run has ended without success.
-func (p *jobPlanner) retry(v *jobSlot, tasks []Task) {
+func (p *jobPlanner) retry(s *jobSlot, tasks []Task) {
 	last := &tasks[len(tasks)-1]
 	if !endedByItself(last) {
 		return
 	}
 	at, again := p.restartTime(&slot{tasks: tasks}, last)
-	if v.retryAt = at; !again {
-		v.state = failed
+	if s.retryAt = at; !again {
+		s.state = failed
 	}
 }
 
@@ -219,26 +219,26 @@ func (p *jobPlanner) retry(v *jobSlot, tasks []Task) {
 func (p *jobPlanner) createTasks() {
 	limit := int(min(p.svc.GetSpec().GetReplicatedJob().GetMaxConcurrent(), maxReplicas))
 	for i := range p.slots {
-		v := &p.slots[i]
+		s := &p.slots[i]
 		switch {
-		case !v.wanted || v.state != open || p.skipsNode(v):
-		case v.retryAt > p.now:
-			p.wakeAt(v.retryAt)
-		case p.global() && p.isUnknown(v.Node):
+		case !s.wanted || s.state != open || p.skipsNode(s):
+		case s.retryAt > p.now:
+			p.wakeAt(s.retryAt)
+		case p.global() && p.isUnknown(s.Node):
 		case limit == 0 || p.busy < limit:
-			v.Create, v.Run = p.revision(), p.run.GetNumber()
-			v.Updates = append(v.Updates, p.shutdownReplaced(&slot{tasks: v.tasksOf(v.Run)})...)
-			v.state = active
+			s.Create, s.Run = p.revision(), p.run.GetNumber()
+			s.Updates = append(s.Updates, p.shutdownReplaced(&slot{tasks: s.tasksOf(s.Run)})...)
+			s.state = active
 			p.busy++
 		}
 	}
 }
 
 // tasksOf returns the tasks of a run, which are the last ones of the slot.
-func (v *jobSlot) tasksOf(run uint64) []Task {
-	for i := range v.tasks {
-		if v.tasks[i].Run == run {
-			return v.tasks[i:]
+func (s *jobSlot) tasksOf(run uint64) []Task {
+	for i := range s.tasks {
+		if s.tasks[i].Run == run {
+			return s.tasks[i:]
 		}
 	}
 	return nil
@@ -271,12 +271,12 @@ func (p *jobPlanner) finishRun() {
 // countSlots counts the slots of the run.
 func (p *jobPlanner) countSlots() (total, failures, unfinished int) {
 	for i := range p.slots {
-		v := &p.slots[i]
-		if !v.wanted || v.state == open && p.skipsNode(v) {
+		s := &p.slots[i]
+		if !s.wanted || s.state == open && p.skipsNode(s) {
 			continue
 		}
 		total++
-		switch v.state {
+		switch s.state {
 		case failed:
 			failures++
 		case open, active:

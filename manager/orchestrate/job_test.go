@@ -60,38 +60,38 @@ func overlaps(o modelv1.ScheduleOverlap) func(*modelv1.Schedule) {
 
 // step applies one plan and returns it.
 func (j *simulatedJob) step() Result {
-	a := Plan(j.Situation)
+	r := Plan(j.Situation)
 	at := make(map[id.ID]*Task)
 	for i := range j.Tasks {
 		at[j.Tasks[i].ID] = &j.Tasks[i]
 	}
-	for _, m := range a.Slots {
-		for _, d := range m.Updates {
-			at[d.Task].Desired, at[d.Task].DesiredAt = d.Desired, j.Now.UnixNano()
+	for _, plan := range r.Slots {
+		for _, u := range plan.Updates {
+			at[u.Task].Desired, at[u.Task].DesiredAt = u.Desired, j.Now.UnixNano()
 		}
 	}
-	for _, m := range a.Slots {
-		if m.Create != 0 {
+	for _, plan := range r.Slots {
+		if plan.Create != 0 {
 			j.made++
-			node := m.Node
+			node := plan.Node
 			if node.IsZero() {
 				node = nodeN(1 + j.made%3)
 			}
-			j.Tasks = append(j.Tasks, Task{ID: id.ID{0: 8, 14: byte(j.made >> 8), 15: byte(j.made)}, Node: node, Revision: m.Create, Run: m.Run, Slot: m.Slot,
+			j.Tasks = append(j.Tasks, Task{ID: id.ID{0: 8, 14: byte(j.made >> 8), 15: byte(j.made)}, Node: node, Revision: plan.Create, Run: plan.Run, Slot: plan.Slot,
 				CreatedIndex: uint64(j.made), Desired: taskstate.Running, Observed: taskstate.Assigned,
 				CreatedAt: j.Now.UnixNano(), DesiredAt: j.Now.UnixNano(), ObservedAt: j.Now.UnixNano()})
 		}
 	}
-	if a.Service != nil {
-		j.Service = a.Service
+	if r.Service != nil {
+		j.Service = r.Service
 	}
-	return a
+	return r
 }
 
 // settle applies plans until one is empty.
 func (j *simulatedJob) settle(t interface{ Fatalf(string, ...any) }) {
 	for range 10 {
-		if a := j.step(); a.Service == nil && len(a.Slots) == 0 {
+		if r := j.step(); r.Service == nil && len(r.Slots) == 0 {
 			return
 		}
 	}
@@ -172,8 +172,8 @@ func TestAFailedTaskOfAJobIsRetriedByThePolicy(t *testing.T) {
 	j.settle(t)
 	j.end(taskstate.Complete, slots(1))
 	j.end(taskstate.Failed, slots(2))
-	if a := j.step(); len(a.Slots) > 0 || !a.Wake.Equal(j.Now.Add(5*time.Second)) {
-		t.Errorf("after a failure: %s; want nothing until the restart delay", show(a))
+	if r := j.step(); len(r.Slots) > 0 || !r.Wake.Equal(j.Now.Add(5*time.Second)) {
+		t.Errorf("after a failure: %s; want nothing until the restart delay", show(r))
 	}
 	j.Now = j.Now.Add(5 * time.Second)
 	j.settle(t)
@@ -307,8 +307,8 @@ func TestJobInvariants(t *testing.T) {
 			j.end(taskstate.Shutdown, stopped)
 			j.end(taskstate.Complete, needed)
 		}
-		if a := j.step(); a.Service != nil || len(a.Slots) > 0 {
-			t.Errorf("the plan is not empty at the end: %s", show(a))
+		if r := j.step(); r.Service != nil || len(r.Slots) > 0 {
+			t.Errorf("the plan is not empty at the end: %s", show(r))
 		}
 		last := LastRun(j.Service)
 		if state := last.GetState(); state != stateCompleted && state != stateFailed {
@@ -360,14 +360,14 @@ func (j *simulatedJob) checkPlan(t *rapid.T) {
 			completedSlots[task.Slot] = true
 		}
 	}
-	a := j.step()
+	r := j.step()
 	job := j.Service.GetSpec().GetReplicatedJob()
 	if limit := int(job.GetMaxConcurrent()); limit > 0 && j.made > made && before+j.made-made > limit {
 		t.Fatalf("%d tasks may run and %d start, want at most %d together", before, j.made-made, limit)
 	}
-	for _, m := range a.Slots {
-		if m.Create != 0 && (m.Slot > job.GetCompletions() || completedSlots[m.Slot] || m.Run != run) {
-			t.Fatalf("slot %d of %d gets a task of run %d, although run %d needs none there", m.Slot, job.GetCompletions(), m.Run, run)
+	for _, plan := range r.Slots {
+		if plan.Create != 0 && (plan.Slot > job.GetCompletions() || completedSlots[plan.Slot] || plan.Run != run) {
+			t.Fatalf("slot %d of %d gets a task of run %d, although run %d needs none there", plan.Slot, job.GetCompletions(), plan.Run, run)
 		}
 	}
 	live := make(map[uint64]int)

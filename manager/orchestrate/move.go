@@ -71,21 +71,21 @@ func (p *planner) findMoves() (moves []move) {
 		next[task], _ = id.FromBytes(m.GetNode())
 	}
 	for i := range p.slots {
-		v := &p.slots[i]
-		v.tried, v.triedAt, v.failed = nil, 0, nil
-		at := slices.IndexFunc(v.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove })
-		if at < 0 || !v.wanted {
+		s := &p.slots[i]
+		s.tried, s.triedAt, s.failed = nil, 0, nil
+		at := slices.IndexFunc(s.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove })
+		if at < 0 || !s.wanted {
 			continue
 		}
-		v.moved = &v.tasks[at]
-		m := move{slot: v, to: next[v.moved.ID]}
-		for j := at + 1; j < len(v.tasks); j++ {
-			p.recordAttempt(v, &v.tasks[j])
-			if class, _ := p.classifyTask(&v.tasks[j]); class == live && !p.givesWay(&v.tasks[j]) {
-				m.successor = &v.tasks[j]
+		s.moved = &s.tasks[at]
+		m := move{slot: s, to: next[s.moved.ID]}
+		for j := at + 1; j < len(s.tasks); j++ {
+			p.recordAttempt(s, &s.tasks[j])
+			if class, _ := p.classifyTask(&s.tasks[j]); class == live && !p.givesWay(&s.tasks[j]) {
+				m.successor = &s.tasks[j]
 			}
 		}
-		p.keep(v.moved, v.tried, v.failed)
+		p.keep(s.moved, s.tried, s.failed)
 		moves = append(moves, m)
 	}
 	return moves
@@ -101,8 +101,8 @@ func (p *planner) stays(m move, halted bool) bool {
 
 // returns reports whether the moved task of the slot, or its first successor, has just failed. The next task starts at once
 // and whatever the restart policy says, because the service had a working task before the move.
-func (p *planner) returns(v *slot) bool {
-	return v.moved != nil && v.current == nil && p.failedItself(v.newest) && (v.failed == nil || v.failed == v.newest)
+func (p *planner) returns(s *slot) bool {
+	return s.moved != nil && s.current == nil && p.failedItself(s.newest) && (s.failed == nil || s.failed == s.newest)
 }
 
 // failedSuccessor returns the first task of m that has failed, or nil. That can have been before a pause. A task from
@@ -124,14 +124,14 @@ func (p *planner) nextNode(m move) id.ID {
 
 // moveProgress returns the progress of the move in a slot. A slot without a move is in progress while it waits for a
 // running task, so that it delays the moves.
-func (p *planner) moveProgress(v *slot) progress {
+func (p *planner) moveProgress(s *slot) progress {
 	switch {
-	case v.current != nil && v.current == v.moved:
+	case s.current != nil && s.current == s.moved:
 		return notStarted
-	case v.current != nil:
-		return p.successorProgress(v)
-	case v.newest != nil && !v.stopping && endedByItself(v.newest) && !p.returns(v):
-		if _, again := p.restartTime(v, v.newest); !again || v.failed != nil {
+	case s.current != nil:
+		return p.successorProgress(s)
+	case s.newest != nil && !s.stopping && endedByItself(s.newest) && !p.returns(s):
+		if _, again := p.restartTime(s, s.newest); !again || s.failed != nil {
 			return done // the restart policy decides now
 		}
 	}
@@ -140,13 +140,13 @@ func (p *planner) moveProgress(v *slot) progress {
 
 // movePace is moveProgress for the parallelism. A move that has failed delays the others until a task runs in its slot
 // again, or the restart policy allows none.
-func (p *planner) movePace(v *slot) progress {
-	if v.failed != nil && !v.running {
-		if _, again := p.restartTime(v, v.newest); again || v.current != nil {
+func (p *planner) movePace(s *slot) progress {
+	if s.failed != nil && !s.running {
+		if _, again := p.restartTime(s, s.newest); again || s.current != nil {
 			return inProgress
 		}
 	}
-	return p.moveProgress(v)
+	return p.moveProgress(s)
 }
 
 // movesMessage returns the result of the moves. failed is the task that has halted them, or nil.
@@ -162,8 +162,8 @@ func (p *planner) movesMessage(moved int, failed *Task) string {
 }
 
 // moveReason explains to users why the planner stops t. It is empty unless t moves.
-func (v *slot) moveReason(t *Task) string {
-	if t == v.moved {
+func (s *slot) moveReason(t *Task) string {
+	if t == s.moved {
 		return "moved to balance the nodes"
 	}
 	return ""

@@ -202,8 +202,8 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 		superseded := slices.ContainsFunc(s.Tasks, func(o Task) bool { return o.Slot == task.Slot && o.CreatedIndex > task.CreatedIndex })
 		return superseded && task.Desired > taskstate.Running && taskstate.Terminal(task.Observed) && !slices.Contains(plan.Needed, task.ID)
 	})
-	for i, m := range plan.Slots {
-		plan.Slots[i].Node = plan.Nodes[m.Slot]
+	for i, sp := range plan.Slots {
+		plan.Slots[i].Node = plan.Nodes[sp.Slot]
 	}
 	applyPlan(s, plan, made)
 	s.Now = s.Now.Add(time.Second)
@@ -269,14 +269,14 @@ func TestMovesEndAndLeaveTheServiceAsItWas(t *testing.T) {
 				on[task.Node]++
 			}
 		}
-		v := s.Service
-		if v.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || v.GetTarget() != 1 || v.GetPrevious() != 7 {
-			t.Errorf("service %v, want that it has its revisions and no update", v)
+		service := s.Service
+		if service.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || service.GetTarget() != 1 || service.GetPrevious() != 7 {
+			t.Errorf("service %v, want that it has its revisions and no update", service)
 		}
-		if want := fmt.Sprintf("%d of %d tasks moved", on[nodeN(3)], moves); !strings.HasPrefix(v.GetUpdate().GetMessage(), want) {
-			t.Errorf("message %q, want %q", v.GetUpdate().GetMessage(), want)
+		if want := fmt.Sprintf("%d of %d tasks moved", on[nodeN(3)], moves); !strings.HasPrefix(service.GetUpdate().GetMessage(), want) {
+			t.Errorf("message %q, want %q", service.GetUpdate().GetMessage(), want)
 		}
-		if want := v.GetSpec().GetReplicated().GetReplicas(); uint64(on[nodeN(1)]+on[nodeN(3)]) != want {
+		if want := service.GetSpec().GetReplicated().GetReplicas(); uint64(on[nodeN(1)]+on[nodeN(3)]) != want {
 			t.Errorf("running tasks by node: %v, want %d on the old and the next node", on, want)
 		}
 	})

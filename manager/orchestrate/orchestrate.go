@@ -181,10 +181,10 @@ func Plan(s Situation) Result {
 		p.selectUpdates(p.progress)
 	}
 	for i := range p.slots {
-		if v := &p.slots[i]; v.wanted {
-			p.planSlot(v)
+		if s := &p.slots[i]; s.wanted {
+			p.planSlot(s)
 		} else {
-			p.remove(v)
+			p.remove(s)
 		}
 		if p.updating() {
 			p.keep(p.slots[i].tried) // the time of the update in the slot counts from there
@@ -258,18 +258,18 @@ func (p *planner) group() {
 }
 
 // remove sets the desired state of every task in the slot to REMOVE.
-func (p *planner) remove(v *slot) {
-	m := SlotPlan{Slot: v.number, Node: v.node}
-	for i := range v.tasks {
-		if t := &v.tasks[i]; t.Desired < taskstate.Remove {
-			m.Updates = append(m.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Remove})
+func (p *planner) remove(s *slot) {
+	plan := SlotPlan{Slot: s.number, Node: s.node}
+	for i := range s.tasks {
+		if t := &s.tasks[i]; t.Desired < taskstate.Remove {
+			plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Remove})
 		}
 	}
-	p.emit(m)
+	p.emit(plan)
 }
 
-func (p *planner) emit(m SlotPlan) {
-	if len(m.Updates) > 0 || m.Create != 0 {
-		p.result.Slots = append(p.result.Slots, m)
+func (p *planner) emit(plan SlotPlan) {
+	if len(plan.Updates) > 0 || plan.Create != 0 {
+		p.result.Slots = append(p.result.Slots, plan)
 	}
 }

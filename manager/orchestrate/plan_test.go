@@ -91,20 +91,20 @@ func monitored(seconds int64) func(*modelv1.UpdateConfig) {
 func startFirst(c *modelv1.UpdateConfig) { c.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST }
 
 // show formats an answer for comparison, for example "1: stop 3, make r2".
-func show(a Result) string {
+func show(r Result) string {
 	var out []string
-	for _, m := range a.Slots {
+	for _, plan := range r.Slots {
 		var parts []string
-		for _, d := range m.Updates {
-			word := map[taskstate.State]string{taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[d.Desired]
-			parts = append(parts, fmt.Sprint(word, " ", d.Task[15]))
+		for _, u := range plan.Updates {
+			word := map[taskstate.State]string{taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[u.Desired]
+			parts = append(parts, fmt.Sprint(word, " ", u.Task[15]))
 		}
-		if m.Create != 0 {
-			parts = append(parts, fmt.Sprint("make r", m.Create))
+		if plan.Create != 0 {
+			parts = append(parts, fmt.Sprint("make r", plan.Create))
 		}
-		at := fmt.Sprint(m.Slot)
-		if !m.Node.IsZero() {
-			at = fmt.Sprint("node ", m.Node[15])
+		at := fmt.Sprint(plan.Slot)
+		if !plan.Node.IsZero() {
+			at = fmt.Sprint("node ", plan.Node[15])
 		}
 		out = append(out, at+": "+strings.Join(parts, ", "))
 	}

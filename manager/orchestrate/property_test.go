@@ -73,29 +73,29 @@ func drawSituation(t *rapid.T) Situation {
 }
 
 // applyPlan applies the answer to the situation, as the store would.
-func applyPlan(s *Situation, a Result, made *int) {
+func applyPlan(s *Situation, r Result, made *int) {
 	at := make(map[id.ID]int)
 	for i, t := range s.Tasks {
 		at[t.ID] = i
 	}
-	for _, m := range a.Slots {
-		for _, d := range m.Updates {
-			t := &s.Tasks[at[d.Task]]
-			t.Desired, t.DesiredAt = d.Desired, s.Now.UnixNano()
+	for _, plan := range r.Slots {
+		for _, u := range plan.Updates {
+			t := &s.Tasks[at[u.Task]]
+			t.Desired, t.DesiredAt = u.Desired, s.Now.UnixNano()
 		}
-		if m.Create != 0 {
+		if plan.Create != 0 {
 			*made++
-			node := m.Node
+			node := plan.Node
 			if node.IsZero() {
 				node = nodeN(9) // a usable node
 			}
-			s.Tasks = append(s.Tasks, Task{ID: taskN(100 + *made), Node: node, Revision: m.Create, Slot: m.Slot,
+			s.Tasks = append(s.Tasks, Task{ID: taskN(100 + *made), Node: node, Revision: plan.Create, Slot: plan.Slot,
 				CreatedIndex: uint64(1000 + *made), Desired: taskstate.Running, Observed: taskstate.Assigned,
 				CreatedAt: s.Now.UnixNano(), DesiredAt: s.Now.UnixNano(), ObservedAt: s.Now.UnixNano(), MayRun: s.Service.GetSpec().GetExclusive()})
 		}
 	}
-	if a.Service != nil {
-		s.Service = a.Service
+	if r.Service != nil {
+		s.Service = r.Service
 	}
 	s.Nodes[nodeN(9)] = Node{ID: nodeN(9), Name: "sound", State: modelv1.NodeState_NODE_STATE_READY, Availability: modelv1.Availability_AVAILABILITY_PAUSE}
 }
@@ -120,32 +120,32 @@ func TestPlanInvariants(t *testing.T) {
 		}
 		answer := Plan(s)
 		removes, news, voluntary := 0, 0, 0
-		for _, m := range answer.Slots {
+		for _, plan := range answer.Slots {
 			blocked, history := false, false
 			for _, task := range before {
-				if task.Slot == m.Slot && (m.Node.IsZero() || m.Node == task.Node) {
+				if task.Slot == plan.Slot && (plan.Node.IsZero() || plan.Node == task.Node) {
 					history = history || task.Desired < taskstate.Remove
 					blocked = blocked || sound(task)
 				}
 			}
-			for _, d := range m.Updates {
-				task := before[d.Task]
-				if d.Desired <= task.Desired {
-					t.Errorf("desired state of task %v becomes %v after %v, want a later state", d.Task, d.Desired, task.Desired)
+			for _, u := range plan.Updates {
+				task := before[u.Task]
+				if u.Desired <= task.Desired {
+					t.Errorf("desired state of task %v becomes %v after %v, want a later state", u.Task, u.Desired, task.Desired)
 				}
-				if d.Desired == taskstate.Remove {
+				if u.Desired == taskstate.Remove {
 					removes++
 				}
-				if d.Desired == taskstate.Shutdown && task.Observed == taskstate.Running && d.Reason == "" && task.Revision != s.Service.GetTarget() && !slotStaysAvailable(s, task) {
+				if u.Desired == taskstate.Shutdown && task.Observed == taskstate.Running && u.Reason == "" && task.Revision != s.Service.GetTarget() && !slotStaysAvailable(s, task) {
 					voluntary++
 				}
 			}
-			if m.Create != 0 && !history && m.Node.IsZero() {
+			if plan.Create != 0 && !history && plan.Node.IsZero() {
 				news++
 			}
 			first := s.Service.GetSpec().GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && !s.Service.GetSpec().GetExclusive()
-			if m.Create != 0 && blocked && !first {
-				t.Errorf("slot %d gets a task while another may be running: %s", m.Slot, show(answer))
+			if plan.Create != 0 && blocked && !first {
+				t.Errorf("slot %d gets a task while another may be running: %s", plan.Slot, show(answer))
 			}
 		}
 		if removes > 0 && news > 0 {

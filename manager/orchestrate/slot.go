@@ -129,8 +129,8 @@ func (p *planner) selectSlots() {
 		p.shrink(held, want)
 		return
 	}
-	for _, v := range held {
-		v.wanted = true
+	for _, s := range held {
+		s.wanted = true
 	}
 	p.grow(want - len(held))
 }
@@ -139,26 +139,26 @@ func (p *planner) selectSlots() {
 const maxReplicas = 1 << 20
 
 // held reports whether the slot has a task whose desired state is not REMOVE.
-func (v *slot) held() bool {
-	return slices.ContainsFunc(v.tasks, func(t Task) bool { return t.Desired < taskstate.Remove })
+func (s *slot) held() bool {
+	return slices.ContainsFunc(s.tasks, func(t Task) bool { return t.Desired < taskstate.Remove })
 }
 
 // shrink keeps want of the held slots: first those with a running task, then the lowest
 // numbers.
 func (p *planner) shrink(held []*slot, want int) {
 	runs := make(map[*slot]int, len(held))
-	for _, v := range held {
-		for i := range v.tasks {
-			if s, _ := p.classifyTask(&v.tasks[i]); s == live && v.tasks[i].Observed == taskstate.Running {
-				runs[v] = -1
+	for _, sl := range held {
+		for i := range sl.tasks {
+			if s, _ := p.classifyTask(&sl.tasks[i]); s == live && sl.tasks[i].Observed == taskstate.Running {
+				runs[sl] = -1
 			}
 		}
 	}
 	slices.SortStableFunc(held, func(a, b *slot) int {
 		return cmp.Or(cmp.Compare(runs[a], runs[b]), cmp.Compare(a.number, b.number))
 	})
-	for _, v := range held[:want] {
-		v.wanted = true
+	for _, s := range held[:want] {
+		s.wanted = true
 	}
 }
 
@@ -188,9 +188,9 @@ func (p *planner) grow(n int) {
 func (p *planner) selectNodeSlots() {
 	seen := make(map[id.ID]bool, len(p.slots))
 	for i := range p.slots {
-		v := &p.slots[i]
-		seen[v.node] = true
-		v.wanted = p.acceptsTasks(v.node, false) || (v.held() && p.keepsSlot(v))
+		s := &p.slots[i]
+		seen[s.node] = true
+		s.wanted = p.acceptsTasks(s.node, false) || (s.held() && p.keepsSlot(s))
 	}
 	for node := range p.Nodes {
 		if !seen[node] && p.acceptsTasks(node, true) {
@@ -214,10 +214,10 @@ func (p *planner) acceptsRevision(revision uint64, node id.ID, first bool) bool 
 }
 
 // keepsSlot reports whether a global service keeps a slot that has tasks.
-func (p *planner) keepsSlot(v *slot) bool {
-	newest := v.tasks[len(v.tasks)-1].Revision
-	excluded := newest != p.svc.GetTarget() && p.ExcludesAnew != nil && p.ExcludesAnew(newest, v.node)
-	return !excluded && p.keepsRevision(p.svc.GetTarget(), v.node)
+func (p *planner) keepsSlot(s *slot) bool {
+	newest := s.tasks[len(s.tasks)-1].Revision
+	excluded := newest != p.svc.GetTarget() && p.ExcludesAnew != nil && p.ExcludesAnew(newest, s.node)
+	return !excluded && p.keepsRevision(p.svc.GetTarget(), s.node)
 }
 
 func (p *planner) keepsRevision(revision uint64, node id.ID) bool {

@@ -8,43 +8,43 @@ import (
 )
 
 // planSlot adds the changes that a wanted slot needs now to the answer.
-func (p *planner) planSlot(v *slot) {
-	m := SlotPlan{Slot: v.number, Node: v.node}
-	for i := range v.tasks {
-		if d, ok := p.shutdownUnneeded(v, &v.tasks[i]); ok {
-			m.Updates = append(m.Updates, d)
+func (p *planner) planSlot(s *slot) {
+	plan := SlotPlan{Slot: s.number, Node: s.node}
+	for i := range s.tasks {
+		if u, ok := p.shutdownUnneeded(s, &s.tasks[i]); ok {
+			plan.Updates = append(plan.Updates, u)
 		}
 	}
 	switch {
-	case v.current == nil:
-		m.Create = p.replacementRevision(v)
-	case v.mayUpdate && p.startFirst() && !v.current.Node.IsZero():
-		m.Create = p.svc.GetTarget()
-	case v.mayUpdate:
-		m.Updates = append(m.Updates, p.shutdown(v.current, v.moveReason(v.current)))
-		if v.current.Node.IsZero() && !v.stopping { // nothing to wait for
-			m.Create = p.svc.GetTarget()
+	case s.current == nil:
+		plan.Create = p.replacementRevision(s)
+	case s.mayUpdate && p.startFirst() && !s.current.Node.IsZero():
+		plan.Create = p.svc.GetTarget()
+	case s.mayUpdate:
+		plan.Updates = append(plan.Updates, p.shutdown(s.current, s.moveReason(s.current)))
+		if s.current.Node.IsZero() && !s.stopping { // nothing to wait for
+			plan.Create = p.svc.GetTarget()
 		}
-	case p.replacesOldTasks() && p.startFirst() && !p.hasTargetRevision(v.current) && v.wasTried():
-		m.Create = p.startFirstRevision(v)
+	case p.replacesOldTasks() && p.startFirst() && !p.hasTargetRevision(s.current) && s.wasTried():
+		plan.Create = p.startFirstRevision(s)
 	}
-	if m.Create != 0 && p.skipped(v) {
-		m.Create = 0
+	if plan.Create != 0 && p.skipped(s) {
+		plan.Create = 0
 	}
-	if m.Create != 0 || (v.current != nil && (p.hasTargetRevision(v.current) || !p.replacesOldTasks())) {
-		m.Updates = append(m.Updates, p.shutdownReplaced(v)...)
+	if plan.Create != 0 || (s.current != nil && (p.hasTargetRevision(s.current) || !p.replacesOldTasks())) {
+		plan.Updates = append(plan.Updates, p.shutdownReplaced(s)...)
 	}
-	p.emit(m)
+	p.emit(plan)
 }
 
 // shutdownReplaced shuts down the tasks that ended by themselves and have a successor. The
 // desired state SHUTDOWN marks them as replaced.
-func (p *planner) shutdownReplaced(v *slot) []TaskUpdate {
+func (p *planner) shutdownReplaced(s *slot) []TaskUpdate {
 	var out []TaskUpdate
-	for i := range v.tasks {
-		if t := &v.tasks[i]; t.Desired <= taskstate.Running && taskstate.Terminal(t.Observed) {
+	for i := range s.tasks {
+		if t := &s.tasks[i]; t.Desired <= taskstate.Running && taskstate.Terminal(t.Observed) {
 			why := ""
-			if t == v.failedMove {
+			if t == s.failedMove {
 				why = failedMoveReason
 			}
 			out = append(out, p.shutdown(t, why))
@@ -54,7 +54,7 @@ func (p *planner) shutdownReplaced(v *slot) []TaskUpdate {
 }
 
 // shutdownUnneeded returns the decision to shut down t if t must not run or is not needed.
-func (p *planner) shutdownUnneeded(v *slot, t *Task) (TaskUpdate, bool) {
+func (p *planner) shutdownUnneeded(sl *slot, t *Task) (TaskUpdate, bool) {
 	if t.Desired > taskstate.Running {
 		return TaskUpdate{}, false
 	}
@@ -62,13 +62,13 @@ func (p *planner) shutdownUnneeded(v *slot, t *Task) (TaskUpdate, bool) {
 	case lost, evicted:
 		return p.shutdown(t, why), true
 	case live:
-		if t == v.current {
+		if t == sl.current {
 			return TaskUpdate{}, false
 		}
-		if t == v.outgoing && p.hasTargetRevision(v.current) && v.current.Observed != taskstate.Running {
+		if t == sl.outgoing && p.hasTargetRevision(sl.current) && sl.current.Observed != taskstate.Running {
 			return TaskUpdate{}, false // start-first: the old task stays until the new one runs
 		}
-		return p.shutdown(t, v.moveReason(t)), true
+		return p.shutdown(t, sl.moveReason(t)), true
 	}
 	return TaskUpdate{}, false
 }
@@ -79,11 +79,11 @@ func (p *planner) shutdown(t *Task, why string) TaskUpdate {
 
 // replacementRevision returns the revision for a new task in a slot without a live one, or 0 for no
 // task.
-func (p *planner) replacementRevision(v *slot) uint64 {
-	if v.stopping {
+func (p *planner) replacementRevision(s *slot) uint64 {
+	if s.stopping {
 		return 0
 	}
-	t := v.newest
+	t := s.newest
 	if t == nil {
 		if p.paused() && p.svc.GetCurrent() != 0 {
 			return p.svc.GetCurrent() // the update to the target is paused
@@ -97,7 +97,7 @@ func (p *planner) replacementRevision(v *slot) uint64 {
 	if !endedByItself(t) || t.Desired > taskstate.Running {
 		return revision
 	}
-	if v.mayUpdate || p.restartNow(v, t) {
+	if s.mayUpdate || p.restartNow(s, t) {
 		return revision
 	}
 	return 0
@@ -105,8 +105,8 @@ func (p *planner) replacementRevision(v *slot) uint64 {
 
 // startFirstRevision returns the target revision if a start-first update may make another attempt in
 // a slot that still has its old task, otherwise 0.
-func (p *planner) startFirstRevision(v *slot) uint64 {
-	if t := v.newest; p.hasTargetRevision(t) && endedByItself(t) && t.Desired <= taskstate.Running && !p.restartNow(v, t) {
+func (p *planner) startFirstRevision(s *slot) uint64 {
+	if t := s.newest; p.hasTargetRevision(t) && endedByItself(t) && t.Desired <= taskstate.Running && !p.restartNow(s, t) {
 		return 0
 	}
 	return p.svc.GetTarget()
@@ -114,8 +114,8 @@ func (p *planner) startFirstRevision(v *slot) uint64 {
 
 // restartNow reports whether t, which ended by itself, gets a successor now. If the
 // successor is due later, restart sets the wake time.
-func (p *planner) restartNow(v *slot, t *Task) bool {
-	at, again := p.restartTime(v, t)
+func (p *planner) restartNow(s *slot, t *Task) bool {
+	at, again := p.restartTime(s, t)
 	if again && at > p.now {
 		p.wakeAt(at)
 		return false
@@ -136,7 +136,7 @@ func RestartTime(s *modelv1.Service, slotTasks []Task) (at time.Time, again bool
 
 // restartTime returns whether t, which ended by itself, gets a successor, and at what time. The
 // result does not depend on the current time.
-func (p *planner) restartTime(v *slot, t *Task) (at int64, again bool) {
+func (p *planner) restartTime(s *slot, t *Task) (at int64, again bool) {
 	switch p.condition() {
 	case modelv1.RestartCondition_RESTART_CONDITION_NONE:
 		return 0, false
@@ -146,7 +146,7 @@ func (p *planner) restartTime(v *slot, t *Task) (at int64, again bool) {
 		}
 	}
 	policy := p.Service.GetSpec().GetRestart()
-	if most := policy.GetMaxAttempts(); most > 0 && uint64(p.countEnds(v, t, policy.GetWindow())) > most {
+	if most := policy.GetMaxAttempts(); most > 0 && uint64(p.countEnds(s, t, policy.GetWindow())) > most {
 		return 0, false
 	}
 	return t.ObservedAt + p.restartDelay(), true
@@ -156,10 +156,10 @@ func (p *planner) restartTime(v *slot, t *Task) (at int64, again bool) {
 // after the last task of another revision. If window is not 0,
 // it counts only ends within window before the end of t. The number of restarts is one less.
 // A failed move does not count.
-func (p *planner) countEnds(v *slot, t *Task, window int64) int {
+func (p *planner) countEnds(s *slot, t *Task, window int64) int {
 	n := 0
-	for i := len(v.tasks) - 1; i >= 0; i-- {
-		o := &v.tasks[i]
+	for i := len(s.tasks) - 1; i >= 0; i-- {
+		o := &s.tasks[i]
 		if o.Desired == taskstate.Remove || o.Reason == failedMoveReason {
 			continue
 		}

@@ -18,36 +18,36 @@ const (
 // classify derives the state of every wanted slot from its tasks.
 func (p *planner) classify() {
 	for i := range p.slots {
-		if v := &p.slots[i]; v.wanted {
-			p.classifySlot(v)
+		if s := &p.slots[i]; s.wanted {
+			p.classifySlot(s)
 		}
 	}
 }
 
-func (p *planner) classifySlot(v *slot) {
-	v.newest, v.current, v.outgoing, v.tried, v.failed = nil, nil, nil, nil, nil
-	v.running, v.stopping, v.onFaultyNode, v.triedAt = false, false, false, 0
-	for i := range v.tasks {
-		t := &v.tasks[i]
+func (p *planner) classifySlot(sl *slot) {
+	sl.newest, sl.current, sl.outgoing, sl.tried, sl.failed = nil, nil, nil, nil, nil
+	sl.running, sl.stopping, sl.onFaultyNode, sl.triedAt = false, false, false, 0
+	for i := range sl.tasks {
+		t := &sl.tasks[i]
 		s, _ := p.classifyTask(t)
-		v.onFaultyNode = v.onFaultyNode || s >= stopping && p.Nodes[t.Node].Condition != ""
+		sl.onFaultyNode = sl.onFaultyNode || s >= stopping && p.Nodes[t.Node].Condition != ""
 		switch s {
 		case stopping, evicted:
-			v.stopping = true
+			sl.stopping = true
 		case live:
-			v.running = v.running || t.Observed == taskstate.Running
-			if v.current == nil || p.preferred(t, v.current) {
-				v.current = t
+			sl.running = sl.running || t.Observed == taskstate.Running
+			if sl.current == nil || p.preferred(t, sl.current) {
+				sl.current = t
 			}
-			if !p.hasTargetRevision(t) && (v.outgoing == nil || p.preferred(t, v.outgoing)) {
-				v.outgoing = t
+			if !p.hasTargetRevision(t) && (sl.outgoing == nil || p.preferred(t, sl.outgoing)) {
+				sl.outgoing = t
 			}
 		}
 		if t.Desired < taskstate.Remove {
-			if v.newest == nil || t.Desired <= taskstate.Running || v.newest.Desired > taskstate.Running {
-				v.newest = t
+			if sl.newest == nil || t.Desired <= taskstate.Running || sl.newest.Desired > taskstate.Running {
+				sl.newest = t
 			}
-			p.recordAttempt(v, t)
+			p.recordAttempt(sl, t)
 		}
 	}
 }
@@ -75,15 +75,15 @@ func (p *planner) givesWay(t *Task) bool {
 func (p *planner) hasTargetRevision(t *Task) bool { return t.Revision == p.svc.GetTarget() }
 
 // recordAttempt records t as an attempt of the current update.
-func (p *planner) recordAttempt(v *slot, t *Task) {
+func (p *planner) recordAttempt(s *slot, t *Task) {
 	if !p.hasTargetRevision(t) || t.CreatedAt < p.svc.GetUpdate().GetStartedAt() {
 		return
 	}
-	if v.tried == nil && (t.Observed == taskstate.Running || endedByItself(t)) {
-		v.tried, v.triedAt = t, max(t.ObservedAt, 1)
+	if s.tried == nil && (t.Observed == taskstate.Running || endedByItself(t)) {
+		s.tried, s.triedAt = t, max(t.ObservedAt, 1)
 	}
-	if v.failed == nil && p.failedItself(t) {
-		v.failed = t
+	if s.failed == nil && p.failedItself(t) {
+		s.failed = t
 	}
 }
 
@@ -161,19 +161,19 @@ const (
 )
 
 // progress returns the progress of the update in the slot.
-func (p *planner) progress(v *slot) progress {
+func (p *planner) progress(s *slot) progress {
 	switch {
-	case v.current != nil && p.hasTargetRevision(v.current):
-		return p.successorProgress(v)
-	case v.wasTried() && (v.current == nil || p.startFirst()):
+	case s.current != nil && p.hasTargetRevision(s.current):
+		return p.successorProgress(s)
+	case s.wasTried() && (s.current == nil || p.startFirst()):
 		return done // the new task failed; the restart policy decides now
-	case v.current != nil:
+	case s.current != nil:
 		return notStarted
-	case v.newest != nil && !v.stopping && endedByItself(v.newest):
+	case s.newest != nil && !s.stopping && endedByItself(s.newest):
 		// The revision of an update is new, so its tasks that are older than its present state were made before a pause.
 		// The tasks of a rollback can be from before its start.
 		continued := p.svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING
-		if !p.hasTargetRevision(v.newest) || continued && p.failedItself(v.newest) {
+		if !p.hasTargetRevision(s.newest) || continued && p.failedItself(s.newest) {
 			return notStarted
 		}
 		return done // ended before the update began
@@ -182,21 +182,21 @@ func (p *planner) progress(v *slot) progress {
 }
 
 // successorProgress returns the progress in a slot whose current task is the new one.
-func (p *planner) successorProgress(v *slot) progress {
-	runs := v.current.Observed == taskstate.Running
-	if !runs && !v.wasTried() || runs && p.startFirst() && v.outgoing != nil && v.outgoing != v.current {
+func (p *planner) successorProgress(s *slot) progress {
+	runs := s.current.Observed == taskstate.Running
+	if !runs && !s.wasTried() || runs && p.startFirst() && s.outgoing != nil && s.outgoing != s.current {
 		return inProgress
 	}
 	return done
 }
 
 // wasTried reports whether a task of this update has run or ended in the slot.
-func (v *slot) wasTried() bool { return v.triedAt != 0 }
+func (s *slot) wasTried() bool { return s.triedAt != 0 }
 
 // skipped reports whether the update must skip the slot for now, because its node
 // accepts no new tasks.
-func (p *planner) skipped(v *slot) bool {
-	return p.global() && !p.acceptsTasks(v.node, len(v.tasks) == 0)
+func (p *planner) skipped(s *slot) bool {
+	return p.global() && !p.acceptsTasks(s.node, len(s.tasks) == 0)
 }
 
 // selectUpdates marks the slots that the update may change now, limited by its parallelism.
@@ -209,24 +209,24 @@ func (p *planner) selectUpdates(progressOf func(*slot) progress) {
 	busy, heldUp := 0, 0
 	pause := p.pauseAfter()
 	for i := range p.slots {
-		v := &p.slots[i]
-		if !v.wanted || p.skipped(v) {
+		s := &p.slots[i]
+		if !s.wanted || p.skipped(s) {
 			continue
 		}
-		switch progressOf(v) {
+		switch progressOf(s) {
 		case notStarted:
-			candidates = append(candidates, v)
+			candidates = append(candidates, s)
 		case inProgress:
-			if v.onFaultyNode {
+			if s.onFaultyNode {
 				heldUp++
 			} else {
 				busy++
 			}
 		case done:
-			if p.updating() && v.wasTried() && pause > 0 && v.triedAt+pause > p.now {
+			if p.updating() && s.wasTried() && pause > 0 && s.triedAt+pause > p.now {
 				busy++
 				if p.config().GetParallelism() > 0 {
-					p.wakeAt(v.triedAt + pause)
+					p.wakeAt(s.triedAt + pause)
 				}
 			}
 		}
@@ -236,14 +236,14 @@ func (p *planner) selectUpdates(progressOf func(*slot) progress) {
 	if par := p.config().GetParallelism(); par > 0 {
 		free = int(min(par, maxReplicas)) - busy
 	}
-	for _, v := range candidates {
-		if v.onFaultyNode && p.config().GetParallelism() > 0 {
+	for _, s := range candidates {
+		if s.onFaultyNode && p.config().GetParallelism() > 0 {
 			free, heldUp = free-heldUp, 0
 		}
 		if free <= 0 {
 			return
 		}
-		v.mayUpdate = true
+		s.mayUpdate = true
 		free--
 	}
 }
@@ -262,13 +262,13 @@ func (p *planner) pauseAfter() int64 {
 // do not run come first, because their update interrupts nothing. Slots whose task finds
 // no node come late: the new task may find none either and block the update. Slots on a
 // node with a condition come last, because the node may be unable to stop the task.
-func (v *slot) updatePriority() int {
+func (s *slot) updatePriority() int {
 	switch {
-	case v.onFaultyNode:
+	case s.onFaultyNode:
 		return 3
-	case v.running:
+	case s.running:
 		return 1
-	case v.current != nil && v.current.Node.IsZero():
+	case s.current != nil && s.current.Node.IsZero():
 		return 2
 	}
 	return 0

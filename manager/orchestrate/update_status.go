@@ -47,15 +47,15 @@ func (p *planner) tooManyFailures() *Task {
 	var first *Task
 	failed, total := 0, 0
 	for i := range p.slots {
-		v := &p.slots[i]
-		if !v.wanted {
+		s := &p.slots[i]
+		if !s.wanted {
 			continue
 		}
 		total++
-		if v.failed != nil {
+		if s.failed != nil {
 			failed++
 			if first == nil {
-				first = v.failed
+				first = s.failed
 			}
 		}
 	}
@@ -112,14 +112,14 @@ func (p *planner) status(state modelv1.UpdateState, message string) *modelv1.Upd
 func (p *planner) complete() {
 	var last int64
 	for i := range p.slots {
-		v := &p.slots[i]
-		if v.wanted && p.skipped(v) {
+		s := &p.slots[i]
+		if s.wanted && p.skipped(s) {
 			continue
 		}
-		if v.wanted && p.progress(v) != done || p.retries(v) || p.stopsOldTask(v) {
+		if s.wanted && p.progress(s) != done || p.retries(s) || p.stopsOldTask(s) {
 			return
 		}
-		last = max(last, v.triedAt)
+		last = max(last, s.triedAt)
 	}
 	switch {
 	case p.monitors(last):
@@ -151,23 +151,23 @@ func (p *planner) end(state modelv1.UpdateState, message string) {
 // stopsOldTask reports whether the slot has a task of another revision that should run until this
 // plan or a later one stops it. If the update were complete before that is committed, the task
 // could become the current one of its slot again and stay.
-func (p *planner) stopsOldTask(v *slot) bool {
-	return slices.ContainsFunc(v.tasks, func(t Task) bool {
+func (p *planner) stopsOldTask(s *slot) bool {
+	return slices.ContainsFunc(s.tasks, func(t Task) bool {
 		return t.Desired <= taskstate.Running && !taskstate.Terminal(t.Observed) && !p.hasTargetRevision(&t) &&
-			(v.current == nil || t.ID != v.current.ID)
+			(s.current == nil || t.ID != s.current.ID)
 	})
 }
 
 // retries reports whether a start-first update will make another attempt in a slot whose
 // old task still runs.
-func (p *planner) retries(v *slot) bool {
-	if v.current == nil || p.hasTargetRevision(v.current) {
+func (p *planner) retries(s *slot) bool {
+	if s.current == nil || p.hasTargetRevision(s.current) {
 		return false
 	}
-	t := v.newest
+	t := s.newest
 	if !p.hasTargetRevision(t) || !endedByItself(t) || t.Desired > taskstate.Running {
 		return true
 	}
-	_, again := p.restartTime(v, t)
+	_, again := p.restartTime(s, t)
 	return again
 }

@@ -107,41 +107,41 @@ type Result struct {
 	Wake time.Time
 }
 
-// Plan returns the plan for s. Equal situations give equal answers.
-func Plan(s Input) Result {
-	var a Result
-	if s.Removing && len(s.Tasks) == 0 {
-		a.Service = true
-		return a
+// Plan returns the plan for in. Equal situations give equal answers.
+func Plan(in Input) Result {
+	var r Result
+	if in.Removing && len(in.Tasks) == 0 {
+		r.Service = true
+		return r
 	}
 	order := func(x, y Task) int {
-		return cmp.Or(s.compareSlots(&x, &y), cmp.Compare(x.CreatedIndex, y.CreatedIndex), id.Compare(x.ID, y.ID))
+		return cmp.Or(in.compareSlots(&x, &y), cmp.Compare(x.CreatedIndex, y.CreatedIndex), id.Compare(x.ID, y.ID))
 	}
-	if !slices.IsSortedFunc(s.Tasks, order) { // usually sorted already
-		slices.SortFunc(s.Tasks, order)
+	if !slices.IsSortedFunc(in.Tasks, order) { // usually sorted already
+		slices.SortFunc(in.Tasks, order)
 	}
-	for from := 0; from < len(s.Tasks); {
+	for from := 0; from < len(in.Tasks); {
 		to := from + 1
-		for to < len(s.Tasks) && s.compareSlots(&s.Tasks[from], &s.Tasks[to]) == 0 {
+		for to < len(in.Tasks) && in.compareSlots(&in.Tasks[from], &in.Tasks[to]) == 0 {
 			to++
 		}
-		s.planSlot(s.Tasks[from:to], &a)
+		in.planSlot(in.Tasks[from:to], &r)
 		from = to
 	}
-	a.Revisions = s.unreferencedRevisions()
-	return a
+	r.Revisions = in.unreferencedRevisions()
+	return r
 }
 
-func (s *Input) compareSlots(x, y *Task) int {
-	if s.Global {
+func (in *Input) compareSlots(x, y *Task) int {
+	if in.Global {
 		return cmp.Or(id.Compare(x.Node, y.Node), cmp.Compare(x.Run, y.Run))
 	}
 	return cmp.Or(cmp.Compare(x.Slot, y.Slot), cmp.Compare(x.Run, y.Run))
 }
 
 // planSlot plans the tasks of one slot and run, which must be sorted by age, oldest first.
-func (s *Input) planSlot(tasks []Task, a *Result) {
-	surplus := -s.history()
+func (in *Input) planSlot(tasks []Task, r *Result) {
+	surplus := -in.history()
 	for i := range tasks {
 		if tasks[i].Desired != taskstate.Remove && !tasks[i].Needed {
 			surplus++
@@ -149,37 +149,37 @@ func (s *Input) planSlot(tasks []Task, a *Result) {
 	}
 	for i := range tasks {
 		t := &tasks[i]
-		_, member := s.Nodes[t.Node]
+		_, member := in.Nodes[t.Node]
 		ended := taskstate.Terminal(t.Observed) || (t.Node.IsZero() && t.Desired > taskstate.Running)
 		if member && (t.KeepsData || t.MayRun) && !ended {
 			continue
 		}
 		switch {
-		case ended && t.Run != 0 && !slices.Contains(s.Runs, t.Run):
-			a.Delete = append(a.Delete, t.ID)
-		case t.Desired == taskstate.Remove && (ended || !member || s.Nodes[t.Node].Down):
-			if due := s.addressesUntil(t); !ended && due.After(s.Now) {
-				a.wakeAt(due)
+		case ended && t.Run != 0 && !slices.Contains(in.Runs, t.Run):
+			r.Delete = append(r.Delete, t.ID)
+		case t.Desired == taskstate.Remove && (ended || !member || in.Nodes[t.Node].Down):
+			if due := in.addressesUntil(t); !ended && due.After(in.Now) {
+				r.wakeAt(due)
 				continue
 			}
-			a.Delete = append(a.Delete, t.ID)
+			r.Delete = append(r.Delete, t.ID)
 		case ended && t.Desired != taskstate.Remove && t.Desired > taskstate.Running && surplus > 0 && !t.Needed:
-			if due := time.Unix(0, t.CountsUntil); due.After(s.Now) && surplus+s.history() <= DefaultHistory {
-				a.wakeAt(due)
+			if due := time.Unix(0, t.CountsUntil); due.After(in.Now) && surplus+in.history() <= DefaultHistory {
+				r.wakeAt(due)
 				continue
 			}
-			a.Delete = append(a.Delete, t.ID)
+			r.Delete = append(r.Delete, t.ID)
 			surplus--
 		case !ended && !t.Node.IsZero() && t.Desired > taskstate.Running:
-			s.orphan(t, a)
+			in.orphan(t, r)
 		}
 	}
 }
 
 // addressesUntil returns the time until which the addresses of a task on a node that is Down must have no other owner. The
 // node can have lost only the managers.
-func (s *Input) addressesUntil(t *Task) time.Time {
-	n := s.Nodes[t.Node]
+func (in *Input) addressesUntil(t *Task) time.Time {
+	n := in.Nodes[t.Node]
 	if !t.HasAddress || !n.Down || n.Stopped || n.LostSince == 0 {
 		return time.Time{}
 	}
@@ -188,50 +188,50 @@ func (s *Input) addressesUntil(t *Task) time.Time {
 
 // orphan marks a task as Orphaned if its node has been lost for OrphanAfter; otherwise it
 // sets the wake time. Package orchestrate must have shut the task down before.
-func (s *Input) orphan(t *Task, a *Result) {
-	n, member := s.Nodes[t.Node]
+func (in *Input) orphan(t *Task, r *Result) {
+	n, member := in.Nodes[t.Node]
 	if member && (!n.Down || n.LostSince == 0) {
 		return
 	}
-	if due := time.Unix(0, n.LostSince).Add(OrphanAfter); member && due.After(s.Now) {
-		a.wakeAt(due)
+	if due := time.Unix(0, n.LostSince).Add(OrphanAfter); member && due.After(in.Now) {
+		r.wakeAt(due)
 		return
 	}
-	a.Orphan = append(a.Orphan, t.ID)
+	r.Orphan = append(r.Orphan, t.ID)
 }
 
 // wakeAt sets the wake time if due is earlier.
-func (a *Result) wakeAt(due time.Time) {
-	if a.Wake.IsZero() || due.Before(a.Wake) {
-		a.Wake = due
+func (r *Result) wakeAt(due time.Time) {
+	if r.Wake.IsZero() || due.Before(r.Wake) {
+		r.Wake = due
 	}
 }
 
 // history returns the number of tasks that a slot keeps, at least 1.
-func (s *Input) history() int {
+func (in *Input) history() int {
 	const all = 1 << 31
 	switch {
-	case s.History < 0:
+	case in.History < 0:
 		return all
-	case s.History == 0:
-		return int(min(max(DefaultHistory, s.MaxAttempts+1), all))
+	case in.History == 0:
+		return int(min(max(DefaultHistory, in.MaxAttempts+1), all))
 	}
-	return int(min(max(uint64(s.History), s.MaxAttempts+1), all))
+	return int(min(max(uint64(in.History), in.MaxAttempts+1), all))
 }
 
 // unreferencedRevisions returns the revisions to which neither the service nor a task refers.
-func (s *Input) unreferencedRevisions() []uint64 {
-	if len(s.Revisions) == 0 {
+func (in *Input) unreferencedRevisions() []uint64 {
+	if len(in.Revisions) == 0 {
 		return nil
 	}
 	named := make(map[uint64]bool)
-	for _, r := range s.Kept {
+	for _, r := range in.Kept {
 		named[r] = true
 	}
-	for i := range s.Tasks {
-		if r := s.Tasks[i].Revision; !named[r] {
+	for i := range in.Tasks {
+		if r := in.Tasks[i].Revision; !named[r] {
 			named[r] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(s.Revisions), func(r uint64) bool { return named[r] })
+	return slices.DeleteFunc(slices.Clone(in.Revisions), func(r uint64) bool { return named[r] })
 }

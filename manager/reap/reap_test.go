@@ -128,7 +128,7 @@ func TestPlan(t *testing.T) {
 func TestTasksThatMayRunAreNotDeleted(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		s := Input{Now: epoch, Nodes: lostFor(time.Duration(rapid.IntRange(0, 30).Draw(t, "hours")) * time.Hour),
+		in := Input{Now: epoch, Nodes: lostFor(time.Duration(rapid.IntRange(0, 30).Draw(t, "hours")) * time.Hour),
 			History: int64(rapid.IntRange(-1, 3).Draw(t, "history"))}
 		byID := make(map[id.ID]Task)
 		for n := range rapid.IntRange(0, 12).Draw(t, "tasks") {
@@ -136,14 +136,14 @@ func TestTasksThatMayRunAreNotDeleted(t *testing.T) {
 				rapid.SampledFrom([]taskstate.State{taskstate.Assigned, taskstate.Running, taskstate.Complete, taskstate.Failed, taskstate.Orphaned}).Draw(t, "observed"),
 				rapid.SampledFrom([]id.ID{readyNode, lostNode, removedNode}).Draw(t, "node"))
 			x.Slot = uint64(rapid.IntRange(1, 3).Draw(t, "slot"))
-			s.Tasks = append(s.Tasks, x)
+			in.Tasks = append(in.Tasks, x)
 			byID[x.ID] = x
 		}
-		got := Plan(s)
+		got := Plan(in)
 		for _, x := range got.Delete {
 			task := byID[x]
-			_, member := s.Nodes[task.Node]
-			if !taskstate.Terminal(task.Observed) && (task.Desired != taskstate.Remove || (member && !s.Nodes[task.Node].Down)) {
+			_, member := in.Nodes[task.Node]
+			if !taskstate.Terminal(task.Observed) && (task.Desired != taskstate.Remove || (member && !in.Nodes[task.Node].Down)) {
 				t.Errorf("Plan deletes %+v, which may still run", task)
 			}
 			if task.Desired <= taskstate.Running {

@@ -126,8 +126,8 @@ func (r *round) attach(networks []id.ID) []*modelv1.Attachment {
 }
 
 // templateNetworks returns the networks of a revision, in the order of its template.
-func (d *servicePlanner) templateNetworks(number uint64) (networks []id.ID) {
-	for _, m := range d.snap.Revision(d.id, number).GetTemplate().GetNetworks() {
+func (sp *servicePlanner) templateNetworks(number uint64) (networks []id.ID) {
+	for _, m := range sp.snap.Revision(sp.id, number).GetTemplate().GetNetworks() {
 		if x := idOf(m.GetNetwork()); !slices.Contains(networks, x) {
 			networks = append(networks, x)
 		}
@@ -138,19 +138,19 @@ func (d *servicePlanner) templateNetworks(number uint64) (networks []id.ID) {
 // usedNetworks returns the networks in which the service has tasks or can get some. During an
 // update these include the networks of the current revision, to which the service can still
 // return.
-func (d *servicePlanner) usedNetworks(svc *modelv1.Service) []id.ID {
-	networks := d.templateNetworks(svc.GetTarget())
+func (sp *servicePlanner) usedNetworks(svc *modelv1.Service) []id.ID {
+	networks := sp.templateNetworks(svc.GetTarget())
 	add := func(x id.ID) {
 		if !slices.Contains(networks, x) {
 			networks = append(networks, x)
 		}
 	}
 	if svc.GetCurrent() != svc.GetTarget() {
-		for _, x := range d.templateNetworks(svc.GetCurrent()) {
+		for _, x := range sp.templateNetworks(svc.GetCurrent()) {
 			add(x)
 		}
 	}
-	for _, t := range d.tasks {
+	for _, t := range sp.tasks {
 		if !t.Terminal() {
 			for _, a := range t.Attachments {
 				add(a.Network)
@@ -164,13 +164,13 @@ func (d *servicePlanner) usedNetworks(svc *modelv1.Service) []id.ID {
 // itself if it has them. A service that is being removed keeps its addresses, and one with
 // DNS round robin has none. No container reaches another one in an isolated network, so a
 // virtual address there would have no use.
-func (d *servicePlanner) planVirtualAddresses(svc *modelv1.Service, o *outcome) *modelv1.Service {
+func (sp *servicePlanner) planVirtualAddresses(svc *modelv1.Service, o *outcome) *modelv1.Service {
 	if svc.GetRemoving() {
 		return svc
 	}
 	var missing []id.ID
 	if svc.GetSpec().GetEndpointMode() != modelv1.EndpointMode_ENDPOINT_MODE_DNSRR {
-		missing = slices.DeleteFunc(d.usedNetworks(svc), func(x id.ID) bool { return d.snap.Network(x).GetSpec().GetIsolated() })
+		missing = slices.DeleteFunc(sp.usedNetworks(svc), func(x id.ID) bool { return sp.snap.Network(x).GetSpec().GetIsolated() })
 	}
 	var addresses []*modelv1.Attachment
 	for _, a := range svc.GetVirtualAddresses() {
@@ -180,12 +180,12 @@ func (d *servicePlanner) planVirtualAddresses(svc *modelv1.Service, o *outcome) 
 	}
 	changed := len(addresses) < len(svc.GetVirtualAddresses())
 	for _, x := range missing {
-		if n, shortage := d.attachable([]id.ID{x}, 1, o); n == 0 {
-			d.Log.Warn("no virtual address is free for a service, retrying",
+		if n, shortage := sp.attachable([]id.ID{x}, 1, o); n == 0 {
+			sp.Log.Warn("no virtual address is free for a service, retrying",
 				slog.String("service", svc.GetSpec().GetName()), slog.String("reason", shortage))
 			continue
 		}
-		addresses, changed = append(addresses, d.attach([]id.ID{x})...), true
+		addresses, changed = append(addresses, sp.attach([]id.ID{x})...), true
 	}
 	if !changed {
 		return svc

@@ -24,58 +24,58 @@ import (
 const unknownAddress = "addresses may be in use on a node that has not connected since the swarm was restored: "
 
 // reportHistory reports that a node has applied assignments of a history.
-func (w *testCluster) reportHistory(n int, history []byte) {
-	d := proto.CloneOf(w.store.Snapshot().Node(nodeID(n)).GetDescription())
+func (tc *testCluster) reportHistory(n int, history []byte) {
+	d := proto.CloneOf(tc.store.Snapshot().Node(nodeID(n)).GetDescription())
 	d.History = history
-	w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
 }
 
 func TestAfterARestoreNoAddressIsGivenBeforeAllNodesHaveConnected(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.network(1, "10.0.1.0/24")
-		w.createIn(1, 1, 0, 1)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.network(1, "10.0.1.0/24")
+		tc.createIn(1, 1, 0, 1)
 		f.settle(synctest.Wait)
-		before := w.tasks(1, running)
-		w.reportHistory(1, []byte("former"))
-		w.restore()
-		w.createIn(2, 1, 0, 1)
-		w.create(3, 1, nil)
+		before := tc.tasks(1, running)
+		tc.reportHistory(1, []byte("former"))
+		tc.restore()
+		tc.createIn(2, 1, 0, 1)
+		tc.create(3, 1, nil)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "running without a network", w.tasks(3, running))
-		w.wantPending(2, unknownAddress+"dev00, dev01, dev02")
-		w.wantVirtualAddresses("before the nodes have connected", 2)
-		w.listVolumes(0, nil) // an agent that reports no history
-		w.listVolumes(1, nil) // before it has applied its assignments
-		w.reportHistory(2, w.store.Snapshot().Cluster().GetHistory())
-		w.wantPending(2, unknownAddress+"dev01")
-		w.reportHistory(1, w.store.Snapshot().Cluster().GetHistory())
+		tc.wantTasks(1, "running without a network", tc.tasks(3, running))
+		tc.wantPending(2, unknownAddress+"dev00, dev01, dev02")
+		tc.wantVirtualAddresses("before the nodes have connected", 2)
+		tc.listVolumes(0, nil) // an agent that reports no history
+		tc.listVolumes(1, nil) // before it has applied its assignments
+		tc.reportHistory(2, tc.store.Snapshot().Cluster().GetHistory())
+		tc.wantPending(2, unknownAddress+"dev01")
+		tc.reportHistory(1, tc.store.Snapshot().Cluster().GetHistory())
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "running after the last report", w.tasks(2, running))
-		w.wantVirtualAddresses("after the last report", 2, 1)
-		if now := w.tasks(1, running); len(before) != 1 || len(now) != 1 || now[0].ID != before[0].ID {
+		tc.wantTasks(1, "running after the last report", tc.tasks(2, running))
+		tc.wantVirtualAddresses("after the last report", 2, 1)
+		if now := tc.tasks(1, running); len(before) != 1 || len(now) != 1 || now[0].ID != before[0].ID {
 			t.Errorf("tasks %v of the older service run, want the same as before: %v", now, before)
 		}
-		w.node(3, nil) // a new host has no containers
-		w.createIn(4, 1, 0, 1)
+		tc.node(3, nil) // a new host has no containers
+		tc.createIn(4, 1, 0, 1)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "with an address while a new node has not connected", w.tasks(4, func(t *store.Task) bool { return len(t.Attachments) == 1 }))
+		tc.wantTasks(1, "with an address while a new node has not connected", tc.tasks(4, func(t *store.Task) bool { return len(t.Attachments) == 1 }))
 	})
 }
 
 func TestAfterARestoreALostNodeDelaysAddressesForOneLease(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.network(1, "10.0.1.0/24")
-		w.restore()
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.network(1, "10.0.1.0/24")
+		tc.restore()
 		f.up[1] = false
-		w.setNodeState(1, modelv1.NodeState_NODE_STATE_DOWN)
-		w.listVolumes(0, nil)
-		w.createIn(1, 1, 0, 1)
+		tc.setNodeState(1, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.listVolumes(0, nil)
+		tc.createIn(1, 1, 0, 1)
 		time.Sleep(clusterspec.DefaultLease - time.Second)
-		w.wantPending(1, unknownAddress+"dev01")
+		tc.wantPending(1, unknownAddress+"dev01")
 		time.Sleep(time.Second)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "running after one lease", w.tasks(1, running))
-		w.wantVirtualAddresses("after one lease", 1, 1)
+		tc.wantTasks(1, "running after one lease", tc.tasks(1, running))
+		tc.wantVirtualAddresses("after one lease", 1, 1)
 	})
 }
 

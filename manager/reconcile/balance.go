@@ -27,12 +27,12 @@ func (p *Preview) Balance(services []id.ID) (moves []TaskMove, skipped map[id.ID
 	groups := make(map[id.ID]*schedule.Group)
 	skipped = make(map[id.ID]string)
 	for _, x := range services {
-		v := p.round.snap.Service(x)
-		if reason := p.round.whyFixed(x, v); reason != "" {
+		svc := p.round.snap.Service(x)
+		if reason := p.round.whyFixed(x, svc); reason != "" {
 			skipped[x] = reason
 			continue
 		}
-		groups[x] = p.round.group(revision{x, v.GetTarget()})
+		groups[x] = p.round.group(revision{x, svc.GetTarget()})
 	}
 	planned := make(map[serviceOnNode][]id.ID)
 	for _, m := range p.round.scheduler().Balance(groups) {
@@ -67,24 +67,24 @@ func (r *round) movable(at serviceOnNode) (tasks []*store.Task) {
 }
 
 // whyFixed returns why the tasks of a service stay on their nodes, or "" if they can move.
-func (r *round) whyFixed(service id.ID, v *modelv1.Service) string {
-	update := v.GetUpdate().GetState()
+func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
+	update := svc.GetUpdate().GetState()
 	running := uint64(r.snap.ServiceCount(service).Running) //nolint:gosec // never negative
 	switch {
-	case v == nil, v.GetRemoving():
+	case svc == nil, svc.GetRemoving():
 		return "it is being removed"
-	case orchestrate.IsJob(v.GetSpec()):
+	case orchestrate.IsJob(svc.GetSpec()):
 		return "it is a job"
-	case orchestrate.HasNodeSlots(v.GetSpec()):
+	case orchestrate.HasNodeSlots(svc.GetSpec()):
 		return "it is global"
 	case update == modelv1.UpdateState_UPDATE_STATE_PAUSED, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
 		return "its update is paused"
-	case update == modelv1.UpdateState_UPDATE_STATE_UPDATING, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, v.GetCurrent() != v.GetTarget():
+	case update == modelv1.UpdateState_UPDATE_STATE_UPDATING, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, svc.GetCurrent() != svc.GetTarget():
 		return "it is being updated"
-	case slices.ContainsFunc(r.snap.Revision(service, v.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
-		len(NewFollower(r.snap, v).Volumes(v.GetTarget(), 1)) > 0:
+	case slices.ContainsFunc(r.snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), hasLocalData),
+		len(NewFollower(r.snap, svc).Volumes(svc.GetTarget(), 1)) > 0:
 		return "it has data in a volume of its node"
-	case running < v.GetSpec().GetReplicated().GetReplicas():
+	case running < svc.GetSpec().GetReplicated().GetReplicas():
 		return "not all of its tasks run" // the update would wait for them
 	}
 	return ""

@@ -44,32 +44,32 @@ type planPages struct {
 }
 
 // open returns the page for the next slot plan, and starts a new page if the last one is full.
-func (l *planPages) open() *logv1.ServicePlan {
-	if n := len(l.pages); n > 0 && len(l.pages[n-1].GetMoves()) < maxPageSlots && l.bytes < maxPageBytes {
-		return l.pages[n-1]
+func (pp *planPages) open() *logv1.ServicePlan {
+	if n := len(pp.pages); n > 0 && len(pp.pages[n-1].GetMoves()) < maxPageSlots && pp.bytes < maxPageBytes {
+		return pp.pages[n-1]
 	}
-	l.bytes = 0
-	p := &logv1.ServicePlan{Service: l.service.Bytes(), Version: l.version}
-	l.pages, l.nodes = append(l.pages, p), make(map[id.ID]uint32)
+	pp.bytes = 0
+	p := &logv1.ServicePlan{Service: pp.service.Bytes(), Version: pp.version}
+	pp.pages, pp.nodes = append(pp.pages, p), make(map[id.ID]uint32)
 	return p
 }
 
 // nodeRef returns the number by which the next slot plan refers to the node. It adds the node
 // with its expected version to the page if necessary.
-func (l *planPages) nodeRef(node id.ID, version uint64) uint32 {
-	p := l.open()
-	n, ok := l.nodes[node]
+func (pp *planPages) nodeRef(node id.ID, version uint64) uint32 {
+	p := pp.open()
+	n, ok := pp.nodes[node]
 	if !ok {
 		p.Nodes = append(p.Nodes, &logv1.PlacementNode{Node: node.Bytes(), Version: version})
 		n = uint32(len(p.GetNodes())) // at most one per slot plan
-		l.nodes[node] = n
+		pp.nodes[node] = n
 	}
 	return n
 }
 
 // add appends a slot plan.
-func (l *planPages) add(m *logv1.SlotPlan) {
-	p := l.open()
-	p.Moves = append(p.Moves, m)
-	l.bytes += proto.Size(m)
+func (pp *planPages) add(slot *logv1.SlotPlan) {
+	p := pp.open()
+	p.Moves = append(p.Moves, slot)
+	pp.bytes += proto.Size(slot)
 }

@@ -51,79 +51,79 @@ var (
 )
 
 // Propose applies tx at once. It implements the log for the loop.
-func (w *testCluster) Propose(_ context.Context, tx []byte) (uint64, error) {
+func (tc *testCluster) Propose(_ context.Context, tx []byte) (uint64, error) {
 	if len(tx) > maxEntry {
 		return 0, fmt.Errorf("transaction of %d bytes, want at most %d", len(tx), maxEntry)
 	}
-	w.mu.Lock()
-	hook := w.before
-	w.mu.Unlock()
+	tc.mu.Lock()
+	hook := tc.before
+	tc.mu.Unlock()
 	var unanswered error
 	if hook != nil {
 		if unanswered = hook(); unanswered != nil && !errors.Is(unanswered, errResponseLost) {
 			return 0, unanswered
 		}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.onPlan != nil {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	if tc.onPlan != nil {
 		parsed := &logv1.Transaction{}
 		if err := proto.Unmarshal(tx, parsed); err != nil {
 			return 0, err
 		}
-		w.onPlan(parsed)
+		tc.onPlan(parsed)
 	}
-	w.entries++
-	w.index++
-	err := w.store.Apply(w.index, w.store.Now().UnixNano(), [][]byte{tx})[0]
-	return w.index, cmp.Or(unanswered, err)
+	tc.entries++
+	tc.index++
+	err := tc.store.Apply(tc.index, tc.store.Now().UnixNano(), [][]byte{tx})[0]
+	return tc.index, cmp.Or(unanswered, err)
 }
 
 // newTestCluster returns a world at the newest feature level.
 func newTestCluster(t *testing.T) *testCluster { return newTestClusterAt(t, version.FeatureLevel) }
 
 func newTestClusterAt(t *testing.T, featureLevel uint32) *testCluster {
-	w := &testCluster{t: t, store: store.New()}
-	w.db = store.NewDB(w.store, w)
-	w.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: featureLevel}}})
-	return w
+	tc := &testCluster{t: t, store: store.New()}
+	tc.db = store.NewDB(tc.store, tc)
+	tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: featureLevel}}})
+	return tc
 }
 
 // start runs a loop until the test ends or the caller calls stop.
-func (w *testCluster) start() (stop func()) {
-	ctx, cancel := context.WithCancel(w.t.Context())
+func (tc *testCluster) start() (stop func()) {
+	ctx, cancel := context.WithCancel(tc.t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- New(Config{DB: w.db, Store: w.store, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		done <- New(Config{DB: tc.db, Store: tc.store, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
 	}()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {
-			w.t.Errorf("Run: %v", err)
+			tc.t.Errorf("Run: %v", err)
 		}
 	})
-	w.t.Cleanup(stop)
+	tc.t.Cleanup(stop)
 	return stop
 }
 
 // write applies the operations as one unit.
-func (w *testCluster) write(ops ...*logv1.Operation) {
-	w.t.Helper()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.index++
+func (tc *testCluster) write(ops ...*logv1.Operation) {
+	tc.t.Helper()
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.index++
 	tx := &logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}}
-	if err := w.store.ApplyProto(w.index, w.store.Now().UnixNano(), []*logv1.Transaction{tx})[0]; err != nil {
-		w.t.Errorf("write: %v", err)
+	if err := tc.store.ApplyProto(tc.index, tc.store.Now().UnixNano(), []*logv1.Transaction{tx})[0]; err != nil {
+		tc.t.Errorf("write: %v", err)
 	}
 }
 
 // advanceLogTime applies an entry of a leader whose clock is ahead by d.
-func (w *testCluster) advanceLogTime(d time.Duration) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.index++
-	w.store.Apply(w.index, time.Now().Add(d).UnixNano(), nil)
+func (tc *testCluster) advanceLogTime(d time.Duration) {
+	tc.mu.Lock()
+	defer tc.mu.Unlock()
+	tc.index++
+	tc.store.Apply(tc.index, time.Now().Add(d).UnixNano(), nil)
 }
 
 // idN returns the n-th id of a kind.
@@ -136,39 +136,39 @@ func idN(kind byte, n int) id.ID {
 func nodeID(n int) id.ID    { return idN(2, n) }
 func serviceID(n int) id.ID { return idN(3, n) }
 
-func (w *testCluster) node(n int, change func(*modelv1.Node)) {
+func (tc *testCluster) node(n int, change func(*modelv1.Node)) {
 	node := &modelv1.Node{
 		Id: nodeID(n).Bytes(), Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Role: modelv1.Role_ROLE_WORKER,
 		Spec:        &modelv1.NodeSpec{Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
 		Description: &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), WireguardKey: []byte("key")},
 		Status:      &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 	}
-	if old := w.store.Snapshot().Node(nodeID(n)); old != nil {
+	if old := tc.store.Snapshot().Node(nodeID(n)); old != nil {
 		node = proto.CloneOf(old)
 	}
 	if change != nil {
 		change(node)
 	}
-	w.write(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}})
 }
 
 // setNodeState writes the state of a node, as the leader does when a lease changes.
-func (w *testCluster) setNodeState(n int, state modelv1.NodeState) {
+func (tc *testCluster) setNodeState(n int, state modelv1.NodeState) {
 	status := &modelv1.NodeStatus{State: state}
 	if state != modelv1.NodeState_NODE_STATE_READY {
 		status.LostSince = time.Now().UnixNano()
 	}
-	w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 }
 
 // setCondition gives a Ready node a condition.
-func (w *testCluster) setCondition(n int, c modelv1.NodeConditionType) {
-	w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: &modelv1.NodeStatus{
+func (tc *testCluster) setCondition(n int, c modelv1.NodeConditionType) {
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: &modelv1.NodeStatus{
 		State: modelv1.NodeState_NODE_STATE_READY, Conditions: []*modelv1.NodeCondition{{Type: c}},
 	}}}})
 }
 
-func (w *testCluster) create(n int, replicas uint64, change func(*modelv1.Service, *modelv1.TaskTemplate)) {
+func (tc *testCluster) create(n int, replicas uint64, change func(*modelv1.Service, *modelv1.TaskTemplate)) {
 	svc := &modelv1.Service{Id: serviceID(n).Bytes(), Spec: &modelv1.ServiceSpec{
 		Name:    fmt.Sprintf("svc%d", n),
 		Mode:    &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: replicas}},
@@ -180,7 +180,7 @@ func (w *testCluster) create(n int, replicas uint64, change func(*modelv1.Servic
 		change(svc, template)
 	}
 	orchestrate.Revise(svc, 1, time.Now().UnixNano())
-	w.write(
+	tc.write(
 		&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimServiceName, Key: svc.GetSpec().GetName(), Owner: svc.GetId()}}},
 		&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}},
 		&logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: svc.GetId(), Number: 1, Template: template}}})
@@ -188,8 +188,8 @@ func (w *testCluster) create(n int, replicas uint64, change func(*modelv1.Servic
 }
 
 // edit changes a service. A template becomes a new revision.
-func (w *testCluster) edit(n int, template *modelv1.TaskTemplate, change func(*modelv1.Service)) {
-	svc := proto.CloneOf(w.store.Snapshot().Service(serviceID(n)))
+func (tc *testCluster) edit(n int, template *modelv1.TaskTemplate, change func(*modelv1.Service)) {
+	svc := proto.CloneOf(tc.store.Snapshot().Service(serviceID(n)))
 	var ops []*logv1.Operation
 	if change != nil {
 		change(svc)
@@ -199,29 +199,29 @@ func (w *testCluster) edit(n int, template *modelv1.TaskTemplate, change func(*m
 		orchestrate.Revise(svc, number, time.Now().UnixNano())
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: svc.GetId(), Number: number, Template: template}}})
 	}
-	w.write(append(ops, &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})...)
+	tc.write(append(ops, &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})...)
 }
 
-func (w *testCluster) scale(n int, replicas uint64) {
-	w.edit(n, nil, func(s *modelv1.Service) {
+func (tc *testCluster) scale(n int, replicas uint64) {
+	tc.edit(n, nil, func(s *modelv1.Service) {
 		if r := s.GetSpec().GetReplicated(); r != nil {
 			r.Replicas = replicas
 		}
 	})
 }
 
-func (w *testCluster) report(t *store.Task, state taskstate.State) {
-	w.write(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+func (tc *testCluster) report(t *store.Task, state taskstate.State) {
+	tc.write(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 		Task: t.ID.Bytes(), Node: t.Node.Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
 	if len(t.Volumes) > 0 && state >= taskstate.Ready {
-		w.reportVolumes(t)
+		tc.reportVolumes(t)
 	}
 }
 
 // tasks returns the service's tasks for which ok holds, in slot order.
-func (w *testCluster) tasks(n int, ok func(*store.Task) bool) []*store.Task {
+func (tc *testCluster) tasks(n int, ok func(*store.Task) bool) []*store.Task {
 	var out []*store.Task
-	for t := range w.store.Snapshot().TasksByService(serviceID(n)) {
+	for t := range tc.store.Snapshot().TasksByService(serviceID(n)) {
 		if ok(t) {
 			out = append(out, t)
 		}
@@ -249,8 +249,8 @@ type fakeAgents struct {
 	complete func(*store.Task) bool
 }
 
-func newFakeAgents(w *testCluster, nodes int, rng *rand.Rand) *fakeAgents {
-	f := &fakeAgents{w: w, rand: rng, up: make(map[int]bool)}
+func newFakeAgents(tc *testCluster, nodes int, rng *rand.Rand) *fakeAgents {
+	f := &fakeAgents{w: tc, rand: rng, up: make(map[int]bool)}
 	for n := range nodes {
 		f.up[n] = true
 	}

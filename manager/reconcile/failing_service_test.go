@@ -35,7 +35,9 @@ func (r *rejectingLog) Propose(ctx context.Context, tx []byte) (uint64, error) {
 	if err := proto.Unmarshal(tx, parsed); err != nil {
 		return 0, err
 	}
-	others := slices.ContainsFunc(parsed.GetMoves(), func(m *logv1.ServicePlan) bool { return !bytes.Equal(m.GetService(), serviceID(r.service).Bytes()) })
+	others := slices.ContainsFunc(parsed.GetMoves(), func(plan *logv1.ServicePlan) bool {
+		return !bytes.Equal(plan.GetService(), serviceID(r.service).Bytes())
+	})
 	if len(parsed.GetMoves()) > 0 && !others {
 		r.rejected.Add(1)
 		return 0, errRefused
@@ -73,8 +75,8 @@ func TestFailingServiceDoesNotBlockOthers(t *testing.T) {
 
 func oneServiceFails(t *testing.T, level uint32) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestClusterAt(t, level)
-		r := &rejectingLog{testCluster: w, service: 1, entries: make(chan func(), 1000)}
+		tc := newTestClusterAt(t, level)
+		r := &rejectingLog{testCluster: tc, service: 1, entries: make(chan func(), 1000)}
 		over := make(chan struct{})
 		go func() {
 			defer close(over)
@@ -82,35 +84,35 @@ func oneServiceFails(t *testing.T, level uint32) {
 				f()
 			}
 		}()
-		w.db = store.NewDB(w.store, r)
+		tc.db = store.NewDB(tc.store, r)
 		for n := range 3 {
-			w.node(n, nil)
+			tc.node(n, nil)
 		}
-		f := newFakeAgents(w, 3, nil)
-		w.create(1, 11_000, nil) // more than fits into one proposal
+		f := newFakeAgents(tc, 3, nil)
+		tc.create(1, 11_000, nil) // more than fits into one proposal
 		for n := range 10 {
-			w.create(2+n, 10, nil)
+			tc.create(2+n, 10, nil)
 		}
-		stop := w.start()
+		stop := tc.start()
 		for range 100 {
 			time.Sleep(20 * time.Millisecond)
 			for n := range 10 {
-				if got := len(w.tasks(2+n, (*store.Task).HoldsReplica)); got > 10 {
+				if got := len(tc.tasks(2+n, (*store.Task).HoldsReplica)); got > 10 {
 					t.Fatalf("service %d has %d tasks that should run, want at most 10", 2+n, got)
 				}
 			}
 		}
 		for n := range 10 {
-			if got := len(w.tasks(2+n, (*store.Task).HoldsReplica)); got != 10 {
+			if got := len(tc.tasks(2+n, (*store.Task).HoldsReplica)); got != 10 {
 				t.Errorf("service %d has %d tasks that should run, want 10", 2+n, got)
 			}
 		}
-		w.edit(2, nil, func(s *modelv1.Service) { s.Removing = true })
+		tc.edit(2, nil, func(s *modelv1.Service) { s.Removing = true })
 		for range 60 {
 			time.Sleep(time.Second)
 			f.settle(synctest.Wait)
 		}
-		if w.store.Snapshot().Service(serviceID(2)) != nil {
+		if tc.store.Snapshot().Service(serviceID(2)) != nil {
 			t.Error("the service still exists a minute after its removal")
 		}
 		if r.rejected.Load() == 0 {
@@ -128,13 +130,13 @@ func TestServiceStartsBesideManyFailingTasks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const nodes, replicas, step = 5, 100, 100 * time.Millisecond
-		w := newTestCluster(t)
+		tc := newTestCluster(t)
 		for n := range nodes {
-			w.node(n, nil)
+			tc.node(n, nil)
 		}
-		f := newFakeAgents(w, nodes, nil)
+		f := newFakeAgents(tc, nodes, nil)
 		f.crash = func(t *store.Task) bool { return t.Service == serviceID(1) }
-		stop := w.start()
+		stop := tc.start()
 		pass := func(d time.Duration) {
 			for range d / step {
 				time.Sleep(step)
@@ -142,20 +144,20 @@ func TestServiceStartsBesideManyFailingTasks(t *testing.T) {
 				f.step()
 			}
 		}
-		w.create(1, replicas, nil)
+		tc.create(1, replicas, nil)
 		pass(8 * time.Second) // a failed task restarts after 5 s
 		every := func(*store.Task) bool { return true }
-		w.wantTasks(2*replicas, "of the failing service after one restart of each", w.tasks(1, every))
-		w.create(2, 5, nil)
+		tc.wantTasks(2*replicas, "of the failing service after one restart of each", tc.tasks(1, every))
+		tc.create(2, 5, nil)
 		pass(time.Second)
-		w.wantTasks(5, "running beside the failing ones", w.tasks(2, running))
+		tc.wantTasks(5, "running beside the failing ones", tc.tasks(2, running))
 		pass(time.Minute)
-		if n, most := len(w.tasks(1, every)), (reap.DefaultHistory+1)*replicas; n > most {
+		if n, most := len(tc.tasks(1, every)), (reap.DefaultHistory+1)*replicas; n > most {
 			t.Errorf("the state has %d tasks of the failing service after a minute, want at most %d", n, most)
 		}
-		w.create(3, 5, nil)
+		tc.create(3, 5, nil)
 		pass(time.Second)
-		w.wantTasks(5, "running after a minute of failures", w.tasks(3, running))
+		tc.wantTasks(5, "running after a minute of failures", tc.tasks(3, running))
 		stop()
 	})
 }
@@ -166,7 +168,7 @@ func TestServiceStartsBesideManyFailingTasks(t *testing.T) {
 func TestLongPendingReasonsFitTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
+		tc := newTestCluster(t)
 		labels := make(map[string]string)
 		var constraints []string
 		for _, c := range strings.Split("abcdefgh", "") {
@@ -174,18 +176,18 @@ func TestLongPendingReasonsFitTheLog(t *testing.T) {
 			constraints = append(constraints, "node.labels."+c+"=="+labels[c])
 		}
 		for i, c := range slices.Sorted(maps.Keys(labels)) {
-			w.node(i, func(n *modelv1.Node) {
+			tc.node(i, func(n *modelv1.Node) {
 				n.Spec.Labels = maps.Clone(labels)
 				delete(n.Spec.Labels, c)
 			})
 		}
-		stop := w.start()
-		w.create(1, 4000, func(_ *modelv1.Service, tpl *modelv1.TaskTemplate) {
+		stop := tc.start()
+		tc.create(1, 4000, func(_ *modelv1.Service, tpl *modelv1.TaskTemplate) {
 			tpl.Placement = &modelv1.Placement{Constraints: constraints}
 		})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		tasks := w.tasks(1, func(*store.Task) bool { return true })
+		tasks := tc.tasks(1, func(*store.Task) bool { return true })
 		if len(tasks) != 4000 {
 			t.Fatalf("%d tasks, want 4000 pending", len(tasks))
 		}

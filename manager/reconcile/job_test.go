@@ -12,8 +12,8 @@ import (
 )
 
 // createJob creates service 1 as a job, a global one if job is nil. Without a schedule, its first run starts.
-func (w *testCluster) createJob(job *modelv1.ReplicatedJob, schedule *modelv1.Schedule) {
-	w.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+func (tc *testCluster) createJob(job *modelv1.ReplicatedJob, schedule *modelv1.Schedule) {
+	tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 		s.Spec.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: job}
 		if job == nil {
 			s.Spec.Mode = &modelv1.ServiceSpec_GlobalJob{GlobalJob: &modelv1.GlobalJob{}}
@@ -27,8 +27,8 @@ func (w *testCluster) createJob(job *modelv1.ReplicatedJob, schedule *modelv1.Sc
 	})
 }
 
-func (w *testCluster) runs() []*modelv1.JobRun {
-	return w.store.Snapshot().Service(serviceID(1)).GetJob().GetRuns()
+func (tc *testCluster) runs() []*modelv1.JobRun {
+	return tc.store.Snapshot().Service(serviceID(1)).GetJob().GetRuns()
 }
 
 // completedTask reports whether t has completed and no manager has stopped it.
@@ -39,41 +39,41 @@ func completedTask(t *store.Task) bool {
 // TestAJobSurvivesTheDeathOfANode kills the node of one of two running tasks. Each slot completes
 // once, and never more than two tasks run.
 func TestAJobSurvivesTheDeathOfANode(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		finish := false
 		f.complete = func(*store.Task) bool { return finish }
-		w.createJob(&modelv1.ReplicatedJob{Completions: 10, MaxConcurrent: 2}, nil)
+		tc.createJob(&modelv1.ReplicatedJob{Completions: 10, MaxConcurrent: 2}, nil)
 		f.settle(synctest.Wait)
-		first := w.tasks(1, running)
-		w.wantTasks(2, "running", first)
+		first := tc.tasks(1, running)
+		tc.wantTasks(2, "running", first)
 		dead := int(first[0].Node[15])
 		f.up[dead] = false
-		w.setNodeState(dead, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.setNodeState(dead, modelv1.NodeState_NODE_STATE_DOWN)
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "running on the other nodes", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Node != nodeID(dead) }))
+		tc.wantTasks(2, "running on the other nodes", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Node != nodeID(dead) }))
 		finish = true
 		f.settle(synctest.Wait)
-		done := w.tasks(1, completedTask)
-		w.wantTasks(10, "completed", done)
+		done := tc.tasks(1, completedTask)
+		tc.wantTasks(10, "completed", done)
 		for i, task := range done {
 			if task.Slot != uint64(i+1) {
 				t.Errorf("task %d completed in slot %d, want %d", i, task.Slot, i+1)
 			}
 		}
-		if runs := w.runs(); len(runs) != 1 || runs[0].GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+		if runs := tc.runs(); len(runs) != 1 || runs[0].GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 			t.Errorf("runs: %v, want one that completed", runs)
 		}
 	})
 }
 
 func TestAGlobalJobDoesNotWaitForAPendingNode(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		f.complete = func(*store.Task) bool { return true }
-		w.node(2, func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_PENDING })
-		w.createJob(nil, nil)
+		tc.node(2, func(n *modelv1.Node) { n.Membership = modelv1.Membership_MEMBERSHIP_PENDING })
+		tc.createJob(nil, nil)
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "completed", w.tasks(1, completedTask))
-		if runs := w.runs(); len(runs) != 1 || runs[0].GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+		tc.wantTasks(2, "completed", tc.tasks(1, completedTask))
+		if runs := tc.runs(); len(runs) != 1 || runs[0].GetState() != modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 			t.Errorf("runs: %v, want one that completed", runs)
 		}
 	})
@@ -84,21 +84,21 @@ func TestAGlobalJobDoesNotWaitForAPendingNode(t *testing.T) {
 func TestAScheduleSurvivesChangesOfLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		f := newFakeAgents(w, 1, nil)
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		f := newFakeAgents(tc, 1, nil)
 		f.complete = func(*store.Task) bool { return true }
 		begin := time.Now()
-		w.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "*/10 * * * *", Keep: 100})
+		tc.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "*/10 * * * *", Keep: 100})
 		for time.Since(begin) < 16*time.Hour {
-			stop := w.start()
+			stop := tc.start()
 			for range 7 {
 				time.Sleep(time.Minute)
 				f.settle(synctest.Wait)
 			}
 			stop()
 		}
-		runs := w.runs()
+		runs := tc.runs()
 		if len(runs) != 96 {
 			t.Errorf("%d runs in 16 hours, want 96", len(runs))
 		}
@@ -107,7 +107,7 @@ func TestAScheduleSurvivesChangesOfLeader(t *testing.T) {
 				t.Errorf("run %d belongs to %v, late %v; want %v and no delay", r.GetNumber(), time.Unix(0, r.GetScheduledAt()), r.GetLate(), want)
 			}
 		}
-		w.wantTasks(len(runs), "completed, one for each run", w.tasks(1, completedTask))
+		tc.wantTasks(len(runs), "completed, one for each run", tc.tasks(1, completedTask))
 	})
 }
 
@@ -116,45 +116,45 @@ func TestAScheduleSurvivesChangesOfLeader(t *testing.T) {
 func TestAMissedRunStartsOnceAfterAPowerFailure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		f := newFakeAgents(w, 1, nil)
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		f := newFakeAgents(tc, 1, nil)
 		f.complete = func(*store.Task) bool { return true }
-		w.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "0 3 * * *", Timezone: "Europe/Berlin"})
+		tc.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "0 3 * * *", Timezone: "Europe/Berlin"})
 		time.Sleep(3 * 24 * time.Hour)
 		for range 2 {
-			stop := w.start()
+			stop := tc.start()
 			f.settle(synctest.Wait)
 			stop()
 		}
-		runs := w.runs()
+		runs := tc.runs()
 		if len(runs) != 1 || !runs[0].GetLate() {
 			t.Errorf("runs after the power failure: %v, want one that is late", runs)
 		}
-		w.start()
+		tc.start()
 		time.Sleep(24 * time.Hour)
 		f.settle(synctest.Wait)
-		if runs = w.runs(); len(runs) != 2 || runs[1].GetLate() {
+		if runs = tc.runs(); len(runs) != 2 || runs[1].GetLate() {
 			t.Errorf("runs a day later: %v, want a second one in time", runs)
 		}
-		w.wantTasks(2, "completed", w.tasks(1, completedTask))
+		tc.wantTasks(2, "completed", tc.tasks(1, completedTask))
 	})
 }
 
 // TestAnUnansweredStartIsNotRepeated: the entry that starts a run is applied, but the leader gets
 // an error for it.
 func TestAnUnansweredStartIsNotRepeated(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "0 * * * *"})
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createJob(&modelv1.ReplicatedJob{Completions: 1}, &modelv1.Schedule{Cron: "0 * * * *"})
 		synctest.Wait()
-		w.mu.Lock()
-		w.before = func() error { return errResponseLost }
-		w.mu.Unlock()
+		tc.mu.Lock()
+		tc.before = func() error { return errResponseLost }
+		tc.mu.Unlock()
 		time.Sleep(time.Hour + time.Minute) // the loop pauses after each error
 		f.settle(synctest.Wait)
-		if runs := w.runs(); len(runs) != 1 {
+		if runs := tc.runs(); len(runs) != 1 {
 			t.Errorf("%d runs, want 1", len(runs))
 		}
-		w.wantTasks(1, "running", w.tasks(1, running))
+		tc.wantTasks(1, "running", tc.tasks(1, running))
 	})
 }

@@ -23,11 +23,11 @@ func TestRunReportsMissingConfig(t *testing.T) {
 func TestRunStopsAtUnreadableEntry(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		w.create(1, 1, nil)
-		w.before = func() error { return &store.Unreadable{Index: 9, What: "has an operation of a later version"} }
-		err := New(Config{DB: w.db, Store: w.store, Log: slog.New(slog.DiscardHandler)}).Run(t.Context())
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		tc.create(1, 1, nil)
+		tc.before = func() error { return &store.Unreadable{Index: 9, What: "has an operation of a later version"} }
+		err := New(Config{DB: tc.db, Store: tc.store, Log: slog.New(slog.DiscardHandler)}).Run(t.Context())
 		if !errors.As(err, new(*store.Unreadable)) {
 			t.Errorf("Run = %v, want Unreadable", err)
 		}
@@ -37,26 +37,26 @@ func TestRunStopsAtUnreadableEntry(t *testing.T) {
 func TestRejectedProposalsBackOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
+		tc := newTestCluster(t)
+		tc.node(0, nil)
 		var tries atomic.Int32
-		w.before = func() error {
+		tc.before = func() error {
 			if time.Sleep(time.Millisecond); tries.Load() < 20 {
 				tries.Add(1)
 				return errRefused
 			}
 			return nil
 		}
-		w.create(1, 3, nil)
-		stop := w.start()
+		tc.create(1, 3, nil)
+		stop := tc.start()
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if n := tries.Load(); n >= 20 || n < 8 {
 			t.Errorf("%d proposals in 5 s, want 8 to 19", n)
 		}
 		time.Sleep(time.Minute)
-		newFakeAgents(w, 1, nil).settle(synctest.Wait)
-		w.wantTasks(3, "running at the end", w.tasks(1, running))
+		newFakeAgents(tc, 1, nil).settle(synctest.Wait)
+		tc.wantTasks(3, "running at the end", tc.tasks(1, running))
 		stop()
 	})
 }
@@ -64,21 +64,21 @@ func TestRejectedProposalsBackOff(t *testing.T) {
 func TestConflictsAreRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		w.create(1, 3, nil)
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		tc.create(1, 3, nil)
 		conflicts := 0
-		w.before = func() error { // the operator changes the service before each commit
+		tc.before = func() error { // the operator changes the service before each commit
 			if conflicts < 30 {
 				conflicts++
-				w.edit(1, nil, func(s *modelv1.Service) { s.Spec.Labels = map[string]string{"edit": strings.Repeat("x", conflicts)} })
+				tc.edit(1, nil, func(s *modelv1.Service) { s.Spec.Labels = map[string]string{"edit": strings.Repeat("x", conflicts)} })
 			}
 			return nil
 		}
-		stop := w.start()
+		stop := tc.start()
 		time.Sleep(time.Hour)
-		newFakeAgents(w, 1, nil).settle(synctest.Wait)
-		w.wantTasks(3, "running at the end", w.tasks(1, running))
+		newFakeAgents(tc, 1, nil).settle(synctest.Wait)
+		tc.wantTasks(3, "running at the end", tc.tasks(1, running))
 		if conflicts != 30 {
 			t.Errorf("%d conflicts, want 30", conflicts)
 		}
@@ -89,23 +89,23 @@ func TestConflictsAreRetried(t *testing.T) {
 func TestHeartbeatsAndReportsCauseNoConflicts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		w.node(1, nil)
-		w.create(1, 3, nil)
-		stop := w.start()
-		f := newFakeAgents(w, 2, nil)
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		tc.node(1, nil)
+		tc.create(1, 3, nil)
+		stop := tc.start()
+		f := newFakeAgents(tc, 2, nil)
 		f.settle(synctest.Wait)
-		before := w.entries
-		w.before = func() error { // heartbeats and reports arrive continuously
-			w.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
+		before := tc.entries
+		tc.before = func() error { // heartbeats and reports arrive continuously
+			tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
 			f.step()
 			return nil
 		}
-		w.scale(1, 6)
+		tc.scale(1, 6)
 		synctest.Wait()
-		w.wantTasks(6, "created", w.tasks(1, wanted))
-		if n := w.entries - before; n != 1 {
+		tc.wantTasks(6, "created", tc.tasks(1, wanted))
+		if n := tc.entries - before; n != 1 {
 			t.Errorf("scaling took %d entries, want 1", n)
 		}
 		stop()

@@ -62,36 +62,36 @@ type Refusal struct {
 // global service. If the task has data on a node, it leaves out the others. all is true if there is no other
 // node for the task. Otherwise the task waits for something else.
 func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refusal, all bool) {
-	d := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
+	sp := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
 	key := refusalKey{revision: revision{service, number}}
-	if d.hasPinnedVolumes(number, slot) {
+	if sp.hasPinnedVolumes(number, slot) {
 		key.slot = slot
 	}
 	list, known := p.refusals[key]
 	if !known {
-		list = d.refusals(number, slot)
+		list = sp.refusals(number, slot)
 		p.refusals[key] = list
 	}
 	return list.nodes, list.all
 }
 
-func (d *servicePlanner) refusals(number, slot uint64) refusalList {
-	g, candidates := *d.group(revision{d.id, number}), sortedIDs(d.nodes)
-	if d.hasPinnedVolumes(number, slot) {
-		d.tasks = slices.Collect(d.snap.TasksByService(d.id))
-		if volumes, err := d.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
-			d.locateData(volumes)
+func (sp *servicePlanner) refusals(number, slot uint64) refusalList {
+	g, candidates := *sp.group(revision{sp.id, number}), sortedIDs(sp.nodes)
+	if sp.hasPinnedVolumes(number, slot) {
+		sp.tasks = slices.Collect(sp.snap.TasksByService(sp.id))
+		if volumes, err := sp.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
+			sp.locateData(volumes)
 			g.Volumes = volumes
 		}
 	}
 	for _, v := range g.Volumes {
-		if d.nodes[v.Node] != nil {
+		if sp.nodes[v.Node] != nil {
 			candidates = []id.ID{v.Node}
 		}
 	}
 	list := refusalList{}
 	for _, node := range candidates {
-		if r := d.refusalOf(&g, node); r.Reason != "" {
+		if r := sp.refusalOf(&g, node); r.Reason != "" {
 			list.nodes = append(list.nodes, r)
 		}
 	}
@@ -100,8 +100,8 @@ func (d *servicePlanner) refusals(number, slot uint64) refusalList {
 }
 
 // refusalOf returns why node gets no task of the group. Its reason is empty if the node may get one.
-func (d *servicePlanner) refusalOf(g *schedule.Group, node id.ID) Refusal {
-	board, r := d.scheduler(), Refusal{Node: node, Name: d.nodes[node].plan.Name}
+func (sp *servicePlanner) refusalOf(g *schedule.Group, node id.ID) Refusal {
+	board, r := sp.scheduler(), Refusal{Node: node, Name: sp.nodes[node].plan.Name}
 	r.Reason, r.LacksResources = board.Refusal(g, node)
 	cause, text := board.Cause(g, node)
 	if r.Cause = cause; text != "" && text != r.Reason {
@@ -116,9 +116,9 @@ func (d *servicePlanner) refusalOf(g *schedule.Group, node id.ID) Refusal {
 // NextStep returns when the plan of a service changes without an event, for example because the delay of
 // its update is over. It is zero if only an event changes the plan.
 func (p *Preview) NextStep(service id.ID) time.Time {
-	d := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
-	d.tasks = slices.Collect(p.round.snap.TasksByService(service))
-	return orchestrate.Plan(d.situation(&outcome{})).Wake
+	sp := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
+	sp.tasks = slices.Collect(p.round.snap.TasksByService(service))
+	return orchestrate.Plan(sp.situation(&outcome{})).Wake
 }
 
 // slotTasks returns the tasks in the slot of t, ended ones too, oldest first.
@@ -200,15 +200,15 @@ type Step struct {
 func (p *Preview) Steps(service id.ID) (steps []Step) {
 	svc := p.round.snap.Service(service)
 	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
-	d := servicePlanner{round: p.round, service: svc, id: service, changed: make(map[id.ID]bool), tasks: slices.Collect(p.round.snap.TasksByService(service))}
-	slots := orchestrate.Plan(d.situation(&o)).Slots
+	sp := servicePlanner{round: p.round, service: svc, id: service, changed: make(map[id.ID]bool), tasks: slices.Collect(p.round.snap.TasksByService(service))}
+	slots := orchestrate.Plan(sp.situation(&o)).Slots
 	if !o.global {
-		d.addSuccessorsOfDrained(slots)
+		sp.addSuccessorsOfDrained(slots)
 	}
-	d.planTasks(slots, &o)
-	for _, page := range d.pages.pages {
+	sp.planTasks(slots, &o)
+	for _, page := range sp.pages.pages {
 		for _, plan := range page.GetMoves() {
-			if step := d.stepOf(page, plan); step.Starts || step.Stopped != nil {
+			if step := sp.stepOf(page, plan); step.Starts || step.Stopped != nil {
 				steps = append(steps, step)
 			}
 		}
@@ -219,30 +219,30 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 
 // addSuccessorsOfDrained adds the tasks that a later round creates, when those on drained nodes have ended. They can be
 // placed now, because the room that those leave is of no use to them.
-func (d *servicePlanner) addSuccessorsOfDrained(slots []orchestrate.SlotPlan) {
-	for i, m := range slots {
-		for _, u := range m.Updates {
-			t := d.snap.Task(u.Task)
-			if m.Create == 0 && u.Desired == taskstate.Shutdown && t.HoldsReplica() && d.planNodes[t.Node].Availability == modelv1.Availability_AVAILABILITY_DRAIN {
+func (sp *servicePlanner) addSuccessorsOfDrained(slots []orchestrate.SlotPlan) {
+	for i, plan := range slots {
+		for _, u := range plan.Updates {
+			t := sp.snap.Task(u.Task)
+			if plan.Create == 0 && u.Desired == taskstate.Shutdown && t.HoldsReplica() && sp.planNodes[t.Node].Availability == modelv1.Availability_AVAILABILITY_DRAIN {
 				slots[i].Create, slots[i].Run = t.Revision, t.Run
 			}
 		}
 	}
 }
 
-func (d *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) Step {
-	step := Step{Service: d.id}
+func (sp *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) Step {
+	step := Step{Service: sp.id}
 	start := func(slot uint64, node uint32, reason string) {
 		if step.Slot, step.Starts, step.Reason = slot, true, reason; node != 0 {
 			step.Node = id.ID(page.GetNodes()[node-1].GetNode())
 		}
 	}
-	for _, c := range plan.GetChoices() {
-		switch t := d.snap.Task(id.ID(c.GetTask())); {
-		case c.GetNode() != 0:
-			start(t.Slot, c.GetNode(), "")
-		case c.GetDesired() > taskstate.Running && t.HoldsReplica() && !t.Node.IsZero():
-			step.Slot, step.Stopped, step.Desired = t.Slot, t, c.GetDesired()
+	for _, u := range plan.GetChoices() {
+		switch t := sp.snap.Task(id.ID(u.GetTask())); {
+		case u.GetNode() != 0:
+			start(t.Slot, u.GetNode(), "")
+		case u.GetDesired() > taskstate.Running && t.HoldsReplica() && !t.Node.IsZero():
+			step.Slot, step.Stopped, step.Desired = t.Slot, t, u.GetDesired()
 		}
 	}
 	if m := plan.GetMake(); m != nil {

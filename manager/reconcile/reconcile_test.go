@@ -18,41 +18,41 @@ import (
 
 // runCluster runs f under synctest with a world of the given number of nodes, their agents
 // and a loop.
-func runCluster(t *testing.T, nodes int, f func(t *testing.T, w *testCluster, fl *fakeAgents)) {
+func runCluster(t *testing.T, nodes int, f func(t *testing.T, tc *testCluster, fl *fakeAgents)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
+		tc := newTestCluster(t)
 		for n := range nodes {
-			w.node(n, nil)
+			tc.node(n, nil)
 		}
-		stop := w.start()
-		f(t, w, newFakeAgents(w, nodes, nil))
+		stop := tc.start()
+		f(t, tc, newFakeAgents(tc, nodes, nil))
 		synctest.Wait()
 		stop()
 	})
 }
 
-func (w *testCluster) wantTasks(count int, what string, got []*store.Task) {
-	w.t.Helper()
+func (tc *testCluster) wantTasks(count int, what string, got []*store.Task) {
+	tc.t.Helper()
 	if len(got) != count {
-		w.t.Errorf("%d tasks %s, want %d", len(got), what, count)
+		tc.t.Errorf("%d tasks %s, want %d", len(got), what, count)
 		for i, t := range got {
-			w.t.Logf("  %d: slot %d node %v rev %d desired %s observed %s %q", i, t.Slot, t.Node, t.Revision,
+			tc.t.Logf("  %d: slot %d node %v rev %d desired %s observed %s %q", i, t.Slot, t.Node, t.Revision,
 				taskstate.Name(t.Desired), taskstate.Name(t.Observed), t.Reason)
 		}
 	}
 }
 
 func TestNewServiceIsSpreadOverNodes(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 6, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 6, nil)
 		f.settle(synctest.Wait)
-		w.wantTasks(6, "running", w.tasks(1, running))
+		tc.wantTasks(6, "running", tc.tasks(1, running))
 		for n := range 3 {
-			w.wantTasks(2, "on a node", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(n) }))
+			tc.wantTasks(2, "on a node", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(n) }))
 		}
-		for i, task := range w.tasks(1, running) {
+		for i, task := range tc.tasks(1, running) {
 			if task.Slot != uint64(i+1) {
 				t.Errorf("slot %d at position %d, want %d", task.Slot, i, i+1)
 			}
@@ -61,19 +61,19 @@ func TestNewServiceIsSpreadOverNodes(t *testing.T) {
 }
 
 func TestDesiredStateProposesNothing(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 6, nil)
-		w.create(2, 2, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 6, nil)
+		tc.create(2, 2, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
 			tt.Placement = &modelv1.Placement{Constraints: []string{"node.role==manager"}}
 		})
 		f.settle(synctest.Wait)
-		before := w.entries
+		before := tc.entries
 		time.Sleep(time.Hour)
-		w.start() // a second loop finds the same
+		tc.start() // a second loop finds the same
 		synctest.Wait()
 		time.Sleep(time.Hour)
-		if w.entries != before {
-			t.Errorf("%d entries proposed in the desired state, want none", w.entries-before)
+		if tc.entries != before {
+			t.Errorf("%d entries proposed in the desired state, want none", tc.entries-before)
 		}
 	})
 }
@@ -83,22 +83,22 @@ func TestDesiredStateProposesNothing(t *testing.T) {
 func TestDuplicateTaskInSlotIsStopped(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestClusterAt(t, featurelevel.First)
-		w.node(0, nil)
-		stop, f := w.start(), newFakeAgents(w, 1, nil)
-		w.create(1, 2, nil)
+		tc := newTestClusterAt(t, featurelevel.First)
+		tc.node(0, nil)
+		stop, f := tc.start(), newFakeAgents(tc, 1, nil)
+		tc.create(1, 2, nil)
 		f.settle(synctest.Wait)
 		stop()
 		second := &modelv1.Task{Id: idN(4, 1).Bytes(), Service: serviceID(1).Bytes(), Node: nodeID(0).Bytes(), Revision: 1, Slot: 2, Desired: taskstate.Running}
-		w.write(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: second}})
+		tc.write(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: second}})
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "running", w.tasks(1, running))
-		w.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
+		tc.wantTasks(3, "running", tc.tasks(1, running))
+		tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 
-		stop = w.start()
+		stop = tc.start()
 		f.settle(synctest.Wait)
-		left := w.tasks(1, running)
-		w.wantTasks(2, "running", left)
+		left := tc.tasks(1, running)
+		tc.wantTasks(2, "running", left)
 		if len(left) == 2 && (left[0].Slot != 1 || left[1].Slot != 2) {
 			t.Errorf("tasks of slots %d and %d are running, want 1 and 2", left[0].Slot, left[1].Slot)
 		}
@@ -110,18 +110,18 @@ func TestDuplicateTaskInSlotIsStopped(t *testing.T) {
 func TestUnreadablePlacementKeepsRunningTasks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestCluster(t)
-		w.node(0, nil)
-		w.create(1, 2, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
+		tc := newTestCluster(t)
+		tc.node(0, nil)
+		tc.create(1, 2, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
 			tt.Placement = &modelv1.Placement{Constraints: []string{"node.moon==full"}}
 		})
-		w.write(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
+		tc.write(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
 			Id: idN(4, 1).Bytes(), Service: serviceID(1).Bytes(), Node: nodeID(0).Bytes(), Revision: 1, Slot: 1, Desired: taskstate.Running}}})
-		stop := w.start()
-		newFakeAgents(w, 1, nil).settle(synctest.Wait)
-		w.wantTasks(1, "running", w.tasks(1, running))
-		pending := w.tasks(1, func(t *store.Task) bool { return wanted(t) && t.Node.IsZero() })
-		w.wantTasks(1, "pending", pending)
+		stop := tc.start()
+		newFakeAgents(tc, 1, nil).settle(synctest.Wait)
+		tc.wantTasks(1, "running", tc.tasks(1, running))
+		pending := tc.tasks(1, func(t *store.Task) bool { return wanted(t) && t.Node.IsZero() })
+		tc.wantTasks(1, "pending", pending)
 		const want = `no suitable node among 1 (1 cannot be checked: constraint "node.moon==full": unknown key`
 		for _, task := range pending {
 			if !strings.HasPrefix(task.Reason, want) {
@@ -133,52 +133,52 @@ func TestUnreadablePlacementKeepsRunningTasks(t *testing.T) {
 }
 
 func TestScaleDownRemovesHighestSlots(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 5, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 5, nil)
 		f.settle(synctest.Wait)
-		w.scale(1, 2)
+		tc.scale(1, 2)
 		f.settle(synctest.Wait)
-		all := w.tasks(1, func(*store.Task) bool { return true })
-		w.wantTasks(2, "left", all)
+		all := tc.tasks(1, func(*store.Task) bool { return true })
+		tc.wantTasks(2, "left", all)
 		if len(all) == 2 && (all[0].Slot != 1 || all[1].Slot != 2) {
 			t.Errorf("slots %d and %d are left, want 1 and 2", all[0].Slot, all[1].Slot)
 		}
-		w.scale(1, 4)
+		tc.scale(1, 4)
 		f.settle(synctest.Wait)
-		w.wantTasks(4, "running", w.tasks(1, running))
+		tc.wantTasks(4, "running", tc.tasks(1, running))
 	})
 }
 
 func TestFailedTaskIsReplacedAfterRestartDelay(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 1, nil)
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
 		f.settle(synctest.Wait)
-		w.report(w.tasks(1, running)[0], taskstate.Failed)
+		tc.report(tc.tasks(1, running)[0], taskstate.Failed)
 		time.Sleep(4900 * time.Millisecond)
 		f.settle(synctest.Wait)
-		w.wantTasks(0, "before the restart delay ended", w.tasks(1, wanted))
+		tc.wantTasks(0, "before the restart delay ended", tc.tasks(1, wanted))
 		time.Sleep(200 * time.Millisecond)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "after the restart delay", w.tasks(1, running))
-		w.wantTasks(2, "in the slot's history", w.tasks(1, func(*store.Task) bool { return true }))
+		tc.wantTasks(1, "after the restart delay", tc.tasks(1, running))
+		tc.wantTasks(2, "in the slot's history", tc.tasks(1, func(*store.Task) bool { return true }))
 	})
 }
 
 // TestRestartDelayEndsWhenLogTimeIsAhead checks that a restart delay ends if log time
 // is an hour ahead and no entry is logged during the delay.
 func TestRestartDelayEndsWhenLogTimeIsAhead(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 1, nil)
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
 		f.settle(synctest.Wait)
-		w.advanceLogTime(time.Hour)
+		tc.advanceLogTime(time.Hour)
 		for range 3 {
-			w.report(w.tasks(1, running)[0], taskstate.Failed)
+			tc.report(tc.tasks(1, running)[0], taskstate.Failed)
 			time.Sleep(4900 * time.Millisecond)
 			f.settle(synctest.Wait)
-			w.wantTasks(0, "before the restart delay ended", w.tasks(1, wanted))
+			tc.wantTasks(0, "before the restart delay ended", tc.tasks(1, wanted))
 			time.Sleep(800 * time.Millisecond)
 			f.settle(synctest.Wait)
-			w.wantTasks(1, "after the restart delay", w.tasks(1, running))
+			tc.wantTasks(1, "after the restart delay", tc.tasks(1, running))
 		}
 	})
 }
@@ -186,51 +186,51 @@ func TestRestartDelayEndsWhenLogTimeIsAhead(t *testing.T) {
 // TestTaskLostByRebootIsReplacedImmediately checks that a reboot of the host does not
 // count as a failure of the task, and that the failure of its successor does.
 func TestTaskLostByRebootIsReplacedImmediately(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 1, nil)
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
 		f.settle(synctest.Wait)
 		time.Sleep(time.Second)
-		w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
 			State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: time.Now().UnixNano(),
 		}}}})
-		w.report(w.tasks(1, running)[0], taskstate.Failed)
+		tc.report(tc.tasks(1, running)[0], taskstate.Failed)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "immediately after the reboot", w.tasks(1, running))
-		w.report(w.tasks(1, running)[0], taskstate.Failed)
+		tc.wantTasks(1, "immediately after the reboot", tc.tasks(1, running))
+		tc.report(tc.tasks(1, running)[0], taskstate.Failed)
 		f.settle(synctest.Wait)
-		w.wantTasks(0, "before the restart delay of the second task ended", w.tasks(1, wanted))
+		tc.wantTasks(0, "before the restart delay of the second task ended", tc.tasks(1, wanted))
 	})
 }
 
 func TestTaskHistoryIsLimited(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 1, nil)
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 1, nil)
 		for range 12 {
 			f.settle(synctest.Wait)
-			for _, task := range w.tasks(1, running) {
-				w.report(task, taskstate.Failed)
+			for _, task := range tc.tasks(1, running) {
+				tc.report(task, taskstate.Failed)
 			}
 			time.Sleep(6 * time.Second)
 		}
 		f.settle(synctest.Wait)
-		w.wantTasks(5, "kept", w.tasks(1, func(*store.Task) bool { return true }))
-		w.wantTasks(1, "running", w.tasks(1, running))
+		tc.wantTasks(5, "kept", tc.tasks(1, func(*store.Task) bool { return true }))
+		tc.wantTasks(1, "running", tc.tasks(1, running))
 	})
 }
 
 func TestTasksOfDownNodeAreReplacedAndStayReplaced(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 3, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, nil)
 		f.settle(synctest.Wait)
 		f.up[0] = false
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_UNKNOWN)
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_UNKNOWN)
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "while the node is Unknown", w.tasks(1, func(*store.Task) bool { return true }))
+		tc.wantTasks(3, "while the node is Unknown", tc.tasks(1, func(*store.Task) bool { return true }))
 		start := time.Now()
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "running", w.tasks(1, running))
-		lost := w.tasks(1, func(t *store.Task) bool { return t.Node == nodeID(0) })
+		tc.wantTasks(3, "running", tc.tasks(1, running))
+		lost := tc.tasks(1, func(t *store.Task) bool { return t.Node == nodeID(0) })
 		if len(lost) != 1 || lost[0].Desired != taskstate.Shutdown || lost[0].Observed != taskstate.Running {
 			t.Fatalf("lost task %+v, want desired state shutdown and observed state running", lost)
 		}
@@ -241,77 +241,77 @@ func TestTasksOfDownNodeAreReplacedAndStayReplaced(t *testing.T) {
 			t.Errorf("replaced after %v, want 0s", waited)
 		}
 		f.up[0] = true
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
 		f.settle(synctest.Wait)
-		w.wantTasks(0, "that should run on the returned node", w.tasks(1, func(t *store.Task) bool { return wanted(t) && t.Node == nodeID(0) }))
-		w.wantTasks(1, "reported as shut down by the returned node", w.tasks(1, func(t *store.Task) bool { return t.Observed == taskstate.Shutdown }))
+		tc.wantTasks(0, "that should run on the returned node", tc.tasks(1, func(t *store.Task) bool { return wanted(t) && t.Node == nodeID(0) }))
+		tc.wantTasks(1, "reported as shut down by the returned node", tc.tasks(1, func(t *store.Task) bool { return t.Observed == taskstate.Shutdown }))
 	})
 }
 
 func TestLostTaskIsOrphanedAfterADay(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 2, nil)
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 2, nil)
 		f.settle(synctest.Wait)
 		f.up[0] = false
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
 		f.settle(synctest.Wait)
 		orphaned := func(t *store.Task) bool { return t.Observed == taskstate.Orphaned }
 		time.Sleep(23 * time.Hour)
-		w.wantTasks(0, "orphaned after 23 hours", w.tasks(1, orphaned))
+		tc.wantTasks(0, "orphaned after 23 hours", tc.tasks(1, orphaned))
 		time.Sleep(61 * time.Minute)
 		synctest.Wait()
-		w.wantTasks(1, "orphaned after a day", w.tasks(1, orphaned))
+		tc.wantTasks(1, "orphaned after a day", tc.tasks(1, orphaned))
 	})
 }
 
 func TestTasksOfRemovedNodeAreReplaced(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 2, nil)
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 2, nil)
 		f.settle(synctest.Wait)
 		f.up[0] = false
-		w.write(remove(store.KindNode, nodeID(0).Bytes()))
+		tc.write(remove(store.KindNode, nodeID(0).Bytes()))
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "running on the other node", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(1) }))
-		w.wantTasks(1, "orphaned with the reason", w.tasks(1, func(t *store.Task) bool {
+		tc.wantTasks(2, "running on the other node", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(1) }))
+		tc.wantTasks(1, "orphaned with the reason", tc.tasks(1, func(t *store.Task) bool {
 			return t.Observed == taskstate.Orphaned && strings.Contains(t.Status().GetError(), "removed from the swarm")
 		}))
 	})
 }
 
 func TestDrainStopsTaskBeforeReplacement(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 2, nil)
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 2, nil)
 		f.settle(synctest.Wait)
-		w.node(0, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
+		tc.node(0, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
 		synctest.Wait()
-		w.wantTasks(1, "that should run until the old one has stopped", w.tasks(1, wanted))
+		tc.wantTasks(1, "that should run until the old one has stopped", tc.tasks(1, wanted))
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "on the other node", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(1) }))
+		tc.wantTasks(2, "on the other node", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Node == nodeID(1) }))
 	})
 }
 
 func TestTaskIsReplacedWhenConstraintFails(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		label := func(zone string) func(*modelv1.Node) {
 			return func(n *modelv1.Node) { n.Spec.Labels = map[string]string{"zone": zone} }
 		}
-		w.node(0, label("a"))
-		w.create(1, 1, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
+		tc.node(0, label("a"))
+		tc.create(1, 1, func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
 			tt.Placement = &modelv1.Placement{Constraints: []string{"node.labels.zone==a"}}
 		})
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "running", w.tasks(1, running))
-		w.node(0, label("b"))
+		tc.wantTasks(1, "running", tc.tasks(1, running))
+		tc.node(0, label("b"))
 		f.settle(synctest.Wait)
-		pending := w.tasks(1, wanted)
-		w.wantTasks(1, "pending", pending)
+		pending := tc.tasks(1, wanted)
+		tc.wantTasks(1, "pending", pending)
 		if want := "no suitable node among 2 (2 do not satisfy node.labels.zone==a)"; len(pending) == 1 && pending[0].Reason != want {
 			t.Errorf("reason %q, want %q", pending[0].Reason, want)
 		}
-		w.node(1, label("a"))
+		tc.node(1, label("a"))
 		f.settle(synctest.Wait)
-		got := w.tasks(1, running)
-		w.wantTasks(1, "running again", got)
+		got := tc.tasks(1, running)
+		tc.wantTasks(1, "running again", got)
 		if len(got) == 1 && (got[0].Node != nodeID(1) || got[0].Reason != "") {
 			t.Errorf("task on node %v with reason %q, want the matching node and no reason", got[0].Node, got[0].Reason)
 		}
@@ -319,36 +319,36 @@ func TestTaskIsReplacedWhenConstraintFails(t *testing.T) {
 }
 
 func TestPendingTaskIsPlacedWhenResourcesAreFreed(t *testing.T) {
-	runCluster(t, 1, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(),
+	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(),
 			Description: &modelv1.NodeDescription{Resources: &modelv1.Resources{MemoryBytes: 1000}}}}})
 		big := func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
 			tt.Reservations = &modelv1.Resources{MemoryBytes: 700}
 		}
-		w.create(1, 1, big)
+		tc.create(1, 1, big)
 		f.settle(synctest.Wait)
-		w.create(2, 1, big)
+		tc.create(2, 1, big)
 		f.settle(synctest.Wait)
-		w.wantTasks(0, "of the second service running", w.tasks(2, running))
-		if p := w.tasks(2, wanted); len(p) != 1 || p[0].Reason != "no suitable node among 1 (1 has less than 700B of memory free)" {
+		tc.wantTasks(0, "of the second service running", tc.tasks(2, running))
+		if p := tc.tasks(2, wanted); len(p) != 1 || p[0].Reason != "no suitable node among 1 (1 has less than 700B of memory free)" {
 			t.Errorf("pending tasks %+v, want one for lack of memory", p)
 		}
-		w.scale(1, 0)
+		tc.scale(1, 0)
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "of the second service running", w.tasks(2, running))
+		tc.wantTasks(1, "of the second service running", tc.tasks(2, running))
 	})
 }
 
 func TestRemovedServiceReleasesItsName(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 3, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, nil)
 		f.settle(synctest.Wait)
 		f.up[2] = false // a node that is down does not delay it
-		w.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
 		f.settle(synctest.Wait)
-		w.edit(1, nil, func(s *modelv1.Service) { s.Removing = true })
+		tc.edit(1, nil, func(s *modelv1.Service) { s.Removing = true })
 		f.settle(synctest.Wait)
-		snap := w.store.Snapshot()
+		snap := tc.store.Snapshot()
 		if snap.Service(serviceID(1)) != nil || snap.Claim(store.ClaimServiceName, "svc1") != nil || snap.CountTasks() != 0 {
 			t.Errorf("after the removal: service %v, claim %v, %d tasks; want none", snap.Service(serviceID(1)), snap.Claim(store.ClaimServiceName, "svc1"), snap.CountTasks())
 		}
@@ -356,28 +356,28 @@ func TestRemovedServiceReleasesItsName(t *testing.T) {
 }
 
 func TestGlobalServiceFollowsNodeChanges(t *testing.T) {
-	runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+	runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 		})
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "running", w.tasks(1, running))
-		w.node(2, nil)
+		tc.wantTasks(2, "running", tc.tasks(1, running))
+		tc.node(2, nil)
 		f.up[2] = true
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "running with the new node", w.tasks(1, running))
+		tc.wantTasks(3, "running with the new node", tc.tasks(1, running))
 		f.up[0] = false
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
-		w.node(1, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.node(1, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
 		f.settle(synctest.Wait)
-		w.wantTasks(1, "running with one node down and one drained", w.tasks(1, running))
+		tc.wantTasks(1, "running with one node down and one drained", tc.tasks(1, running))
 		f.up[0] = true
-		w.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "running with the returned node", w.tasks(1, running))
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.wantTasks(2, "running with the returned node", tc.tasks(1, running))
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "of the new revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
+		tc.wantTasks(2, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
 	})
 }
 
@@ -385,21 +385,21 @@ func TestNodeWithFailuresIsAvoided(t *testing.T) {
 	t.Parallel()
 	for _, history := range []int64{0, 1} { // 0 is the default
 		t.Run(fmt.Sprint("task history ", history), func(t *testing.T) {
-			runCluster(t, 2, func(t *testing.T, w *testCluster, f *fakeAgents) {
-				cluster := proto.CloneOf(w.store.Snapshot().Cluster())
+			runCluster(t, 2, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+				cluster := proto.CloneOf(tc.store.Snapshot().Cluster())
 				cluster.Spec = &modelv1.ClusterSpec{TaskHistory: history}
-				w.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
-				w.create(9, 4, nil)
+				tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: cluster}})
+				tc.create(9, 4, nil)
 				f.settle(synctest.Wait)
-				w.node(2, nil)
+				tc.node(2, nil)
 				f.up[2] = true // has the fewest tasks, and every task fails there
 				f.crash = func(t *store.Task) bool { return t.Node == nodeID(2) }
-				w.create(1, 1, nil)
+				tc.create(1, 1, nil)
 				for range 12 {
 					f.settle(synctest.Wait)
 					time.Sleep(6 * time.Second)
 				}
-				w.wantTasks(1, "running on a node without failures", w.tasks(1, running))
+				tc.wantTasks(1, "running on a node without failures", tc.tasks(1, running))
 			})
 		})
 	}

@@ -110,39 +110,39 @@ func (r *round) service(service id.ID) outcome {
 		return outcome{}
 	}
 	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
-	d := servicePlanner{round: r, service: svc, id: service, changed: make(map[id.ID]bool)}
-	d.pages.service, d.pages.version = service, svc.GetMeta().GetVersion()
-	d.tasks = slices.Collect(r.snap.TasksByService(service))
-	plan := orchestrate.Plan(d.situation(&o))
+	sp := servicePlanner{round: r, service: svc, id: service, changed: make(map[id.ID]bool)}
+	sp.pages.service, sp.pages.version = service, svc.GetMeta().GetVersion()
+	sp.tasks = slices.Collect(r.snap.TasksByService(service))
+	plan := orchestrate.Plan(sp.situation(&o))
 	if !plan.Wake.IsZero() {
 		o.wakeAt(plan.Wake)
 	}
 	// The virtual addresses come first: without them, clients do not reach the tasks.
-	changed := d.recordRefusal(d.planVirtualAddresses(cmp.Or(plan.Service, svc), &o), o.refusals)
-	d.named = plan.Nodes
-	d.planTasks(plan.Slots, &o)
-	if changed = d.recordMissingVolume(changed); changed != svc {
-		d.updateService(changed)
+	changed := sp.recordRefusal(sp.planVirtualAddresses(cmp.Or(plan.Service, svc), &o), o.refusals)
+	sp.named = plan.Nodes
+	sp.planTasks(plan.Slots, &o)
+	if changed = sp.recordMissingVolume(changed); changed != svc {
+		sp.updateService(changed)
 	}
-	d.reap(&o, plan.Needed)
-	for _, m := range d.pages.pages {
-		r.plans.addPlanned(service, store.PlannedUnit{Moves: m})
+	sp.reap(&o, plan.Needed)
+	for _, plan := range sp.pages.pages {
+		r.plans.addPlanned(service, store.PlannedUnit{Moves: plan})
 	}
 	return o
 }
 
 // situation returns the input for the plan of the service.
-func (d *servicePlanner) situation(o *outcome) orchestrate.Situation {
-	tasks := make([]orchestrate.Task, 0, len(d.tasks))
-	for _, t := range d.tasks {
-		tasks = append(tasks, d.planTask(t))
+func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
+	tasks := make([]orchestrate.Task, 0, len(sp.tasks))
+	for _, t := range sp.tasks {
+		tasks = append(tasks, sp.planTask(t))
 	}
 	return orchestrate.Situation{
-		Service: d.service, Tasks: tasks, Nodes: d.planNodes, Now: d.now, Clock: d.clock, KeptRuns: int(d.snap.Cluster().GetSpec().GetTaskHistory()),
-		ViolatedConstraint: func(number uint64, node id.ID) string { return d.evictingConstraint(revision{d.id, number}, node) },
-		ExcludesAnew:       d.excludesAnew,
-		Refused:            func(number uint64, node id.ID, first bool) bool { return d.refused(number, node, first, o) },
-		Accepts:            d.accepts,
+		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
+		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
+		ExcludesAnew:       sp.excludesAnew,
+		Refused:            func(number uint64, node id.ID, first bool) bool { return sp.refused(number, node, first, o) },
+		Accepts:            sp.accepts,
 	}
 }
 
@@ -180,9 +180,9 @@ func (r *round) evictingConstraint(rev revision, node id.ID) string {
 }
 
 // excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
-func (d *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
-	f := d.nodes[node]
-	return f != nil && d.group(revision{d.id, d.service.GetTarget()}).ExcludesAnew(d.group(revision{d.id, number}), &f.place)
+func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
+	f := sp.nodes[node]
+	return f != nil && sp.group(revision{sp.id, sp.service.GetTarget()}).ExcludesAnew(sp.group(revision{sp.id, number}), &f.place)
 }
 
 // group returns the requirements of the tasks of a revision.

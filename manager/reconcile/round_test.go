@@ -12,16 +12,16 @@ import (
 // dirty does not delay the others forever.
 func TestFullRoundPostponesServices(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t)
-	w.node(0, nil)
+	tc := newTestCluster(t)
+	tc.node(0, nil)
 	for n := range 4 {
-		w.create(n+1, 3, nil)
+		tc.create(n+1, 3, nil)
 	}
-	watch := newWatcher(w.store)
+	watch := newWatcher(tc.store)
 	defer watch.close()
 	var rounds [][]id.ID
 	for len(rounds) < 3 {
-		r := newRound(Config{Store: w.store, DB: w.db, Log: slog.New(slog.DiscardHandler)}, watch.update(), watch)
+		r := newRound(Config{Store: tc.store, DB: tc.db, Log: slog.New(slog.DiscardHandler)}, watch.update(), watch)
 		r.maxUnits = 4 // reached after the second service
 		r.services(watch)
 		rounds = append(rounds, slices.Compact(slices.Clone(r.plans.owners)))
@@ -38,19 +38,19 @@ func TestFullRoundPostponesServices(t *testing.T) {
 func TestPlansAreGroupedByNode(t *testing.T) {
 	t.Parallel()
 	const nodes, each = 50, 100 // in slot order, each node would be in all pages
-	w := newTestCluster(t)
+	tc := newTestCluster(t)
 	for n := range nodes {
-		w.node(n, nil)
+		tc.node(n, nil)
 	}
-	w.create(1, nodes*each, nil)
-	watch := newWatcher(w.store)
+	tc.create(1, nodes*each, nil)
+	watch := newWatcher(tc.store)
 	defer watch.close()
-	r := newRound(Config{Store: w.store, DB: w.db, Log: slog.New(slog.DiscardHandler)}, watch.update(), watch)
+	r := newRound(Config{Store: tc.store, DB: tc.db, Log: slog.New(slog.DiscardHandler)}, watch.update(), watch)
 	r.services(watch)
 	pages := make(map[string]int)
 	for _, p := range r.plans.planned {
-		for _, g := range p.Moves.GetNodes() {
-			pages[string(g.GetNode())]++
+		for _, n := range p.Moves.GetNodes() {
+			pages[string(n.GetNode())]++
 		}
 	}
 	split := 0

@@ -48,12 +48,12 @@ type slotKey struct {
 	node id.ID
 }
 
-// overlappingTasks returns the tasks that should run in the slot until the new task of m runs. It
-// leaves out the tasks that m itself stops.
-func (d *servicePlanner) overlappingTasks(m orchestrate.SlotPlan) (tasks [][]byte) {
-	for _, t := range d.inSlot(slotKey{m.Slot, m.Node}) {
-		stops := slices.ContainsFunc(m.Updates, func(dec orchestrate.TaskUpdate) bool {
-			return dec.Task == t.ID && dec.Desired > taskstate.Running
+// overlappingTasks returns the tasks that should run in the slot until the new task of plan runs. It
+// leaves out the tasks that plan itself stops.
+func (sp *servicePlanner) overlappingTasks(plan orchestrate.SlotPlan) (tasks [][]byte) {
+	for _, t := range sp.inSlot(slotKey{plan.Slot, plan.Node}) {
+		stops := slices.ContainsFunc(plan.Updates, func(update orchestrate.TaskUpdate) bool {
+			return update.Task == t.ID && update.Desired > taskstate.Running
 		})
 		if !stops {
 			tasks = append(tasks, t.ID.Bytes())
@@ -63,30 +63,30 @@ func (d *servicePlanner) overlappingTasks(m orchestrate.SlotPlan) (tasks [][]byt
 }
 
 // inSlot returns the tasks of a slot that should run.
-func (d *servicePlanner) inSlot(key slotKey) []*store.Task {
-	if d.running == nil {
-		d.running = make(map[slotKey][]*store.Task)
-		for _, t := range d.tasks {
+func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
+	if sp.running == nil {
+		sp.running = make(map[slotKey][]*store.Task)
+		for _, t := range sp.tasks {
 			if t.HoldsReplica() {
 				key := slotKey{slot: t.Slot}
 				if t.Slot == 0 {
 					key.node = t.Node
 				}
-				d.running[key] = append(d.running[key], t)
+				sp.running[key] = append(sp.running[key], t)
 			}
 		}
 	}
-	return d.running[key]
+	return sp.running[key]
 }
 
 // placeWithPredecessor places a task on the node of the task that it replaces, if the old task
 // stays until the new one runs. Both count as one replica there.
-func (d *servicePlanner) placeWithPredecessor(s placementRequest, g *schedule.Group) (id.ID, bool) {
+func (sp *servicePlanner) placeWithPredecessor(r placementRequest, g *schedule.Group) (id.ID, bool) {
 	if g.MaxPerNode == 0 {
 		return id.ID{}, false // without a limit per node, Place has already tried this node
 	}
-	for _, t := range d.inSlot(slotKey{slot: s.slot}) {
-		if t != s.task && !t.Node.IsZero() && !d.changed[t.ID] && d.scheduler().PlaceWithPredecessor(g, t.Node) {
+	for _, t := range sp.inSlot(slotKey{slot: r.slot}) {
+		if t != r.task && !t.Node.IsZero() && !sp.changed[t.ID] && sp.scheduler().PlaceWithPredecessor(g, t.Node) {
 			return t.Node, true
 		}
 	}
@@ -111,27 +111,27 @@ type placement struct {
 
 // planTasks chooses nodes for the new tasks of the slot plans and for tasks that still wait for a
 // node. It adds the results to the pages.
-func (d *servicePlanner) planTasks(moves []orchestrate.SlotPlan, o *outcome) {
-	for _, m := range moves {
-		for _, dec := range m.Updates {
-			d.changed[dec.Task] = true
+func (sp *servicePlanner) planTasks(moves []orchestrate.SlotPlan, o *outcome) {
+	for _, plan := range moves {
+		for _, update := range plan.Updates {
+			sp.changed[update.Task] = true
 		}
 	}
-	places := d.place(moves, o)
-	for _, i := range d.byNode(moves, places) {
-		d.addSlotPlan(moves[i], places[i], o)
+	places := sp.place(moves, o)
+	for _, i := range sp.byNode(moves, places) {
+		sp.addSlotPlan(moves[i], places[i], o)
 	}
 }
 
 // byNode returns the order in which to store the slot plans, grouped by node. Those of one
 // node are then in one or two pages, so the node receives nearly all its new tasks at
 // once. In slot order, each page would contain some tasks of every node.
-func (d *servicePlanner) byNode(moves []orchestrate.SlotPlan, places []placement) []int {
+func (sp *servicePlanner) byNode(moves []orchestrate.SlotPlan, places []placement) []int {
 	order, nodes := make([]int, len(moves)), make([]id.ID, len(moves))
-	for i, m := range moves {
+	for i, plan := range moves {
 		order[i], nodes[i] = i, places[i].node
-		if nodes[i].IsZero() && len(m.Updates) > 0 {
-			nodes[i] = d.snap.Task(m.Updates[0].Task).Node
+		if nodes[i].IsZero() && len(plan.Updates) > 0 {
+			nodes[i] = sp.snap.Task(plan.Updates[0].Task).Node
 		}
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return id.Compare(nodes[a], nodes[b]) })
@@ -140,44 +140,44 @@ func (d *servicePlanner) byNode(moves []orchestrate.SlotPlan, places []placement
 
 // place returns for each slot plan the placement of its new task. Within a slot, it places
 // waiting tasks before new ones, and adds their plans to the pages itself.
-func (d *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []placement {
+func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []placement {
 	places := make([]placement, len(moves))
 	if o.global {
-		for i, m := range moves {
-			if m.Create != 0 {
-				places[i] = d.placeOn(m, o)
+		for i, plan := range moves {
+			if plan.Create != 0 {
+				places[i] = sp.placeOn(plan, o)
 			}
 		}
 		return places
 	}
-	seekers := make(map[uint64][]placementRequest) // by revision
-	for _, t := range d.tasks {
-		if t.Node.IsZero() && t.Desired <= taskstate.Running && !t.Terminal() && !d.changed[t.ID] {
-			seekers[t.Revision] = append(seekers[t.Revision], placementRequest{index: -1, task: t, slot: t.Slot})
+	requests := make(map[uint64][]placementRequest) // by revision
+	for _, t := range sp.tasks {
+		if t.Node.IsZero() && t.Desired <= taskstate.Running && !t.Terminal() && !sp.changed[t.ID] {
+			requests[t.Revision] = append(requests[t.Revision], placementRequest{index: -1, task: t, slot: t.Slot})
 		}
 	}
-	for i, m := range moves {
-		if m.Create != 0 {
-			seekers[m.Create] = append(seekers[m.Create], placementRequest{index: i, slot: m.Slot})
+	for i, plan := range moves {
+		if plan.Create != 0 {
+			requests[plan.Create] = append(requests[plan.Create], placementRequest{index: i, slot: plan.Slot})
 		}
 	}
-	for number := range seekers {
-		slices.SortFunc(seekers[number], comparePlacementRequests)
+	for number := range requests {
+		slices.SortFunc(requests[number], comparePlacementRequests)
 	}
-	for _, number := range slices.Sorted(maps.Keys(seekers)) {
-		place := d.placeRevision
-		if d.awaitsLeases() {
+	for _, number := range slices.Sorted(maps.Keys(requests)) {
+		place := sp.placeRevision
+		if sp.awaitsLeases() {
 			place = placeLater
-		} else if slices.ContainsFunc(seekers[number], func(s placementRequest) bool { return d.hasPinnedVolumes(number, s.slot) }) {
-			place = d.placePinned
-		} else if d.snap.Cluster().GetHistoryIndex() != 0 {
-			place = d.placeRestored
+		} else if slices.ContainsFunc(requests[number], func(r placementRequest) bool { return sp.hasPinnedVolumes(number, r.slot) }) {
+			place = sp.placePinned
+		} else if sp.snap.Cluster().GetHistoryIndex() != 0 {
+			place = sp.placeRestored
 		}
-		for i, p := range place(number, seekers[number], o) {
-			if s := seekers[number][i]; s.index >= 0 {
-				places[s.index] = p
+		for i, p := range place(number, requests[number], o) {
+			if r := requests[number][i]; r.index >= 0 {
+				places[r.index] = p
 			} else {
-				d.updatePending(s.task, p)
+				sp.updatePending(r.task, p)
 			}
 		}
 	}
@@ -185,37 +185,37 @@ func (d *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []place
 }
 
 // placeRevision places tasks of one revision: first those whose named node accepts them, then the others.
-func (d *servicePlanner) placeRevision(number uint64, seekers []placementRequest, o *outcome) []placement {
-	g, places := d.group(revision{d.id, number}), make([]placement, len(seekers))
+func (sp *servicePlanner) placeRevision(number uint64, requests []placementRequest, o *outcome) []placement {
+	g, places := sp.group(revision{sp.id, number}), make([]placement, len(requests))
 	var rest []placementRequest
-	var at []int // index in seekers for each of rest
-	for i, s := range seekers {
-		if node, named := d.named[s.slot]; named && d.accepts(number, node) {
-			places[i] = d.placeOn(orchestrate.SlotPlan{Create: number, Node: node}, o)
+	var at []int // index in requests for each of rest
+	for i, r := range requests {
+		if node, named := sp.named[r.slot]; named && sp.accepts(number, node) {
+			places[i] = sp.placeOn(orchestrate.SlotPlan{Create: number, Node: node}, o)
 		} else {
-			rest, at = append(rest, s), append(at, i)
+			rest, at = append(rest, r), append(at, i)
 		}
 	}
-	for i, p := range d.placeGroup(g, number, rest, o) {
+	for i, p := range sp.placeGroup(g, number, rest, o) {
 		places[at[i]] = p
 	}
 	return places
 }
 
 // accepts reports whether a node accepts a new task of a revision now.
-func (d *servicePlanner) accepts(number uint64, node id.ID) bool {
-	reason, _ := d.scheduler().Refusal(d.group(revision{d.id, number}), node)
+func (sp *servicePlanner) accepts(number uint64, node id.ID) bool {
+	reason, _ := sp.scheduler().Refusal(sp.group(revision{sp.id, number}), node)
 	return reason == ""
 }
 
 // placeGroup places tasks of one revision with the requirements of g. It places only as many as can
 // have an address in each network of the revision.
-func (d *servicePlanner) placeGroup(g *schedule.Group, number uint64, seekers []placementRequest, o *outcome) []placement {
-	networks := d.templateNetworks(number)
-	left, shortage := d.attachable(networks, len(seekers), o)
-	out := d.scheduler().Place(g, left)
-	places := make([]placement, len(seekers))
-	for i, s := range seekers {
+func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
+	networks := sp.templateNetworks(number)
+	left, shortage := sp.attachable(networks, len(requests), o)
+	out := sp.scheduler().Place(g, left)
+	places := make([]placement, len(requests))
+	for i, r := range requests {
 		p := &places[i]
 		if left == 0 {
 			p.reason = shortage
@@ -223,14 +223,14 @@ func (d *servicePlanner) placeGroup(g *schedule.Group, number uint64, seekers []
 		}
 		if i < len(out.Nodes) {
 			p.node = out.Nodes[i]
-		} else if node, ok := d.placeWithPredecessor(s, g); ok {
+		} else if node, ok := sp.placeWithPredecessor(r, g); ok {
 			p.node = node
 		} else {
 			p.reason = out.Reason
 			o.addRefusal(out)
 			continue
 		}
-		p.attachments = d.attach(networks)
+		p.attachments = sp.attach(networks)
 		left--
 	}
 	return places
@@ -252,16 +252,16 @@ func (o *outcome) wakeAt(t time.Time) {
 
 // refused reports whether a global service starts no new task of a revision on a node, and records
 // the reason. For the first task on a node, free resources and addresses count too.
-func (d *servicePlanner) refused(number uint64, node id.ID, first bool, o *outcome) bool {
-	g, f := d.group(revision{d.id, number}), d.nodes[node]
+func (sp *servicePlanner) refused(number uint64, node id.ID, first bool, o *outcome) bool {
+	g, f := sp.group(revision{sp.id, number}), sp.nodes[node]
 	reason, lacksResources := "", false
 	if first {
-		reason, lacksResources = d.scheduler().Refusal(g, node)
+		reason, lacksResources = sp.scheduler().Refusal(g, node)
 	} else if f != nil {
 		reason = g.Refusal(&f.place)
 	}
 	if reason == "" && first {
-		_, reason = d.attachable(d.templateNetworks(number), 1, o)
+		_, reason = sp.attachable(sp.templateNetworks(number), 1, o)
 	}
 	if reason == "" {
 		return false
@@ -276,17 +276,17 @@ func (d *servicePlanner) refused(number uint64, node id.ID, first bool, o *outco
 
 // recordRefusal returns svc with the reason of the first node that gets no new task, or svc itself if that is
 // unchanged. A replicated service needs none: its tasks without a node have a reason of their own.
-func (d *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID]string) *modelv1.Service {
+func (sp *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID]string) *modelv1.Service {
 	text := ""
 	if nodes := sortedIDs(refusals); len(nodes) > 0 {
-		text = d.nodes[nodes[0]].plan.Name
+		text = sp.nodes[nodes[0]].plan.Name
 		if len(nodes) > 1 {
 			text += " and other nodes get no new task: " + refusals[nodes[0]]
 		} else {
 			text += " gets no new task: " + refusals[nodes[0]]
 		}
 	}
-	if svc.GetRefusal() == text || d.snap.FeatureLevel() < featurelevel.Second {
+	if svc.GetRefusal() == text || sp.snap.FeatureLevel() < featurelevel.Second {
 		return svc
 	}
 	svc = proto.CloneOf(svc)
@@ -294,109 +294,109 @@ func (d *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID]
 	return svc
 }
 
-// placeOn places the new task of m on its node.
-func (d *servicePlanner) placeOn(m orchestrate.SlotPlan, o *outcome) placement {
-	networks := d.templateNetworks(m.Create)
-	if n, shortage := d.attachable(networks, 1, o); n == 0 {
+// placeOn places the new task of plan on its node.
+func (sp *servicePlanner) placeOn(plan orchestrate.SlotPlan, o *outcome) placement {
+	networks := sp.templateNetworks(plan.Create)
+	if n, shortage := sp.attachable(networks, 1, o); n == 0 {
 		return placement{reason: shortage}
 	}
-	out := d.scheduler().PlaceOn(d.group(revision{d.id, m.Create}), m.Node)
+	out := sp.scheduler().PlaceOn(sp.group(revision{sp.id, plan.Create}), plan.Node)
 	o.addRefusal(out)
 	if len(out.Nodes) == 0 {
 		return placement{reason: out.Reason}
 	}
-	return placement{node: out.Nodes[0], attachments: d.attach(networks)}
+	return placement{node: out.Nodes[0], attachments: sp.attach(networks)}
 }
 
 // updatePending adds a slot plan for a task that had no node. It contains the new node, or the
 // reason why the task has none. If the reason is unchanged, it adds nothing.
-func (d *servicePlanner) updatePending(t *store.Task, p placement) {
+func (sp *servicePlanner) updatePending(t *store.Task, p placement) {
 	if p.node.IsZero() && t.Reason == p.reason {
 		return
 	}
-	d.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{
-		Task: t.ID.Bytes(), Version: t.DecidedIndex, Node: d.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: &p.reason}}})
+	sp.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{
+		Task: t.ID.Bytes(), Version: t.DecidedIndex, Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: &p.reason}}})
 }
 
 // nodeRef refers to a node in the next slot plan. The plan expects the version of the
 // operator's settings, which status changes of the node do not affect. If the node is
 // lost at the same time, the next round replaces the task.
-func (d *servicePlanner) nodeRef(node id.ID) uint32 {
+func (sp *servicePlanner) nodeRef(node id.ID) uint32 {
 	if node.IsZero() {
 		return 0
 	}
-	return d.pages.nodeRef(node, d.nodes[node].version)
+	return sp.pages.nodeRef(node, sp.nodes[node].version)
 }
 
 // addSlotPlan adds one slot plan to the pages. p is the placement of its new task.
-func (d *servicePlanner) addSlotPlan(m orchestrate.SlotPlan, p placement, o *outcome) {
+func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o *outcome) {
 	out := &logv1.SlotPlan{}
-	for _, dec := range m.Updates {
-		t := d.snap.Task(dec.Task)
-		c := &logv1.TaskUpdate{Task: dec.Task.Bytes(), Version: t.DecidedIndex, Desired: dec.Desired}
-		if dec.Reason != "" {
-			c.Reason = &dec.Reason
+	for _, update := range plan.Updates {
+		t := sp.snap.Task(update.Task)
+		u := &logv1.TaskUpdate{Task: update.Task.Bytes(), Version: t.DecidedIndex, Desired: update.Desired}
+		if update.Reason != "" {
+			u.Reason = &update.Reason
 		} else if t.Reason != "" && t.Node.IsZero() {
-			c.Reason = new(string) // the task does not wait for a node now
+			u.Reason = new(string) // the task does not wait for a node now
 		}
-		out.Choices = append(out.Choices, c)
+		out.Choices = append(out.Choices, u)
 	}
 	// A global service creates a task only if its node accepts the task.
-	if m.Create != 0 && (!o.global || !p.node.IsZero()) {
-		out.Make = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: m.Create, Slot: m.Slot, Run: m.Run,
-			Node: d.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason}
-		if d.snap.FeatureLevel() >= featurelevel.Second {
-			out.Make.Beside = d.overlappingTasks(m)
+	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
+		out.Make = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
+			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason}
+		if sp.snap.FeatureLevel() >= featurelevel.Second {
+			out.Make.Beside = sp.overlappingTasks(plan)
 		}
 	}
 	if len(out.GetChoices()) > 0 || out.GetMake() != nil {
-		d.pages.add(out)
+		sp.pages.add(out)
 	}
 }
 
 // updateService adds the change of the service record.
-func (d *servicePlanner) updateService(svc *modelv1.Service) {
-	if was, is := d.service.GetUpdate().GetState(), svc.GetUpdate().GetState(); was != is {
-		d.Log.Info("service update changed state",
+func (sp *servicePlanner) updateService(svc *modelv1.Service) {
+	if was, is := sp.service.GetUpdate().GetState(), svc.GetUpdate().GetState(); was != is {
+		sp.Log.Info("service update changed state",
 			slog.String("service", svc.GetSpec().GetName()), slog.String("state", is.String()),
 			slog.String("message", svc.GetUpdate().GetMessage()))
 	}
-	d.records.add(d.id, []*logv1.Expect{d.expectService()},
+	sp.records.add(sp.id, []*logv1.Expect{sp.expectService()},
 		[]*logv1.Operation{{Op: &logv1.Operation_PutService{PutService: svc}}})
 }
 
 // reap adds the deletion of old tasks, of unused revisions and of a removed service, and
 // marks tasks of lost nodes as Orphaned.
 // needed are the tasks that the plan needs.
-func (d *servicePlanner) reap(o *outcome, needed []id.ID) {
-	plan := reap.Plan(d.reapInput(o.global, needed))
+func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
+	plan := reap.Plan(sp.reapInput(o.global, needed))
 	var located map[id.ID]bool
 	if len(plan.Delete) > 0 && !o.global {
-		located = d.dataLocators()
+		located = sp.dataLocators()
 	}
 	for _, x := range plan.Delete {
-		if !d.changed[x] && !located[x] {
-			d.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: d.snap.Task(x).DecidedIndex, Forget: true}}})
+		if !sp.changed[x] && !located[x] {
+			sp.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: sp.snap.Task(x).DecidedIndex, Forget: true}}})
 		}
 	}
 	for _, x := range plan.Orphan {
-		t := d.snap.Task(x)
+		t := sp.snap.Task(x)
 		status := proto.CloneOf(t.Status())
-		status.State, status.At, status.AgentAt = taskstate.Orphaned, d.now.UnixNano(), 0
+		status.State, status.At, status.AgentAt = taskstate.Orphaned, sp.now.UnixNano(), 0
 		status.Error = "its node was down for too long"
-		if d.snap.Node(t.Node) == nil {
+		if sp.snap.Node(t.Node) == nil {
 			status.Error = "its node was removed from the swarm"
 		}
-		d.plans.add(d.id, []*logv1.Expect{expectTask(t)}, []*logv1.Operation{{Op: &logv1.Operation_Reports{
+		sp.plans.add(sp.id, []*logv1.Expect{expectTask(t)}, []*logv1.Operation{{Op: &logv1.Operation_Reports{
 			Reports: &logv1.Reports{Node: t.Node.Bytes(), Seen: []*logv1.TaskObservation{{Task: x.Bytes(), Status: status}}}}}})
 	}
 	for _, number := range plan.Revisions {
-		d.plans.add(d.id, []*logv1.Expect{d.expectService()},
-			[]*logv1.Operation{remove(store.KindRevision, store.RevisionKey(d.id, number))})
+		sp.plans.add(sp.id, []*logv1.Expect{sp.expectService()},
+			[]*logv1.Operation{remove(store.KindRevision, store.RevisionKey(sp.id, number))})
 	}
 	if plan.Service { // the store also deletes its claims and revisions
-		d.records.add(d.id, []*logv1.Expect{d.expectService()},
-			[]*logv1.Operation{remove(store.KindService, d.id.Bytes())})
+		sp.records.add(sp.id, []*logv1.Expect{sp.expectService()},
+			[]*logv1.Operation{remove(store.KindService, sp.id.Bytes())})
 	}
 	if !plan.Wake.IsZero() {
 		o.wakeAt(plan.Wake)
@@ -404,34 +404,34 @@ func (d *servicePlanner) reap(o *outcome, needed []id.ID) {
 }
 
 // reapInput returns the input for reap.Plan.
-func (d *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
-	s := reap.Input{
-		Nodes: d.reapNodes, Global: global, Removing: d.service.GetRemoving(),
-		Kept:        []uint64{d.service.GetCurrent(), d.service.GetPrevious(), d.service.GetTarget()},
-		History:     d.snap.Cluster().GetSpec().GetTaskHistory(),
-		MaxAttempts: d.service.GetSpec().GetRestart().GetMaxAttempts(),
-		Now:         d.now,
+func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
+	in := reap.Input{
+		Nodes: sp.reapNodes, Global: global, Removing: sp.service.GetRemoving(),
+		Kept:        []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget()},
+		History:     sp.snap.Cluster().GetSpec().GetTaskHistory(),
+		MaxAttempts: sp.service.GetSpec().GetRestart().GetMaxAttempts(),
+		Now:         sp.now,
 	}
-	for _, run := range d.service.GetJob().GetRuns() {
-		s.Runs = append(s.Runs, run.GetNumber())
+	for _, run := range sp.service.GetJob().GetRuns() {
+		in.Runs = append(in.Runs, run.GetNumber())
 		if run.GetEndedAt() == 0 {
-			s.Kept = append(s.Kept, run.GetRevision())
+			in.Kept = append(in.Kept, run.GetRevision())
 		}
 	}
-	for r := range d.snap.Revisions(d.id) {
-		s.Revisions = append(s.Revisions, r.GetNumber())
+	for r := range sp.snap.Revisions(sp.id) {
+		in.Revisions = append(in.Revisions, r.GetNumber())
 	}
-	s.Tasks = make([]reap.Task, 0, len(d.tasks))
+	in.Tasks = make([]reap.Task, 0, len(sp.tasks))
 	keep := make(map[id.ID]bool, len(needed))
 	for _, x := range needed {
 		keep[x] = true
 	}
-	for _, t := range d.tasks {
-		s.Tasks = append(s.Tasks, reap.Task{
+	for _, t := range sp.tasks {
+		in.Tasks = append(in.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
-			Desired: t.Desired, Observed: t.Observed, KeepsData: d.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
-			MayRun: d.snap.MayRun(t), CountsUntil: countsUntil(t),
+			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],
+			MayRun: sp.snap.MayRun(t), CountsUntil: countsUntil(t),
 		})
 	}
-	return s
+	return in
 }

@@ -12,8 +12,8 @@ func expectTask(t *store.Task) *logv1.Expect {
 	return &logv1.Expect{Kind: store.KindTask, Key: t.ID.Bytes(), Version: t.DecidedIndex}
 }
 
-func (d *servicePlanner) expectService() *logv1.Expect {
-	return &logv1.Expect{Kind: store.KindService, Key: d.id.Bytes(), Version: d.service.GetMeta().GetVersion()}
+func (sp *servicePlanner) expectService() *logv1.Expect {
+	return &logv1.Expect{Kind: store.KindService, Key: sp.id.Bytes(), Version: sp.service.GetMeta().GetVersion()}
 }
 
 func remove(kind logv1.Kind, key []byte) *logv1.Operation {

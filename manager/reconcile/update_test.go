@@ -13,14 +13,14 @@ import (
 )
 
 func TestRollingUpdateStopsOneTaskAtATime(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 4, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 4, nil)
 		f.settle(synctest.Wait)
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		fewest := 4
 		for range 200 {
 			synctest.Wait()
-			fewest = min(fewest, len(w.tasks(1, running)))
+			fewest = min(fewest, len(tc.tasks(1, running)))
 			if !f.step() {
 				break
 			}
@@ -28,13 +28,13 @@ func TestRollingUpdateStopsOneTaskAtATime(t *testing.T) {
 		if fewest != 3 {
 			t.Errorf("minimum of running tasks %d, want 3", fewest)
 		}
-		w.wantTasks(4, "of the new revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
-		if s := w.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING {
+		tc.wantTasks(4, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
+		if s := tc.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING {
 			t.Errorf("update %v before the last task was monitored, want it in progress", s.GetUpdate())
 		}
 		time.Sleep(6 * time.Second)
 		synctest.Wait()
-		s := w.store.Snapshot().Service(serviceID(1))
+		s := tc.store.Snapshot().Service(serviceID(1))
 		if s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || s.GetCurrent() != 2 || s.GetPrevious() != 1 {
 			t.Errorf("service after the update: %v, want it completed at revision 2", s)
 		}
@@ -42,23 +42,23 @@ func TestRollingUpdateStopsOneTaskAtATime(t *testing.T) {
 }
 
 func TestStartFirstKeepsAllReplicasRunning(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 		})
 		f.settle(synctest.Wait)
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		for range 200 {
 			synctest.Wait()
-			if n := len(w.tasks(1, running)); n < 3 {
+			if n := len(tc.tasks(1, running)); n < 3 {
 				t.Fatalf("%d tasks running, want at least 3", n)
 			}
 			if !f.step() {
 				break
 			}
 		}
-		w.wantTasks(3, "of the new revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
-		w.wantTasks(3, "running in total", w.tasks(1, running))
+		tc.wantTasks(3, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
+		tc.wantTasks(3, "running in total", tc.tasks(1, running))
 	})
 }
 
@@ -69,25 +69,25 @@ func TestPlansOmitFieldsAboveFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for _, level := range []uint32{featurelevel.First, featurelevel.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newTestClusterAt(t, level)
-			w.node(0, nil)
+			tc := newTestClusterAt(t, level)
+			tc.node(0, nil)
 			named := 0
-			w.onPlan = func(tx *logv1.Transaction) {
+			tc.onPlan = func(tx *logv1.Transaction) {
 				for _, p := range tx.GetMoves() {
-					for _, m := range p.GetMoves() {
-						named += len(m.GetMake().GetBeside())
+					for _, slot := range p.GetMoves() {
+						named += len(slot.GetMake().GetBeside())
 					}
 				}
 			}
-			stop := w.start()
-			f := newFakeAgents(w, 1, nil)
-			w.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+			stop := tc.start()
+			f := newFakeAgents(tc, 1, nil)
+			tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 				s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 			})
 			f.settle(synctest.Wait)
-			w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+			tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 			f.settle(synctest.Wait)
-			w.wantTasks(3, "of the new revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
+			tc.wantTasks(3, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
 			if want := map[uint32]int{featurelevel.First: 0, featurelevel.Second: 3}[level]; named != want {
 				t.Errorf("feature level %d: %d tasks in the field Beside, want %d", level, named, want)
 			}
@@ -100,23 +100,23 @@ func TestPlansOmitFieldsAboveFeatureLevel(t *testing.T) {
 // settings of a new service, an update monitors each new task before it replaces the
 // next.
 func TestMonitoredUpdateStopsAfterFirstFailure(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 6, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 6, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Update.Wait = modelv1.UpdateWait_UPDATE_WAIT_MONITORED
 		})
 		f.settle(synctest.Wait)
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		for range 30 {
 			f.settle(synctest.Wait)
 			time.Sleep(2 * time.Second)
-			for _, task := range w.tasks(1, running) {
+			for _, task := range tc.tasks(1, running) {
 				if task.Revision == 2 {
-					w.report(task, taskstate.Failed)
+					tc.report(task, taskstate.Failed)
 				}
 			}
 		}
-		w.wantTasks(5, "of the old revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
-		if s := w.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_PAUSED {
+		tc.wantTasks(5, "of the old revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
+		if s := tc.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_PAUSED {
 			t.Errorf("update %v, want paused", s.GetUpdate())
 		}
 	})
@@ -131,16 +131,16 @@ func TestALongMonitoringPeriodEndsAlthoughTheNewTasksKeepFailing(t *testing.T) {
 		"a delay of 40 s": func(c *modelv1.UpdateConfig) { c.Delay = int64(40 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-				w.create(1, 5, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+			runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+				tc.create(1, 5, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 					s.Spec.Restart = &modelv1.RestartPolicy{Delay: int64(time.Second)}
 					s.Spec.Update.MaxFailureRatio, s.Spec.Update.FailureAction = 0.25, modelv1.FailureAction_FAILURE_ACTION_ROLLBACK
 					change(s.Spec.Update)
 				})
 				f.settle(synctest.Wait)
 				f.crash = func(t *store.Task) bool { return t.Revision == 2 }
-				w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
-				state := func() modelv1.UpdateState { return w.store.Snapshot().Service(serviceID(1)).GetUpdate().GetState() }
+				tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+				state := func() modelv1.UpdateState { return tc.store.Snapshot().Service(serviceID(1)).GetUpdate().GetState() }
 				began := time.Now()
 				for state() == modelv1.UpdateState_UPDATE_STATE_UPDATING && time.Since(began) < 3*time.Minute {
 					f.settle(synctest.Wait)
@@ -155,19 +155,19 @@ func TestALongMonitoringPeriodEndsAlthoughTheNewTasksKeepFailing(t *testing.T) {
 }
 
 func TestFailedUpdateIsRolledBack(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Update.FailureAction = modelv1.FailureAction_FAILURE_ACTION_ROLLBACK
 		})
 		f.settle(synctest.Wait)
 		f.crash = func(t *store.Task) bool { return t.Revision == 2 }
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		f.settle(synctest.Wait)
 		time.Sleep(10 * time.Second)
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "of the old revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
-		w.wantTasks(1, "of the new revision", w.tasks(1, func(t *store.Task) bool { return t.Revision == 2 }))
-		s := w.store.Snapshot().Service(serviceID(1))
+		tc.wantTasks(3, "of the old revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
+		tc.wantTasks(1, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return t.Revision == 2 }))
+		s := tc.store.Snapshot().Service(serviceID(1))
 		if s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED || s.GetTarget() != 1 || s.GetCurrent() != 1 {
 			t.Errorf("service after the rollback: %v, want it completed at revision 1", s)
 		}
@@ -175,28 +175,28 @@ func TestFailedUpdateIsRolledBack(t *testing.T) {
 }
 
 func TestFailedUpdateIsPaused(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.create(1, 3, nil)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 3, nil)
 		f.settle(synctest.Wait)
 		f.crash = func(t *store.Task) bool { return t.Revision == 2 }
-		w.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
 		for range 5 {
 			f.settle(synctest.Wait)
 			time.Sleep(10 * time.Second)
 		}
-		w.wantTasks(2, "of the old revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
-		if s := w.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_PAUSED {
+		tc.wantTasks(2, "of the old revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 1 }))
+		if s := tc.store.Snapshot().Service(serviceID(1)); s.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_PAUSED {
 			t.Errorf("update %v, want paused", s.GetUpdate())
 		}
 		f.crash = nil
-		w.edit(1, &modelv1.TaskTemplate{Force: 2}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 2}, nil)
 		for range 5 {
 			f.settle(synctest.Wait)
 			time.Sleep(10 * time.Second)
 		}
-		w.wantTasks(3, "of the third revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 3 }))
+		tc.wantTasks(3, "of the third revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 3 }))
 		var kept []uint64
-		for r := range w.store.Snapshot().Revisions(serviceID(1)) {
+		for r := range tc.store.Snapshot().Revisions(serviceID(1)) {
 			kept = append(kept, r.GetNumber())
 		}
 		if len(kept) != 3 { // revision 1 is the previous one, 3 the current one, and the task history refers to 2
@@ -208,26 +208,26 @@ func TestFailedUpdateIsPaused(t *testing.T) {
 // Every node already has its maximum of replicas, so the new task fits only on the node
 // of the old one.
 func TestStartFirstWithMaxReplicasPerNode(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		place := &modelv1.Placement{MaxReplicasPerNode: 2}
-		w.create(1, 6, func(s *modelv1.Service, tmpl *modelv1.TaskTemplate) {
+		tc.create(1, 6, func(s *modelv1.Service, tmpl *modelv1.TaskTemplate) {
 			s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
 			s.Spec.Update.Parallelism = 0
 			tmpl.Placement = place
 		})
 		f.settle(synctest.Wait)
-		w.edit(1, &modelv1.TaskTemplate{Force: 1, Placement: place}, nil)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1, Placement: place}, nil)
 		f.settle(synctest.Wait)
-		w.wantTasks(6, "of the new revision", w.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
-		w.wantTasks(6, "running in total", w.tasks(1, running))
+		tc.wantTasks(6, "of the new revision", tc.tasks(1, func(t *store.Task) bool { return running(t) && t.Revision == 2 }))
+		tc.wantTasks(6, "running in total", tc.tasks(1, running))
 		for n := range 3 {
-			w.wantTasks(2, "on each node", w.tasks(1, onNode(n, running)))
+			tc.wantTasks(2, "on each node", tc.tasks(1, onNode(n, running)))
 		}
 
-		w.scale(1, 7)
+		tc.scale(1, 7)
 		f.settle(synctest.Wait)
-		w.wantTasks(6, "running after scaling to 7", w.tasks(1, running))
-		waits := w.tasks(1, func(t *store.Task) bool { return t.Node.IsZero() })
+		tc.wantTasks(6, "running after scaling to 7", tc.tasks(1, running))
+		waits := tc.tasks(1, func(t *store.Task) bool { return t.Node.IsZero() })
 		if len(waits) != 1 || waits[0].Reason != "no suitable node among 3 (3 have the maximum of 2 replicas)" {
 			t.Errorf("%d pending tasks: %+v, want one for the limit per node", len(waits), waits)
 		}
@@ -236,30 +236,30 @@ func TestStartFirstWithMaxReplicasPerNode(t *testing.T) {
 
 // TestAGlobalServiceLeavesANodeForANewConstraintButNotForANewSession has nodes without an address of their own.
 func TestAGlobalServiceLeavesANodeForANewConstraintButNotForANewSession(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		connect := func(n int, from string) {
 			status := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: from}
-			w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 		}
 		update := func(constraint string) {
-			w.edit(1, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Constraints: []string{constraint}}}, nil)
+			tc.edit(1, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Constraints: []string{constraint}}}, nil)
 			f.settleFor(time.Minute)
 		}
 		connect(0, "10.1.0.1:40000")
 		connect(1, "10.1.0.2:40000")
 		connect(2, "10.2.0.1:40000")
-		w.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
+		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 		})
 		f.settle(synctest.Wait)
-		w.wantTasks(3, "running", w.tasks(1, running))
+		tc.wantTasks(3, "running", tc.tasks(1, running))
 
 		update("node.ip==10.1.0.0/16")
-		w.wantTasks(2, "running after the update", w.tasks(1, running))
-		w.wantTasks(0, "running on the excluded node", w.tasks(1, onNode(2, running)))
+		tc.wantTasks(2, "running after the update", tc.tasks(1, running))
+		tc.wantTasks(0, "running on the excluded node", tc.tasks(1, onNode(2, running)))
 
 		connect(1, "192.0.2.1:40000")
 		update("node.ip == 10.1.0.0/16")
-		w.wantTasks(1, "running on the node with a new session", w.tasks(1, onNode(1, running)))
+		tc.wantTasks(1, "running on the node with a new session", tc.tasks(1, onNode(1, running)))
 	})
 }

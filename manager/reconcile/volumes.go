@@ -16,37 +16,37 @@ import (
 )
 
 // hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot.
-func (d *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
-	return slices.ContainsFunc(d.snap.Revision(d.id, number).GetTemplate().GetContainer().GetMounts(), exec.IsPinned) || len(d.followed(number, slot)) > 0
+func (sp *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
+	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), exec.IsPinned) || len(sp.followed(number, slot)) > 0
 }
 
 // placePinned places tasks of a revision that has pinned volumes. Their names can differ between the
 // slots, so it places the tasks one by one.
-func (d *servicePlanner) placePinned(number uint64, seekers []placementRequest, o *outcome) []placement {
-	places := make([]placement, len(seekers))
-	for i, s := range seekers {
-		volumes, err := d.pinnedVolumes(number, s.slot)
+func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest, o *outcome) []placement {
+	places := make([]placement, len(requests))
+	for i, r := range requests {
+		volumes, err := sp.pinnedVolumes(number, r.slot)
 		if err != nil { // control accepts only valid names, so a newer version wrote this one
-			d.Log.Error("reading the pinned volumes of a task failed, it stays pending", slog.String("service", d.id.String()), slog.Any("err", err))
+			sp.Log.Error("reading the pinned volumes of a task failed, it stays pending", slog.String("service", sp.id.String()), slog.Any("err", err))
 			places[i].reason = err.Error()
 			continue
 		}
-		if reason := cmp.Or(d.moving(volumes, o), d.unknownLocation(volumes, o)); reason != "" {
+		if reason := cmp.Or(sp.moving(volumes, o), sp.unknownLocation(volumes, o)); reason != "" {
 			places[i].reason = reason
 			o.addRefusal(schedule.Outcome{Reason: reason})
 			continue
 		}
-		d.locateData(volumes)
-		if name, t := d.stoppingUser(volumes); t != nil {
+		sp.locateData(volumes)
+		if name, t := sp.stoppingUser(volumes); t != nil {
 			places[i].reason = fmt.Sprintf("volume %s is still in use by task %s, which is stopping", name, t.ID.Short())
 			o.addRefusal(schedule.Outcome{Reason: places[i].reason, LacksResources: true}) // until that task ends
 			continue
 		}
-		g := *d.group(revision{d.id, number})
+		g := *sp.group(revision{sp.id, number})
 		g.Volumes = volumes
-		places[i] = d.placeGroup(&g, number, seekers[i:i+1], o)[0]
+		places[i] = sp.placeGroup(&g, number, requests[i:i+1], o)[0]
 		if node := places[i].node; !node.IsZero() {
-			places[i].volumes = d.pin(d.withoutUnmarked(volumes, number, s.slot, node), node)
+			places[i].volumes = sp.pin(sp.withoutUnmarked(volumes, number, r.slot, node), node)
 		}
 	}
 	return places
@@ -54,22 +54,22 @@ func (d *servicePlanner) placePinned(number uint64, seekers []placementRequest, 
 
 // pinnedVolumes returns the pinned volumes of a slot. Those that do not exist yet have a new id. All
 // services of the round share them.
-func (d *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume, error) {
-	pinned, err := exec.PinnedVolumes(d.snap.Revision(d.id, number).GetTemplate(), d.service, slot)
+func (sp *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume, error) {
+	pinned, err := exec.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot)
 	if err != nil {
 		return nil, err
 	}
 	volumes := make([]schedule.Volume, len(pinned))
 	for i, p := range pinned {
-		if v := d.snap.VolumeByName(p.Name); v != nil {
+		if v := sp.snap.VolumeByName(p.Name); v != nil {
 			volumes[i] = schedule.VolumeOf(v)
-		} else if v, planned := d.newVolumes[p.Name]; planned {
+		} else if v, planned := sp.newVolumes[p.Name]; planned {
 			volumes[i] = v
 		} else {
 			volumes[i] = schedule.Volume{ID: id.New(), Name: p.Name, Labels: p.Labels}
 		}
 	}
-	for _, v := range d.followed(number, slot) {
+	for _, v := range sp.followed(number, slot) {
 		if !slices.ContainsFunc(pinned, func(p exec.PinnedVolume) bool { return p.Name == v.GetName() }) {
 			volumes = append(volumes, schedule.VolumeOf(v))
 		}
@@ -78,19 +78,19 @@ func (d *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume, 
 }
 
 // moving returns the reason if a command moves one of the volumes to another node, or "".
-func (d *servicePlanner) moving(volumes []schedule.Volume, o *outcome) string {
+func (sp *servicePlanner) moving(volumes []schedule.Volume, o *outcome) string {
 	for _, v := range volumes {
-		if found := d.snap.Volume(v.ID); store.IsMoving(found, d.now) {
+		if found := sp.snap.Volume(v.ID); store.IsMoving(found, sp.now) {
 			o.wakeAt(time.Unix(0, found.GetMove().GetUntil()))
-			return fmt.Sprintf("volume %s is being moved to %s", v.Name, d.nodeNameOf(found.GetMove().GetTo()))
+			return fmt.Sprintf("volume %s is being moved to %s", v.Name, sp.nodeNameOf(found.GetMove().GetTo()))
 		}
 	}
 	return ""
 }
 
 // nodeNameOf returns the name of a node, or its id if it was removed.
-func (d *servicePlanner) nodeNameOf(node []byte) string {
-	if n := d.snap.Node(idOf(node)); n != nil {
+func (sp *servicePlanner) nodeNameOf(node []byte) string {
+	if n := sp.snap.Node(idOf(node)); n != nil {
 		return nodeFactsOf(n).plan.Name
 	}
 	return idOf(node).Short()
@@ -99,13 +99,13 @@ func (d *servicePlanner) nodeNameOf(node []byte) string {
 // stoppingUser returns a task that is to stop but may still write to one of the volumes, and the name of
 // that volume. Without one, the task is nil. A slot gets a successor at once when its node is lost, and the
 // old container may still run when the node returns.
-func (d *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string, user *store.Task) {
+func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string, user *store.Task) {
 	for _, v := range volumes {
-		if f := d.nodes[v.Node]; f == nil || f.reap.Down {
+		if f := sp.nodes[v.Node]; f == nil || f.reap.Down {
 			continue // the scheduler gives the reason
 		}
-		for t := range d.snap.TasksByNode(v.Node) {
-			if t.Desired > taskstate.Running && !t.Terminal() && d.usesVolume(t, v) {
+		for t := range sp.snap.TasksByNode(v.Node) {
+			if t.Desired > taskstate.Running && !t.Terminal() && sp.usesVolume(t, v) {
 				return v.Name, t
 			}
 		}
@@ -115,14 +115,14 @@ func (d *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string,
 
 // pin returns the volumes of a task for the plan that places it on node. Those that do not exist yet are
 // complete, so that the same entry creates them.
-func (d *servicePlanner) pin(volumes []schedule.Volume, node id.ID) []*modelv1.Volume {
+func (sp *servicePlanner) pin(volumes []schedule.Volume, node id.ID) []*modelv1.Volume {
 	out := make([]*modelv1.Volume, len(volumes))
 	for i, v := range volumes {
 		out[i] = &modelv1.Volume{Id: v.ID.Bytes()}
-		if d.snap.Volume(v.ID) == nil {
+		if sp.snap.Volume(v.ID) == nil {
 			out[i].Name, out[i].Labels = v.Name, v.Labels
 			v.Node = node
-			d.newVolumes[v.Name] = v
+			sp.newVolumes[v.Name] = v
 		}
 	}
 	return out
@@ -130,9 +130,9 @@ func (d *servicePlanner) pin(volumes []schedule.Volume, node id.ID) []*modelv1.V
 
 // mayHaveData reports whether a pinned volume of the task is still on the node of the task. Its record
 // then stays until the node has reported its end, so that no other task gets the volume before.
-func (d *servicePlanner) mayHaveData(t *store.Task) bool {
+func (sp *servicePlanner) mayHaveData(t *store.Task) bool {
 	return slices.ContainsFunc(t.Volumes, func(x id.ID) bool {
-		v := d.snap.Volume(x)
+		v := sp.snap.Volume(x)
 		return v != nil && idOf(v.GetNode()) == t.Node
 	})
 }

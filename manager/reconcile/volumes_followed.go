@@ -208,21 +208,21 @@ func onHostOf(snap *store.Snapshot, t *store.Task, v *modelv1.Volume) bool {
 }
 
 // followed returns the pinned volumes that a new task follows.
-func (d *servicePlanner) followed(number, slot uint64) []*modelv1.Volume {
-	if d.follower == nil {
-		d.follower = NewFollower(d.snap, d.service)
+func (sp *servicePlanner) followed(number, slot uint64) []*modelv1.Volume {
+	if sp.follower == nil {
+		sp.follower = NewFollower(sp.snap, sp.service)
 	}
-	return d.follower.Volumes(number, slot)
+	return sp.follower.Volumes(number, slot)
 }
 
 // withoutUnmarked returns the volumes that a task of a revision gets on a node. An agent below feature level 3
 // writes the id beside the data only for a mount with the option pin. So its task must not be the first user of a
 // volume that it follows, or the volume would count as lost.
-func (d *servicePlanner) withoutUnmarked(volumes []schedule.Volume, number, slot uint64, node id.ID) []schedule.Volume {
-	if featurelevel.OfNode(d.snap.Node(node).GetDescription()) >= featurelevel.Third {
+func (sp *servicePlanner) withoutUnmarked(volumes []schedule.Volume, number, slot uint64, node id.ID) []schedule.Volume {
+	if featurelevel.OfNode(sp.snap.Node(node).GetDescription()) >= featurelevel.Third {
 		return volumes
 	}
-	own, _ := exec.PinnedVolumes(d.snap.Revision(d.id, number).GetTemplate(), d.service, slot) // the caller has read them
+	own, _ := exec.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot) // the caller has read them
 	return slices.DeleteFunc(slices.Clone(volumes), func(v schedule.Volume) bool {
 		return !v.Used && !slices.ContainsFunc(own, func(p exec.PinnedVolume) bool { return p.Name == v.Name })
 	})

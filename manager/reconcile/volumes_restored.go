@@ -63,45 +63,45 @@ func (s *silentNodes) await(volume string, o *outcome) string {
 
 // placeRestored places tasks without pinned volumes in a restored swarm. A volume that they name can have been pinned after
 // the backup, so they wait for the expected nodes. They do not wait for a node that cannot list its volumes, which can last.
-func (d *servicePlanner) placeRestored(number uint64, seekers []placementRequest, o *outcome) []placement {
-	mounts := d.snap.Revision(d.id, number).GetTemplate().GetContainer().GetMounts()
+func (sp *servicePlanner) placeRestored(number uint64, requests []placementRequest, o *outcome) []placement {
+	mounts := sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts()
 	i := slices.IndexFunc(mounts, hasLocalData)
 	if i < 0 {
-		return d.placeRevision(number, seekers, o)
+		return sp.placeRevision(number, requests, o)
 	}
-	silent := d.silentNodes(func(n *modelv1.Node) bool { return d.snap.AwaitsVolumes(n) && !n.GetDescription().GetVolumesUnknown() })
+	silent := sp.silentNodes(func(n *modelv1.Node) bool { return sp.snap.AwaitsVolumes(n) && !n.GetDescription().GetVolumesUnknown() })
 	if len(silent.expected) == 0 {
-		return d.placeRevision(number, seekers, o)
+		return sp.placeRevision(number, requests, o)
 	}
 	reason := silent.await(mounts[i].GetSource(), o)
 	o.addRefusal(schedule.Outcome{Reason: reason})
-	return slices.Repeat([]placement{{reason: reason}}, len(seekers))
+	return slices.Repeat([]placement{{reason: reason}}, len(requests))
 }
 
 // unknownLocation explains why it is not known yet which node has the data of one of the volumes, or
 // returns "". A restored state can be older than a volume. If a task then started on any node, it would
 // start without its data.
-func (d *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome) string {
-	restored := d.snap.Cluster().GetHistoryIndex()
+func (sp *servicePlanner) unknownLocation(volumes []schedule.Volume, o *outcome) string {
+	restored := sp.snap.Cluster().GetHistoryIndex()
 	if restored == 0 {
 		return ""
 	}
 	for _, v := range volumes {
-		found := d.snap.Volume(v.ID)
-		silent := d.nodesWithUnknownVolumes()
+		found := sp.snap.Volume(v.ID)
+		silent := sp.nodesWithUnknownVolumes()
 		// A state that was restored can also be older than the move of a volume.
 		isCurrent := found.GetMeta().GetVersion() >= restored || len(silent.expected) == 0
 		if !v.Node.IsZero() && !found.GetFound() && isCurrent {
 			continue
 		}
-		nodes := d.nodesWith(found)
+		nodes := sp.nodesWith(found)
 		switch names := nodeNames(nodes); {
 		case len(silent.expected) > 0:
 			return silent.await(v.Name, o)
 		case len(nodes) > 1, len(nodes) == 1 && !bytes.Equal(nodes[0].GetId(), found.GetNode()): // the other one can be an older copy
 			return fmt.Sprintf("volume %s has data on %s; choose the node with: ctl volume create --opt pin=true --node NODE %s", v.Name, strings.Join(names, " and "), v.Name)
-		case found == nil && d.mayHaveLostData(v.Name, silent):
-			d.missesVolume = true
+		case found == nil && sp.mayHaveLostData(v.Name, silent):
+			sp.missesVolume = true
 			place := "on a host that joined after the backup; let that host join again"
 			if len(silent.lost) > 0 {
 				place = fmt.Sprintf("on a node that has been down since then: %s; start the node", joinNames(silent.lost))
@@ -118,23 +118,23 @@ const searchTime = 7 * 24 * time.Hour
 
 // mayHaveLostData reports whether a pinned volume that the state does not know can have data on a host that does not
 // report it. That is so if the service is older than the restore. silent are the nodes that may have volumes.
-func (d *servicePlanner) mayHaveLostData(name string, silent *silentNodes) bool {
-	cluster := d.snap.Cluster()
+func (sp *servicePlanner) mayHaveLostData(name string, silent *silentNodes) bool {
+	cluster := sp.snap.Cluster()
 	restored, restoredAt := cluster.GetHistoryIndex(), time.Unix(0, cluster.GetHistoryAt())
 	switch {
-	case d.service.GetMeta().GetCreatedIndex() >= restored, d.service.GetReleasedVolumes()[name] == restored:
+	case sp.service.GetMeta().GetCreatedIndex() >= restored, sp.service.GetReleasedVolumes()[name] == restored:
 		return false
-	case d.unpinnedUsers()[name] != nil: // its data is on the node of this task
+	case sp.unpinnedUsers()[name] != nil: // its data is on the node of this task
 		return false
 	}
-	return len(silent.lost) > 0 || d.now.Before(restoredAt.Add(searchTime)) || d.service.GetMissingVolumeHistory() == restored
+	return len(silent.lost) > 0 || sp.now.Before(restoredAt.Add(searchTime)) || sp.service.GetMissingVolumeHistory() == restored
 }
 
 // recordMissingVolume returns svc with a mark if a task waits for data that may be on another host, or svc itself
 // if that is unchanged. The mark holds after searchTime too, so that no task starts without its data later.
-func (d *servicePlanner) recordMissingVolume(svc *modelv1.Service) *modelv1.Service {
-	restored := d.snap.Cluster().GetHistoryIndex()
-	if !d.missesVolume || svc.GetMissingVolumeHistory() == restored {
+func (sp *servicePlanner) recordMissingVolume(svc *modelv1.Service) *modelv1.Service {
+	restored := sp.snap.Cluster().GetHistoryIndex()
+	if !sp.missesVolume || svc.GetMissingVolumeHistory() == restored {
 		return svc
 	}
 	svc = proto.CloneOf(svc)
@@ -144,12 +144,12 @@ func (d *servicePlanner) recordMissingVolume(svc *modelv1.Service) *modelv1.Serv
 
 // nodesWith returns the nodes that have data for a volume. Nodes that were removed do not count, and neither does the node in
 // the restored state if it has reported that it has no data.
-func (d *servicePlanner) nodesWith(v *modelv1.Volume) (nodes []*modelv1.Node) {
-	if n := d.snap.Node(idOf(v.GetNode())); n != nil && (d.snap.AwaitsVolumes(n) || n.GetDescription().GetVolumesUnknown() || bytes.Equal(n.GetDescription().GetVolumes()[v.GetName()], v.GetId())) {
+func (sp *servicePlanner) nodesWith(v *modelv1.Volume) (nodes []*modelv1.Node) {
+	if n := sp.snap.Node(idOf(v.GetNode())); n != nil && (sp.snap.AwaitsVolumes(n) || n.GetDescription().GetVolumesUnknown() || bytes.Equal(n.GetDescription().GetVolumes()[v.GetName()], v.GetId())) {
 		nodes = append(nodes, n)
 	}
 	for _, b := range v.GetAlsoOn() {
-		if n := d.snap.Node(idOf(b)); n != nil {
+		if n := sp.snap.Node(idOf(b)); n != nil {
 			nodes = append(nodes, n)
 		}
 	}

@@ -18,10 +18,10 @@ import (
 
 // locateData sets the node of the volumes that do not exist yet for the managers, but have data of earlier
 // tasks of the service.
-func (d *servicePlanner) locateData(volumes []schedule.Volume) {
+func (sp *servicePlanner) locateData(volumes []schedule.Volume) {
 	for i := range volumes {
 		if v := &volumes[i]; v.Node.IsZero() {
-			if t := d.unpinnedUsers()[v.Name]; t != nil {
+			if t := sp.unpinnedUsers()[v.Name]; t != nil {
 				v.Node = t.Node
 			}
 		}
@@ -29,9 +29,9 @@ func (d *servicePlanner) locateData(volumes []schedule.Volume) {
 }
 
 // usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
-func (d *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
-	return slices.Contains(t.Volumes, v.ID) || slices.ContainsFunc(d.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		name, err := exec.VolumeName(m, d.snap.Service(t.Service), t.Slot)
+func (sp *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
+	return slices.Contains(t.Volumes, v.ID) || slices.ContainsFunc(sp.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		name, err := exec.VolumeName(m, sp.snap.Service(t.Service), t.Slot)
 		return err == nil && featurelevel.IsVolume(m) && name == v.Name
 	})
 }
@@ -39,41 +39,41 @@ func (d *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
 // unpinnedUsers returns the last task with data in each volume without a pin, by the name of the volume.
 // It omits a volume that was pinned for a later task: an operator has ended that pin, so the next task may
 // start on any node. It also omits the tasks of nodes that were removed.
-func (d *servicePlanner) unpinnedUsers() map[string]*store.Task {
-	if d.lastUsers != nil {
-		return d.lastUsers
+func (sp *servicePlanner) unpinnedUsers() map[string]*store.Task {
+	if sp.lastUsers != nil {
+		return sp.lastUsers
 	}
-	d.lastUsers = make(map[string]*store.Task)
-	tasks := slices.Clone(d.tasks)
+	sp.lastUsers = make(map[string]*store.Task)
+	tasks := slices.Clone(sp.tasks)
 	slices.SortStableFunc(tasks, compareUsers)
 	for _, t := range tasks {
-		if d.nodes[t.Node] == nil || !mayHaveUsed(t) {
+		if sp.nodes[t.Node] == nil || !mayHaveUsed(t) {
 			continue
 		}
-		for _, m := range d.snap.Revision(d.id, t.Revision).GetTemplate().GetContainer().GetMounts() {
-			name, err := exec.VolumeName(m, d.service, t.Slot)
+		for _, m := range sp.snap.Revision(sp.id, t.Revision).GetTemplate().GetContainer().GetMounts() {
+			name, err := exec.VolumeName(m, sp.service, t.Slot)
 			switch {
 			case m.GetType() != modelv1.MountType_MOUNT_TYPE_VOLUME || err != nil: // no pinned volume has such a name
 			case exec.IsPinned(m):
-				delete(d.lastUsers, name)
+				delete(sp.lastUsers, name)
 			default:
-				d.lastUsers[name] = t
+				sp.lastUsers[name] = t
 			}
 		}
 	}
-	return d.lastUsers
+	return sp.lastUsers
 }
 
 // dataLocators returns the tasks whose records stay in addition to the history, because nothing else shows where the data
 // of a slot is: the newest one that may have used its volumes, and the newest one that has certainly had a container.
-func (d *servicePlanner) dataLocators() map[id.ID]bool {
-	mounts := d.snap.Revision(d.id, d.service.GetTarget()).GetTemplate().GetContainer().GetMounts()
+func (sp *servicePlanner) dataLocators() map[id.ID]bool {
+	mounts := sp.snap.Revision(sp.id, sp.service.GetTarget()).GetTemplate().GetContainer().GetMounts()
 	if !slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return featurelevel.IsVolume(m) && m.GetSource() != "" }) {
 		return nil
 	}
 	kept := make(map[id.ID]bool)
 	seen, found := make(map[uint64]bool), make(map[uint64]bool) // by slot
-	for _, t := range slices.Backward(d.tasks) {
+	for _, t := range slices.Backward(sp.tasks) {
 		if t.Desired == taskstate.Remove || t.Run != 0 || t.Node.IsZero() || !mayHaveUsed(t) || found[t.Slot] {
 			continue
 		}

@@ -13,14 +13,14 @@ import (
 )
 
 // createUnpinned creates service 1, whose task has a volume without a pin on the last of three nodes.
-func (w *testCluster) createUnpinned(f *fakeAgents) {
+func (tc *testCluster) createUnpinned(f *fakeAgents) {
 	pause := func(a modelv1.Availability) {
 		for n := range 2 {
-			w.node(n, func(node *modelv1.Node) { node.Spec.Availability = a })
+			tc.node(n, func(node *modelv1.Node) { node.Spec.Availability = a })
 		}
 	}
 	pause(modelv1.Availability_AVAILABILITY_PAUSE)
-	w.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+	tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
 		proto.Merge(t, pinnedTemplate(0, "db"))
 		t.Container.Mounts[0].VolumeOptions = nil
 	})
@@ -30,12 +30,12 @@ func (w *testCluster) createUnpinned(f *fakeAgents) {
 
 // TestAnUpdatePinsAVolumeWhereItsDataIs also adds a replica, which starts before the first task is replaced.
 func TestAnUpdatePinsAVolumeWhereItsDataIs(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.createUnpinned(f)
-		w.edit(1, pinnedTemplate(0, "db"), func(s *modelv1.Service) { s.GetSpec().GetReplicated().Replicas = 2 })
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createUnpinned(f)
+		tc.edit(1, pinnedTemplate(0, "db"), func(s *modelv1.Service) { s.GetSpec().GetReplicated().Replicas = 2 })
 		f.settle(synctest.Wait)
-		got := w.tasks(1, running)
-		w.wantTasks(2, "running", got)
+		got := tc.tasks(1, running)
+		tc.wantTasks(2, "running", got)
 		for _, task := range got {
 			if task.Node != nodeID(2) || task.Revision != 2 || len(task.Volumes) != 1 {
 				t.Errorf("revision %d runs on node %v with volumes %v, want revision 2 on dev02 with its pinned volume", task.Revision, task.Node, task.Volumes)
@@ -43,25 +43,25 @@ func TestAnUpdatePinsAVolumeWhereItsDataIs(t *testing.T) {
 		}
 
 		// The task that has the volume now was created with the pin, so the data is given up.
-		w.unpin("db")
-		w.node(2, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
+		tc.unpin("db")
+		tc.node(2, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
 		f.settle(synctest.Wait)
-		w.wantTasks(2, "running elsewhere after the pin has ended", w.tasks(1, running))
+		tc.wantTasks(2, "running elsewhere after the pin has ended", tc.tasks(1, running))
 	})
 }
 
 func TestANewPinWaitsForTheNodeWithTheData(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.createUnpinned(f)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createUnpinned(f)
 		f.up[2] = false
-		w.edit(1, pinnedTemplate(0, "db"), nil)
-		w.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
-		w.wantPending(1, "volume db is on dev02, which is down")
-		w.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
-		w.wantPending(1, "volume db is still in use by task ") // the old container has not ended
+		tc.edit(1, pinnedTemplate(0, "db"), nil)
+		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
+		tc.wantPending(1, "volume db is on dev02, which is down")
+		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_READY)
+		tc.wantPending(1, "volume db is still in use by task ") // the old container has not ended
 		f.up[2] = true
 		f.settle(synctest.Wait)
-		if got := w.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != 1 {
+		if got := tc.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != 1 {
 			t.Errorf("tasks %v, want one on dev02 with the pinned volume", got)
 		}
 	})
@@ -71,17 +71,17 @@ func TestANewPinWaitsForTheNodeWithTheData(t *testing.T) {
 func TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows(t *testing.T) {
 	for level, want := range map[uint32]int{featurelevel.Second: 0, featurelevel.Third: 1} {
 		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-				d := proto.CloneOf(w.store.Snapshot().Node(nodeID(2)).GetDescription())
+			runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+				d := proto.CloneOf(tc.store.Snapshot().Node(nodeID(2)).GetDescription())
 				d.FeatureLevel = level
-				w.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Description: d}}},
+				tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Description: d}}},
 					&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
-				w.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
+				tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
 					proto.Merge(t, pinnedTemplate(0, "db"))
 					t.Container.Mounts[0].VolumeOptions = nil
 				})
 				f.settle(synctest.Wait)
-				if got := w.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != want {
+				if got := tc.tasks(1, running); len(got) != 1 || got[0].Node != nodeID(2) || len(got[0].Volumes) != want {
 					t.Errorf("level %d: tasks %v, want one on dev02 with %d pinned volumes", level, got, want)
 				}
 			})
@@ -91,17 +91,17 @@ func TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows(t *testing.T) {
 
 // TestANewPinWaitsForTheTaskOfARemovedService: that task has the data without a pin, and may still write to it.
 func TestANewPinWaitsForTheTaskOfARemovedService(t *testing.T) {
-	runCluster(t, 3, func(t *testing.T, w *testCluster, f *fakeAgents) {
-		w.createUnpinned(f)
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createUnpinned(f)
 		f.up[2] = false
-		w.edit(1, nil, func(s *modelv1.Service) { s.Removing = true })
+		tc.edit(1, nil, func(s *modelv1.Service) { s.Removing = true })
 		synctest.Wait()
-		w.write(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
-		w.createPinned(2, 1, "db")
-		w.wantPending(2, "volume db is still in use by task ")
+		tc.write(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
+		tc.createPinned(2, 1, "db")
+		tc.wantPending(2, "volume db is still in use by task ")
 		f.up[2] = true
 		f.settle(synctest.Wait)
-		if got := w.tasks(2, running); len(got) != 1 || got[0].Node != nodeID(2) {
+		if got := tc.tasks(2, running); len(got) != 1 || got[0].Node != nodeID(2) {
 			t.Errorf("tasks %v, want one on dev02", got)
 		}
 	})

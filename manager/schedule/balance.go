@@ -25,8 +25,8 @@ func (b *Board) Balance(groups map[id.ID]*Group) []Move {
 			moves = append(moves, b.balanceGroup(g)...)
 		}
 	}
-	for _, s := range b.nodes {
-		s.gained = make(map[id.ID]int)
+	for _, l := range b.nodes {
+		l.gained = make(map[id.ID]int)
 	}
 	for _, m := range moves {
 		b.byID[m.From].gained[m.Service]--
@@ -68,17 +68,17 @@ func joinMoves(moves []Move) (joined []Move) {
 // an old one has ended. A node on which tasks of the service have failed too often gets none that runs.
 func (b *Board) balanceGroup(g *Group) []Move {
 	had, root, total := make(map[*nodeLoad]int), &branch{}, 0
-	for _, s := range b.nodes {
-		if !s.accepts(g, fixedFilters) {
-			root.count(g, s, 0)
+	for _, l := range b.nodes {
+		if !l.accepts(g, fixedFilters) {
+			root.count(g, l, 0)
 			continue
 		}
-		s.kept, s.closed = s.byService[g.Service], s.failures[g.Service] >= failureLimit
-		s.tasks -= s.kept
-		delete(s.byService, g.Service)
-		had[s] = s.kept
-		total += s.kept
-		root.addNode(g, s, 0)
+		l.kept, l.closed = l.byService[g.Service], l.failures[g.Service] >= failureLimit
+		l.tasks -= l.kept
+		delete(l.byService, g.Service)
+		had[l] = l.kept
+		total += l.kept
+		root.addNode(g, l, 0)
 	}
 	root.init(g)
 	for range total {
@@ -90,8 +90,8 @@ func (b *Board) balanceGroup(g *Group) []Move {
 // crowdedServices returns the services that have more than one task on a node.
 func (b *Board) crowdedServices() map[id.ID]bool {
 	crowded := make(map[id.ID]bool)
-	for _, s := range b.nodes {
-		for service, n := range s.byService {
+	for _, l := range b.nodes {
+		for service, n := range l.byService {
 			if n > 1 {
 				crowded[service] = true
 			}
@@ -104,17 +104,17 @@ func (b *Board) crowdedServices() map[id.ID]bool {
 // node has not kept leave it.
 func (b *Board) movesSince(had map[*nodeLoad]int, service id.ID) []Move {
 	var from, to []id.ID
-	for _, s := range b.nodes {
-		before, placed := had[s]
+	for _, l := range b.nodes {
+		before, placed := had[l]
 		if !placed {
 			continue
 		}
-		s.closed = false
-		for ; s.kept > 0; s.kept-- {
-			from = append(from, s.ID)
+		l.closed = false
+		for ; l.kept > 0; l.kept-- {
+			from = append(from, l.ID)
 		}
-		for range s.byService[service] - before {
-			to = append(to, s.ID)
+		for range l.byService[service] - before {
+			to = append(to, l.ID)
 		}
 	}
 	moves := make([]Move, len(from))
@@ -193,7 +193,7 @@ func (b *Board) balanceNodes(groups map[id.ID]*Group, checks *int) (moves []Move
 // moveBetweenNodes makes one move, from the fullest node that has a suitable task. ok is false if there
 // is none, or if no checks are left.
 func (b *Board) moveBetweenNodes(groups map[id.ID]*Group, checks *int) (m Move, ok bool) {
-	nodes := slices.DeleteFunc(slices.Clone(b.nodes), func(s *nodeLoad) bool { return !s.accepts(&Group{}, fixedFilters) })
+	nodes := slices.DeleteFunc(slices.Clone(b.nodes), func(l *nodeLoad) bool { return !l.accepts(&Group{}, fixedFilters) })
 	slices.SortFunc(nodes, func(x, y *nodeLoad) int {
 		return cmp.Or(cmp.Compare(x.tasks, y.tasks), id.Compare(x.ID, y.ID))
 	})
@@ -219,9 +219,9 @@ func (b *Board) moveBetweenNodes(groups map[id.ID]*Group, checks *int) (m Move, 
 	return Move{}, false
 }
 
-// isMuchFuller reports whether s has so many more tasks than o that one should move.
-func (s *nodeLoad) isMuchFuller(o *nodeLoad) bool {
-	return s.tasks-o.tasks > max(slackTasks, s.tasks*slackPercent/100)
+// isMuchFuller reports whether l has so many more tasks than o that one should move.
+func (l *nodeLoad) isMuchFuller(o *nodeLoad) bool {
+	return l.tasks-o.tasks > max(slackTasks, l.tasks*slackPercent/100)
 }
 
 // mayChange reports whether a task of the group can move between two nodes and leave its service as

@@ -40,14 +40,14 @@ const (
 // are several, it can differ from that of Refusal: a constraint or a device comes first, because the task is not meant for
 // such a node, and the availability last, because it helps only if nothing else is wrong.
 func (b *Board) Cause(g *Group, node id.ID) (cause Cause, reason string) {
-	s := b.byID[node]
-	if s == nil {
+	l := b.byID[node]
+	if l == nil {
 		return None, ""
 	}
-	if reason, _ = s.reason(g, filtersByCause); reason == "" {
+	if reason, _ = l.reason(g, filtersByCause); reason == "" {
 		return None, ""
 	}
-	return s.refusal.cause, reason
+	return l.refusal.cause, reason
 }
 
 // filtersByCause contains all filters in the order of Cause.
@@ -62,15 +62,15 @@ func (b *Board) MissingLabels(g *Group, node id.ID) (missing []string) {
 	if b.byID[node] == nil {
 		return nil
 	}
-	s := *b.byID[node]
-	s.Availability, s.Labels = modelv1.Availability_AVAILABILITY_ACTIVE, make(map[string]string)
-	maps.Copy(s.Labels, b.byID[node].Labels)
+	l := *b.byID[node]
+	l.Availability, l.Labels = modelv1.Availability_AVAILABILITY_ACTIVE, make(map[string]string)
+	maps.Copy(l.Labels, b.byID[node].Labels)
 	for _, c := range g.Constraints {
-		if _, has := s.Labels[c.label]; c.attribute == attributeLabel && !c.negated && !has {
-			s.Labels[c.label], missing = c.value, append(missing, c.label+"="+c.value)
+		if _, has := l.Labels[c.label]; c.attribute == attributeLabel && !c.negated && !has {
+			l.Labels[c.label], missing = c.value, append(missing, c.label+"="+c.value)
 		}
 	}
-	if !s.accepts(g, filters) {
+	if !l.accepts(g, filters) {
 		return nil
 	}
 	return missing

@@ -51,12 +51,12 @@ var genericFilter = &filter{
 
 // lackingKind returns the first kind of generic resource of which the node has too little left for one
 // more task of the group, or "".
-func (s *nodeLoad) lackingKind(g *Group) string {
+func (l *nodeLoad) lackingKind(g *Group) string {
 	if len(g.Reserve.Generic) == 0 {
 		return ""
 	}
 	for _, kind := range slices.Sorted(maps.Keys(g.Reserve.Generic)) {
-		if g.Reserve.Generic[kind] > s.Capacity.Generic[kind]-s.used.Generic[kind] {
+		if g.Reserve.Generic[kind] > l.Capacity.Generic[kind]-l.used.Generic[kind] {
 			return kind
 		}
 	}

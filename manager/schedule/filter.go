@@ -153,9 +153,9 @@ var filters = []*filter{
 }
 
 // usedPort returns the first port of the group that another task of the node has, or "".
-func (s *nodeLoad) usedPort(g *Group) string {
+func (l *nodeLoad) usedPort(g *Group) string {
 	for _, p := range g.Reserve.Ports {
-		if slices.Contains(s.used.Ports, p) {
+		if slices.Contains(l.used.Ports, p) {
 			return p.String()
 		}
 	}
@@ -187,10 +187,10 @@ var (
 
 // accepts reports whether none of the filters in list refuses one more task of the group.
 // It records the first one that does, for explain.
-func (s *nodeLoad) accepts(g *Group, list []*filter) bool {
+func (l *nodeLoad) accepts(g *Group, list []*filter) bool {
 	for _, f := range list {
-		if f.refuses(s, g) {
-			s.refusal = f
+		if f.refuses(l, g) {
+			l.refusal = f
 			return false
 		}
 	}
@@ -199,11 +199,11 @@ func (s *nodeLoad) accepts(g *Group, list []*filter) bool {
 
 // reason describes why one of the filters in list refuses one more task of the group, for
 // example "has a full disk". It is empty if none does.
-func (s *nodeLoad) reason(g *Group, list []*filter) (text string, lacksResources bool) {
-	if s.accepts(g, list) {
+func (l *nodeLoad) reason(g *Group, list []*filter) (text string, lacksResources bool) {
+	if l.accepts(g, list) {
 		return "", false
 	}
-	return strings.TrimPrefix(s.refusal.words(g, []*nodeLoad{s}), "1 "), s.refusal.reserve != nil
+	return strings.TrimPrefix(l.refusal.words(g, []*nodeLoad{l}), "1 "), l.refusal.reserve != nil
 }
 
 // explain returns the outcome for a task that all nodes have refused. The reason is for
@@ -217,9 +217,9 @@ func explain(g *Group, nodes []*nodeLoad) (out Outcome) {
 	refused := make([]*nodeLoad, 0, len(nodes))
 	for _, f := range filters {
 		refused = refused[:0]
-		for _, s := range nodes {
-			if s.refusal == f {
-				refused = append(refused, s)
+		for _, l := range nodes {
+			if l.refusal == f {
+				refused = append(refused, l)
 			}
 		}
 		if len(refused) > 0 {
@@ -265,8 +265,8 @@ func cutCause(text string) string {
 // countEach counts the refused nodes by cause, in the order of the causes.
 func countEach[C cmp.Ordered](refused []*nodeLoad, cause func(*nodeLoad) C, words func(C) (one, many string)) string {
 	nodes := make(map[C]int)
-	for _, s := range refused {
-		nodes[cause(s)]++
+	for _, l := range refused {
+		nodes[cause(l)]++
 	}
 	var parts []string
 	for i, c := range slices.Sorted(maps.Keys(nodes)) {

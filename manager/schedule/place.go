@@ -26,22 +26,22 @@ func (b *Board) Place(g *Group, n int) Outcome {
 		return Outcome{}
 	}
 	root := &branch{}
-	for _, s := range b.nodes {
-		root.count(g, s, 0)
-		if s.accepts(g, filters) {
-			root.addNode(g, s, 0)
+	for _, l := range b.nodes {
+		root.count(g, l, 0)
+		if l.accepts(g, filters) {
+			root.addNode(g, l, 0)
 		}
 	}
 	root.init(g)
 	placed := make([]id.ID, 0, n)
 	for len(placed) < n {
-		s := root.place(g)
-		if s == nil {
+		l := root.place(g)
+		if l == nil {
 			out := explain(g, b.nodes)
 			out.Nodes = placed
 			return out
 		}
-		placed = append(placed, s.ID)
+		placed = append(placed, l.ID)
 	}
 	return Outcome{Nodes: placed}
 }
@@ -49,57 +49,57 @@ func (b *Board) Place(g *Group, n int) Outcome {
 // PlaceOn places one task of the group on node. If node refuses the task, the outcome
 // contains the reason.
 func (b *Board) PlaceOn(g *Group, node id.ID) Outcome {
-	s := b.byID[node]
-	if s == nil {
+	l := b.byID[node]
+	if l == nil {
 		return Outcome{Reason: "the node is not a member of the cluster"}
 	}
-	if !s.accepts(g, filters) {
-		return explain(g, []*nodeLoad{s})
+	if !l.accepts(g, filters) {
+		return explain(g, []*nodeLoad{l})
 	}
-	s.assign(g)
+	l.assign(g)
 	return Outcome{Nodes: []id.ID{node}}
 }
 
 // Refusal returns why node gets no further task of the group, for example "has a full disk",
 // or "" if it may get one. lacksResources is true if the end of another task could change that.
 func (b *Board) Refusal(g *Group, node id.ID) (reason string, lacksResources bool) {
-	s := b.byID[node]
-	if s == nil {
+	l := b.byID[node]
+	if l == nil {
 		return "is not a member of the cluster", false
 	}
-	return s.reason(g, filters)
+	return l.reason(g, filters)
 }
 
 // PlaceWithPredecessor places one task of the group on the node of the task that it replaces, and
 // reports whether the node accepts it. Both tasks count as one replica there.
 func (b *Board) PlaceWithPredecessor(g *Group, node id.ID) bool {
-	s := b.byID[node]
-	if s == nil || slices.ContainsFunc(filters, func(f *filter) bool { return f != replicaLimit && f.refuses(s, g) }) {
+	l := b.byID[node]
+	if l == nil || slices.ContainsFunc(filters, func(f *filter) bool { return f != replicaLimit && f.refuses(l, g) }) {
 		return false
 	}
-	s.reserve(g.Reserve)
+	l.reserve(g.Reserve)
 	return true
 }
 
-// hasRoom reports whether s can get one more task of the group, if the fixed filters accept it.
-func (s *nodeLoad) hasRoom(g *Group) bool { return s.kept > 0 || !s.closed && s.accepts(g, reserving) }
+// hasRoom reports whether l can get one more task of the group, if the fixed filters accept it.
+func (l *nodeLoad) hasRoom(g *Group) bool { return l.kept > 0 || !l.closed && l.accepts(g, reserving) }
 
-// assign records one more task of the group on s.
-func (s *nodeLoad) assign(g *Group) {
-	if s.kept > 0 { // it already has the reservation
-		s.kept--
-		s.tasks++
+// assign records one more task of the group on l.
+func (l *nodeLoad) assign(g *Group) {
+	if l.kept > 0 { // it already has the reservation
+		l.kept--
+		l.tasks++
 	} else {
-		s.reserve(g.Reserve)
+		l.reserve(g.Reserve)
 	}
-	s.byService[g.Service]++
+	l.byService[g.Service]++
 }
 
-// reserve records one more task with its reservation on s.
-func (s *nodeLoad) reserve(task Resources) {
-	s.tasks++
+// reserve records one more task with its reservation on l.
+func (l *nodeLoad) reserve(task Resources) {
+	l.tasks++
 	for _, f := range reserving {
-		f.reserve(&s.used, task)
+		f.reserve(&l.used, task)
 	}
 }
 
@@ -117,22 +117,22 @@ type branch struct {
 	keeps bool
 }
 
-// count adds the service's tasks on s to the branches that s belongs to.
-func (b *branch) count(g *Group, s *nodeLoad, level int) {
-	b.tasks += s.byService[g.Service]
-	if level < len(g.Spread) && s.byService[g.Service] > 0 {
-		b.child(g.Spread[level].value(&s.Node)).count(g, s, level+1)
+// count adds the service's tasks on l to the branches that l belongs to.
+func (b *branch) count(g *Group, l *nodeLoad, level int) {
+	b.tasks += l.byService[g.Service]
+	if level < len(g.Spread) && l.byService[g.Service] > 0 {
+		b.child(g.Spread[level].value(&l.Node)).count(g, l, level+1)
 	}
 }
 
-// addNode adds s to its leaf.
-func (b *branch) addNode(g *Group, s *nodeLoad, level int) {
-	b.keeps = b.keeps || s.kept > 0
+// addNode adds l to its leaf.
+func (b *branch) addNode(g *Group, l *nodeLoad, level int) {
+	b.keeps = b.keeps || l.kept > 0
 	if level == len(g.Spread) {
-		b.nodes = append(b.nodes, s)
+		b.nodes = append(b.nodes, l)
 		return
 	}
-	b.child(g.Spread[level].value(&s.Node)).addNode(g, s, level+1)
+	b.child(g.Spread[level].value(&l.Node)).addNode(g, l, level+1)
 }
 
 // child returns the child for value and creates it if necessary. The children are sorted
@@ -160,22 +160,22 @@ func (b *branch) init(g *Group) {
 func (b *branch) place(g *Group) *nodeLoad {
 	for len(b.children) > 0 {
 		i := b.leastLoaded(g)
-		if s := b.children[i].place(g); s != nil {
+		if l := b.children[i].place(g); l != nil {
 			b.tasks++
-			return s
+			return l
 		}
 		b.children = slices.Delete(b.children, i, i+1)
 	}
 	for len(b.nodes) > 0 {
-		s := b.nodes[0]
-		if !s.hasRoom(g) {
+		l := b.nodes[0]
+		if !l.hasRoom(g) {
 			heap.Pop(b)
 			continue
 		}
-		s.assign(g)
+		l.assign(g)
 		heap.Fix(b, 0)
 		b.tasks++
-		return s
+		return l
 	}
 	return nil
 }
@@ -221,7 +221,7 @@ func (b *branch) Swap(i, j int)      { b.nodes[i], b.nodes[j] = b.nodes[j], b.no
 func (b *branch) Push(s any)         { b.nodes = append(b.nodes, s.(*nodeLoad)) }
 func (b *branch) Pop() any {
 	last := len(b.nodes) - 1
-	s := b.nodes[last]
+	l := b.nodes[last]
 	b.nodes = b.nodes[:last]
-	return s
+	return l
 }

@@ -245,17 +245,17 @@ func TestPlaceInvariants(t *testing.T) {
 		}
 		before := board()
 		for _, x := range out.Nodes {
-			if s := before.byID[x]; !s.accepts(g, filters) {
-				t.Errorf("placed a task on node %v, which refuses it: %s", x, s.refusal.words(g, []*nodeLoad{s}))
+			if l := before.byID[x]; !l.accepts(g, filters) {
+				t.Errorf("placed a task on node %v, which refuses it: %s", x, l.refusal.words(g, []*nodeLoad{l}))
 			}
 			before.byID[x].assign(g) // the next iteration fails if the node is full
 		}
-		for _, s := range b.nodes {
-			if len(out.Nodes) < n && s.accepts(g, filters) {
-				t.Errorf("a task is unplaced, but node %v accepts it", s.ID)
+		for _, l := range b.nodes {
+			if len(out.Nodes) < n && l.accepts(g, filters) {
+				t.Errorf("a task is unplaced, but node %v accepts it", l.ID)
 			}
-			if g.Reserve.MemoryBytes > 0 && slices.Contains(out.Nodes, s.ID) && s.used.MemoryBytes > s.Capacity.MemoryBytes {
-				t.Errorf("node %v is overcommitted: %+v", s.ID, s.used)
+			if g.Reserve.MemoryBytes > 0 && slices.Contains(out.Nodes, l.ID) && l.used.MemoryBytes > l.Capacity.MemoryBytes {
+				t.Errorf("node %v is overcommitted: %+v", l.ID, l.used)
 			}
 		}
 	})
@@ -342,8 +342,8 @@ func TestRefusalIsThatOfPlaceOn(t *testing.T) {
 		if reason, tight := b.Refusal(g, nodeN(tt.node)); reason != tt.reason || tight != tt.tight {
 			t.Errorf("node %d: refusal %q, lacks resources %t; want %q, %t", tt.node, reason, tight, tt.reason, tt.tight)
 		}
-		if s := b.byID[nodeN(tt.node)]; s != nil && g.Refusal(&s.Node) != tt.alone {
-			t.Errorf("node %d without its tasks: refusal %q, want %q", tt.node, g.Refusal(&s.Node), tt.alone)
+		if l := b.byID[nodeN(tt.node)]; l != nil && g.Refusal(&l.Node) != tt.alone {
+			t.Errorf("node %d without its tasks: refusal %q, want %q", tt.node, g.Refusal(&l.Node), tt.alone)
 		}
 		if out := b.PlaceOn(g, nodeN(tt.node)); (len(out.Nodes) == 0) != (tt.reason != "") {
 			t.Errorf("node %d: PlaceOn = %+v, want the result of Refusal, %q", tt.node, out, tt.reason)

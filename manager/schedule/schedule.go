@@ -279,9 +279,9 @@ type nodeLoad struct {
 func NewBoard(nodes []Node) *Board {
 	b := &Board{byID: make(map[id.ID]*nodeLoad, len(nodes)), nodes: make([]*nodeLoad, 0, len(nodes))}
 	for _, n := range nodes {
-		s := &nodeLoad{Node: n, byService: make(map[id.ID]int)}
-		b.byID[n.ID] = s
-		b.nodes = append(b.nodes, s)
+		l := &nodeLoad{Node: n, byService: make(map[id.ID]int)}
+		b.byID[n.ID] = l
+		b.nodes = append(b.nodes, l)
 	}
 	slices.SortFunc(b.nodes, func(x, y *nodeLoad) int { return id.Compare(x.ID, y.ID) })
 	return b
@@ -291,13 +291,13 @@ func NewBoard(nodes []Node) *Board {
 // that is stopping: it still uses its reservation, but does not count for spreading or
 // replicas per node. AddTask ignores a node that is not on the board.
 func (b *Board) AddTask(node, service id.ID, reserve Resources, wanted bool) {
-	s := b.byID[node]
-	if s == nil {
+	l := b.byID[node]
+	if l == nil {
 		return
 	}
-	s.reserve(reserve)
+	l.reserve(reserve)
 	if wanted {
-		s.byService[service]++
+		l.byService[service]++
 	}
 }
 
@@ -305,34 +305,34 @@ func (b *Board) AddTask(node, service id.ID, reserve Resources, wanted bool) {
 // node with failureLimit failures only if no other node fits. Otherwise a broken node,
 // which always has the fewest tasks, would get all tasks of the service.
 func (b *Board) RecordFailure(node, service id.ID) {
-	s := b.byID[node]
-	if s == nil {
+	l := b.byID[node]
+	if l == nil {
 		return
 	}
-	if s.failures == nil {
-		s.failures = make(map[id.ID]int)
+	if l.failures == nil {
+		l.failures = make(map[id.ID]int)
 	}
-	s.failures[service]++
+	l.failures[service]++
 }
 
 // failureLimit is the number of recent failures after which a node is the last choice.
 const failureLimit = 5
 
-// compare compares s and o for one more task of service. The better node sorts first.
-func (s *nodeLoad) compare(o *nodeLoad, service id.ID) int {
+// compare compares l and o for one more task of service. The better node sorts first.
+func (l *nodeLoad) compare(o *nodeLoad, service id.ID) int {
 	if c := cmp.Or(
-		boolCompare(s.isLastChoice(service), o.isLastChoice(service)),
-		cmp.Compare(s.byService[service], o.byService[service]),
-		boolCompare(s.kept == 0, o.kept == 0),
-		cmp.Compare(s.tasks, o.tasks)); c != 0 {
+		boolCompare(l.isLastChoice(service), o.isLastChoice(service)),
+		cmp.Compare(l.byService[service], o.byService[service]),
+		boolCompare(l.kept == 0, o.kept == 0),
+		cmp.Compare(l.tasks, o.tasks)); c != 0 {
 		return c
 	}
-	return id.Compare(s.ID, o.ID)
+	return id.Compare(l.ID, o.ID)
 }
 
-// isLastChoice reports whether tasks of the service have failed too often on s for a new one.
-func (s *nodeLoad) isLastChoice(service id.ID) bool {
-	return s.kept == 0 && s.failures[service] >= failureLimit
+// isLastChoice reports whether tasks of the service have failed too often on l for a new one.
+func (l *nodeLoad) isLastChoice(service id.ID) bool {
+	return l.kept == 0 && l.failures[service] >= failureLimit
 }
 
 func boolCompare(a, b bool) int {

@@ -83,9 +83,9 @@ func (g *Group) pinReason(refused []*nodeLoad) string {
 
 // nodeWith returns the node with the id, or nil.
 func nodeWith(nodes []*nodeLoad, x id.ID) *nodeLoad {
-	for _, s := range nodes {
-		if s.ID == x {
-			return s
+	for _, l := range nodes {
+		if l.ID == x {
+			return l
 		}
 	}
 	return nil

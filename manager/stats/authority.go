@@ -18,8 +18,8 @@ const (
 )
 
 // Authority returns next with its certificate requests counted.
-func (t *Counters) Authority(next cav1.AuthorityServer) cav1.AuthorityServer {
-	return authority{AuthorityServer: next, counters: t}
+func (c *Counters) Authority(next cav1.AuthorityServer) cav1.AuthorityServer {
+	return authority{AuthorityServer: next, counters: c}
 }
 
 type authority struct {
@@ -41,11 +41,11 @@ func (a authority) Renew(ctx context.Context, req *cav1.RenewRequest) (*cav1.Ren
 	return resp, err
 }
 
-func (t *Counters) certificate(call int, role modelv1.Role, err error) {
+func (c *Counters) certificate(call int, role modelv1.Role, err error) {
 	switch {
 	case err != nil:
-		t.refused[call].Inc()
+		c.refused[call].Inc()
 	case role > 0 && role < roles:
-		t.issued[role].Inc()
+		c.issued[role].Inc()
 	}
 }

@@ -26,8 +26,8 @@ type sessions struct {
 }
 
 // Dispatch returns next with its sessions counted.
-func (t *Counters) Dispatch(next dispatchv1.DispatchServer) dispatchv1.DispatchServer {
-	return dispatch{DispatchServer: next, counters: t}
+func (c *Counters) Dispatch(next dispatchv1.DispatchServer) dispatchv1.DispatchServer {
+	return dispatch{DispatchServer: next, counters: c}
 }
 
 type dispatch struct {

@@ -76,7 +76,7 @@ type proposer interface {
 }
 
 // Proposer returns p with its proposals counted.
-func (t *Counters) Proposer(p proposer) Proposer { return Proposer{t, p} }
+func (c *Counters) Proposer(p proposer) Proposer { return Proposer{c, p} }
 
 // A Proposer counts the proposals that it forwards.
 type Proposer struct {
@@ -98,31 +98,31 @@ func (p Proposer) Propose(ctx context.Context, tx []byte) (uint64, error) {
 
 // CommitTime returns the median duration of the last proposals that were committed in the given time before now. It is 0
 // if there were none.
-func (t *Counters) CommitTime(before time.Duration) time.Duration { return t.proposed.Median(before) }
+func (c *Counters) CommitTime(before time.Duration) time.Duration { return c.proposed.Median(before) }
 
 // Apply counts one applied entry with n transactions. took is the time to apply it, and
 // errs has the transactions' errors as Machine.Apply returns them.
-func (t *Counters) Apply(took time.Duration, n int, errs []error) {
-	t.apply.Observe(took)
+func (c *Counters) Apply(took time.Duration, n int, errs []error) {
+	c.apply.Observe(took)
 	failed := 0
 	for _, err := range errs {
 		if err != nil {
-			t.transactions[OutcomeOf(err)].Inc()
+			c.transactions[OutcomeOf(err)].Inc()
 			failed++
 		}
 	}
-	t.transactions[Applied].Add(n - failed)
+	c.transactions[Applied].Add(n - failed)
 }
 
 // Round counts one round of the reconcile loop: the services that it planned, the units
 // that conflicted, and the duration. A round without a planned service only sets Dirty
 // to 0.
-func (t *Counters) Round(services, dropped int, took time.Duration) {
-	t.lastRound.set(services)
+func (c *Counters) Round(services, dropped int, took time.Duration) {
+	c.lastRound.set(services)
 	if services == 0 {
 		return
 	}
-	t.planned.Add(services)
-	t.dropped.Add(dropped)
-	t.rounds.Observe(took)
+	c.planned.Add(services)
+	c.dropped.Add(dropped)
+	c.rounds.Observe(took)
 }

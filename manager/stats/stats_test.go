@@ -39,14 +39,14 @@ func TestAProposalIsForwardedAndCountedByOutcome(t *testing.T) {
 		if index != 7 || !errors.Is(got, err) {
 			t.Errorf("%s: Propose = %d, %v; want 7 and the forwarded error", want, index, got)
 		}
-		r := c.Read()
-		for outcome, n := range r.Proposals {
+		totals := c.Read()
+		for outcome, n := range totals.Proposals {
 			if (n == 1) != (outcome == want) {
 				t.Errorf("%v: %s = %d, want one %s", err, outcome, n, want)
 			}
 		}
-		if (r.Propose.Count == 1) != (err == nil) {
-			t.Errorf("%s: %d durations measured, want one only for applied transactions", want, r.Propose.Count)
+		if (totals.Propose.Count == 1) != (err == nil) {
+			t.Errorf("%s: %d durations measured, want one only for applied transactions", want, totals.Propose.Count)
 		}
 	}
 }
@@ -57,9 +57,9 @@ func TestTransactionsOfAnEntryAreCountedByOutcome(t *testing.T) {
 	c.Apply(time.Millisecond, 3, []error{nil, &store.Partial{Conflicts: []*store.Conflict{{}}}, &store.Duplicate{}})
 	c.Apply(time.Millisecond, 2, nil)
 	c.Apply(time.Millisecond, 0, nil)
-	r := c.Read()
-	if got := r.Transactions; got["applied"] != 3 || got["conflict"] != 1 || got["answered"] != 1 || r.Apply.Count != 3 {
-		t.Errorf("transactions %v in %d entries; want 3 applied, 1 conflict, 1 answered in 3", got, r.Apply.Count)
+	totals := c.Read()
+	if got := totals.Transactions; got["applied"] != 3 || got["conflict"] != 1 || got["answered"] != 1 || totals.Apply.Count != 3 {
+		t.Errorf("transactions %v in %d entries; want 3 applied, 1 conflict, 1 answered in 3", got, totals.Apply.Count)
 	}
 }
 
@@ -122,12 +122,12 @@ func TestSessionMessagesAreCounted(t *testing.T) {
 		if !errors.Is(err, io.EOF) {
 			t.Errorf("Session = %v, want the forwarded EOF", err)
 		}
-		r := c.Read()
-		if r.Sessions != 0 || r.Heartbeats != 2 || r.Reports != 2 || r.Messages != 3 || r.Assignments != 6 {
-			t.Errorf("%+v; want 0 sessions, 2 heartbeats, 2 reports, 3 messages, 6 assignments", r)
+		totals := c.Read()
+		if totals.Sessions != 0 || totals.Heartbeats != 2 || totals.Reports != 2 || totals.Messages != 3 || totals.Assignments != 6 {
+			t.Errorf("%+v; want 0 sessions, 2 heartbeats, 2 reports, 3 messages, 6 assignments", totals)
 		}
-		if r.Confirmed.Count != 1 || r.Confirmed.Sum != 1 {
-			t.Errorf("confirmed %d in %v s; want one heartbeat confirmed in 1 s", r.Confirmed.Count, r.Confirmed.Sum)
+		if totals.Confirmed.Count != 1 || totals.Confirmed.Sum != 1 {
+			t.Errorf("confirmed %d in %v s; want one heartbeat confirmed in 1 s", totals.Confirmed.Count, totals.Confirmed.Sum)
 		}
 	})
 }
@@ -158,9 +158,9 @@ func TestCertificateRequestsAreCounted(t *testing.T) {
 	_, _ = good.Renew(t.Context(), nil) // only the counter matters here
 	_, _ = bad.Renew(t.Context(), nil)  // only the counter matters here
 	_, _ = bad.Renew(t.Context(), nil)  // only the counter matters here
-	r := c.Read()
-	if r.Issued["worker"] != 2 || r.Issued["manager"] != 1 || r.Refused["enroll"] != 1 || r.Refused["renew"] != 2 {
-		t.Errorf("issued %v refused %v; want 2 worker, 1 manager; 1 enroll, 2 renew", r.Issued, r.Refused)
+	totals := c.Read()
+	if totals.Issued["worker"] != 2 || totals.Issued["manager"] != 1 || totals.Refused["enroll"] != 1 || totals.Refused["renew"] != 2 {
+		t.Errorf("issued %v refused %v; want 2 worker, 1 manager; 1 enroll, 2 renew", totals.Issued, totals.Refused)
 	}
 }
 

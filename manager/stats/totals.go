@@ -36,21 +36,21 @@ type Totals struct {
 }
 
 // Read returns the current values of the counters.
-func (t *Counters) Read() Totals {
-	s := &t.sessions
-	r := Totals{
-		Proposals: byOutcome(&t.proposals), Propose: t.propose.Read(),
-		Transactions: byOutcome(&t.transactions), Apply: t.apply.Read(),
+func (c *Counters) Read() Totals {
+	s := &c.sessions
+	totals := Totals{
+		Proposals: byOutcome(&c.proposals), Propose: c.propose.Read(),
+		Transactions: byOutcome(&c.transactions), Apply: c.apply.Read(),
 		Sessions: s.open.value(), Heartbeats: s.heartbeats.Value(), Reports: s.reports.Value(),
 		Messages: s.messages.Value(), Assignments: s.assignments.Value(), Confirmed: s.confirmed.Read(),
 		Issued: map[string]uint64{
-			"worker":  t.issued[modelv1.Role_ROLE_WORKER].Value(),
-			"manager": t.issued[modelv1.Role_ROLE_MANAGER].Value(),
+			"worker":  c.issued[modelv1.Role_ROLE_WORKER].Value(),
+			"manager": c.issued[modelv1.Role_ROLE_MANAGER].Value(),
 		},
-		Refused: map[string]uint64{"enroll": t.refused[enroll].Value(), "renew": t.refused[renew].Value()},
-		Rounds:  t.rounds.Read(), Planned: t.planned.Value(), Dropped: t.dropped.Value(), Dirty: t.lastRound.value(),
+		Refused: map[string]uint64{"enroll": c.refused[enroll].Value(), "renew": c.refused[renew].Value()},
+		Rounds:  c.rounds.Read(), Planned: c.planned.Value(), Dropped: c.dropped.Value(), Dirty: c.lastRound.value(),
 	}
-	return r
+	return totals
 }
 
 func byOutcome(counters *[outcomes]meter.Counter) map[string]uint64 {

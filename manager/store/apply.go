@@ -127,8 +127,8 @@ func unreadable(tx *logv1.Transaction) string {
 			}
 		}
 	}
-	for _, m := range tx.GetMoves() {
-		if unknownMoves(m) {
+	for _, plan := range tx.GetMoves() {
+		if unknownMoves(plan) {
 			return "has moves with a field of a later version"
 		}
 	}
@@ -155,10 +155,10 @@ func (s *state) transact(tx *logv1.Transaction) error {
 	for _, u := range tx.GetUnits() {
 		count(s.unit(u))
 	}
-	for _, m := range tx.GetMoves() {
-		v := s.newPlanApplier(m)
-		for _, move := range m.GetMoves() {
-			count(v.move(move))
+	for _, plan := range tx.GetMoves() {
+		a := s.newPlanApplier(plan)
+		for _, move := range plan.GetMoves() {
+			count(a.move(move))
 		}
 	}
 	switch {
@@ -173,8 +173,8 @@ func (s *state) transact(tx *logv1.Transaction) error {
 // applyRequest applies the single unit of a request at most once (see "Idempotent requests" in
 // architecture.md).
 func (s *state) applyRequest(req *logv1.Request, tx *logv1.Transaction) error {
-	if a, ok := s.answered.get(&logv1.CompletedRequest{Request: req}); ok {
-		return duplicate(a)
+	if r, ok := s.answered.get(&logv1.CompletedRequest{Request: req}); ok {
+		return duplicate(r)
 	}
 	units := tx.GetUnits()
 	if len(units) != 1 || len(tx.GetMoves()) > 0 {
@@ -187,9 +187,9 @@ func (s *state) applyRequest(req *logv1.Request, tx *logv1.Transaction) error {
 	return nil
 }
 
-func duplicate(a *logv1.CompletedRequest) *Duplicate {
-	d := &Duplicate{Hash: a.GetRequest().GetHash(), Index: a.GetIndex()}
-	for _, b := range a.GetRequest().GetObjects() {
+func duplicate(r *logv1.CompletedRequest) *Duplicate {
+	d := &Duplicate{Hash: r.GetRequest().GetHash(), Index: r.GetIndex()}
+	for _, b := range r.GetRequest().GetObjects() {
 		d.Objects = append(d.Objects, asID(b))
 	}
 	return d

@@ -19,8 +19,8 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 	if h := s.cluster.GetHistory(); len(was) > 0 && !slices.Equal(was, h) {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.History, Result: audit.Done, Cluster: idText(s.cluster.GetId()), HistoryID: idText(h)})
 	}
-	if d := tx.GetDeed(); d != nil && len(tx.GetUnits()) > 0 {
-		r := auditRecord(d)
+	if initiator := tx.GetDeed(); initiator != nil && len(tx.GetUnits()) > 0 {
+		r := auditRecord(initiator)
 		r.Result = audit.Done
 		if req := tx.GetRequest(); req != nil {
 			r.Request = hex.EncodeToString(req.GetId())
@@ -28,8 +28,8 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 		r.Objects, r.More = s.changedObjects(before, changes)
 		s.record(r)
 	}
-	for _, v := range tx.GetSights() {
-		s.record(auditEventRecord(v))
+	for _, e := range tx.GetSights() {
+		s.record(auditEventRecord(e))
 	}
 	if v := tx.GetSeal(); v != nil {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.Checkpoint, Result: audit.Done, Seal: sealFromProto(v)})
@@ -48,28 +48,28 @@ func (s *state) record(r audit.Record) {
 
 // auditRecord returns a record with the initiator and the action. It renames actions that are
 // reserved for the trail, so that a faulty manager cannot break the chain.
-func auditRecord(d *logv1.Initiator) audit.Record {
-	r := audit.Record{Who: d.GetWho(), User: idText(d.GetUser()), On: idText(d.GetOn()), From: d.GetFrom(), Via: idText(d.GetVia()), Did: d.GetDid()}
+func auditRecord(initiator *logv1.Initiator) audit.Record {
+	r := audit.Record{Who: initiator.GetWho(), User: idText(initiator.GetUser()), On: idText(initiator.GetOn()), From: initiator.GetFrom(), Via: idText(initiator.GetVia()), Did: initiator.GetDid()}
 	if audit.Reserved(r.Did) {
 		r.Did = "Unknown" + r.Did
 	}
 	return r
 }
 
-func auditEventRecord(v *logv1.AuditEvent) audit.Record {
-	r := auditRecord(v.GetDeed())
-	r.By, r.Code, r.Reason, r.Result = idText(v.GetBy()), v.GetCode(), v.GetReason(), audit.Refused
+func auditEventRecord(e *logv1.AuditEvent) audit.Record {
+	r := auditRecord(e.GetDeed())
+	r.By, r.Code, r.Reason, r.Result = idText(e.GetBy()), e.GetCode(), e.GetReason(), audit.Refused
 	switch {
 	case r.Code != "":
-	case v.GetRequested():
+	case e.GetRequested():
 		r.Result = audit.Requested
 	default:
 		r.Result = audit.Done
 	}
-	if v.GetCount() > 1 {
-		r.Count, r.First = v.GetCount(), time.Unix(0, v.GetFirst())
+	if e.GetCount() > 1 {
+		r.Count, r.First = e.GetCount(), time.Unix(0, e.GetFirst())
 	}
-	for _, o := range v.GetObjects() {
+	for _, o := range e.GetObjects() {
 		r.Objects = append(r.Objects, audit.Object{Kind: o.GetKind(), ID: idText(o.GetId()), Name: o.GetName(), Became: o.GetBecame()})
 	}
 	return r
@@ -119,10 +119,12 @@ func idText(b []byte) string {
 
 // unknownAudit reports whether the audit data of tx has fields of a later version.
 func unknownAudit(tx *logv1.Transaction) bool {
-	later := func(d *logv1.Initiator) bool { return d != nil && len(d.ProtoReflect().GetUnknown()) > 0 }
+	later := func(initiator *logv1.Initiator) bool {
+		return initiator != nil && len(initiator.ProtoReflect().GetUnknown()) > 0
+	}
 	return later(tx.GetDeed()) || tx.GetSeal() != nil && len(tx.GetSeal().ProtoReflect().GetUnknown()) > 0 ||
-		slices.ContainsFunc(tx.GetSights(), func(v *logv1.AuditEvent) bool {
-			return len(v.ProtoReflect().GetUnknown()) > 0 || later(v.GetDeed()) ||
-				slices.ContainsFunc(v.GetObjects(), func(o *logv1.AuditObject) bool { return len(o.ProtoReflect().GetUnknown()) > 0 })
+		slices.ContainsFunc(tx.GetSights(), func(e *logv1.AuditEvent) bool {
+			return len(e.ProtoReflect().GetUnknown()) > 0 || later(e.GetDeed()) ||
+				slices.ContainsFunc(e.GetObjects(), func(o *logv1.AuditObject) bool { return len(o.ProtoReflect().GetUnknown()) > 0 })
 		})
 }

@@ -185,9 +185,9 @@ func TestAuditTextAtFeatureLevelOneIsUnchanged(t *testing.T) {
 	for level, want := range map[uint32]string{1: "", 2: "feature level 2"} {
 		now := proto.CloneOf(old)
 		now.FeatureLevel = level
-		var w changeText
-		w.cluster(old, now)
-		if got := strings.Join(w, ", "); got != want {
+		var c changeText
+		c.cluster(old, now)
+		if got := strings.Join(c, ", "); got != want {
 			t.Errorf("audit text for feature level %d = %q, want %q", level, got, want)
 		}
 	}

@@ -26,86 +26,86 @@ type nodeCheck struct {
 	conflict *Conflict
 }
 
-func (s *state) newPlanApplier(m *logv1.ServicePlan) *planApplier {
-	v := &planApplier{state: s, moves: m, nodes: make([]nodeCheck, len(m.GetNodes()))}
-	v.service = s.expect(&logv1.Expect{Kind: KindService, Key: m.GetService(), Version: m.GetVersion()})
-	if v.service == nil && m.GetVersion() == 0 {
-		v.service = conflictf(KindService, m.GetService(), "does not exist, its tasks cannot be moved")
+func (s *state) newPlanApplier(plan *logv1.ServicePlan) *planApplier {
+	a := &planApplier{state: s, moves: plan, nodes: make([]nodeCheck, len(plan.GetNodes()))}
+	a.service = s.expect(&logv1.Expect{Kind: KindService, Key: plan.GetService(), Version: plan.GetVersion()})
+	if a.service == nil && plan.GetVersion() == 0 {
+		a.service = conflictf(KindService, plan.GetService(), "does not exist, its tasks cannot be moved")
 	}
-	return v
+	return a
 }
 
-// move applies m completely, or rolls it back and returns the cause.
-func (v *planApplier) move(m *logv1.SlotPlan) *Conflict {
-	if v.service != nil {
-		return v.service
+// move applies slot completely, or rolls it back and returns the cause.
+func (a *planApplier) move(slot *logv1.SlotPlan) *Conflict {
+	if a.service != nil {
+		return a.service
 	}
-	undo, changes := v.mark()
-	c := v.updateTasks(m.GetChoices())
-	if c == nil && m.GetMake() != nil {
-		c = v.makeTask(m.GetMake())
+	undo, changes := a.mark()
+	c := a.updateTasks(slot.GetChoices())
+	if c == nil && slot.GetMake() != nil {
+		c = a.makeTask(slot.GetMake())
 	}
 	if c != nil {
-		v.rollback(undo, changes)
+		a.rollback(undo, changes)
 	}
 	return c
 }
 
-func (v *planApplier) updateTasks(choices []*logv1.TaskUpdate) *Conflict {
-	for _, c := range choices {
-		old, ok := v.tasks.get(&Task{ID: asID(c.GetTask())})
+func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
+	for _, u := range updates {
+		old, ok := a.tasks.get(&Task{ID: asID(u.GetTask())})
 		if !ok {
-			return conflictf(KindTask, c.GetTask(), "does not exist")
+			return conflictf(KindTask, u.GetTask(), "does not exist")
 		}
-		if old.DecidedIndex != c.GetVersion() {
-			return outdated(KindTask, c.GetTask(), old.DecidedIndex, c.GetVersion())
+		if old.DecidedIndex != u.GetVersion() {
+			return outdated(KindTask, u.GetTask(), old.DecidedIndex, u.GetVersion())
 		}
-		if c.GetForget() {
-			if bad := v.removeTask(old); bad != nil {
+		if u.GetForget() {
+			if bad := a.removeTask(old); bad != nil {
 				return bad
 			}
 			continue
 		}
 		// The report arrived after the plan was made.
-		if old.Run != 0 && old.Observed == taskstate.Complete && old.Desired <= taskstate.Running && c.GetDesired() == taskstate.Shutdown {
-			return conflictf(KindTask, c.GetTask(), "has completed, so its job does not replace it")
+		if old.Run != 0 && old.Observed == taskstate.Complete && old.Desired <= taskstate.Running && u.GetDesired() == taskstate.Shutdown {
+			return conflictf(KindTask, u.GetTask(), "has completed, so its job does not replace it")
 		}
-		node, bad := v.node(c.GetNode())
+		node, bad := a.node(u.GetNode())
 		if bad != nil {
 			return bad
 		}
-		if bad := v.decideTask(old, taskDecision{desired: c.GetDesired(), node: node,
-			attachments: AttachmentsFromProto(c.GetAttachments()), volumes: c.GetVolumes(), reason: c.Reason}); bad != nil {
+		if bad := a.decideTask(old, taskDecision{desired: u.GetDesired(), node: node,
+			attachments: AttachmentsFromProto(u.GetAttachments()), volumes: u.GetVolumes(), reason: u.Reason}); bad != nil {
 			return bad
 		}
 	}
 	return nil
 }
 
-func (v *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
-	node, bad := v.node(m.GetNode())
+func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
+	node, bad := a.node(m.GetNode())
 	if bad != nil {
 		return bad
 	}
 	t := &Task{
-		ID: asID(m.GetTask()), Service: asID(v.moves.GetService()), Node: node,
+		ID: asID(m.GetTask()), Service: asID(a.moves.GetService()), Node: node,
 		Revision: m.GetRevision(), Slot: m.GetSlot(), Run: m.GetRun(), Desired: taskstate.Running, Reason: m.GetReason(),
 		Attachments: AttachmentsFromProto(m.GetAttachments()),
 	}
-	if featurelevel.OfCluster(v.cluster) >= featurelevel.Second {
-		if bad := v.slotTaken(t, m.GetBeside()); bad != nil {
+	if featurelevel.OfCluster(a.cluster) >= featurelevel.Second {
+		if bad := a.slotTaken(t, m.GetBeside()); bad != nil {
 			return bad
 		}
 	}
-	return v.addTask(t, m.GetVolumes())
+	return a.addTask(t, m.GetVolumes())
 }
 
 // slotTaken returns a Conflict if the slot of t has another task that is meant to run,
 // unless the plan lists that task in beside, or one that has completed in the same run. The planner read that the slot is free, and
 // an absence has no version to expect. Without this check, two plans from one state would
 // create two tasks.
-func (v *planApplier) slotTaken(t *Task, beside [][]byte) *Conflict {
-	snap := Snapshot{state: v.state}
+func (a *planApplier) slotTaken(t *Task, beside [][]byte) *Conflict {
+	snap := Snapshot{state: a.state}
 	held := snap.TasksBySlot(t.Service, t.Slot)
 	if t.Slot == 0 {
 		held = snap.TasksByNode(t.Node)
@@ -128,20 +128,20 @@ func (v *planApplier) slotTaken(t *Task, beside [][]byte) *Conflict {
 }
 
 // node returns the node with the given number in the plan, the zero id for number 0.
-func (v *planApplier) node(number uint32) (id.ID, *Conflict) {
+func (a *planApplier) node(number uint32) (id.ID, *Conflict) {
 	if number == 0 {
 		return id.ID{}, nil
 	}
-	if uint64(number) > uint64(len(v.nodes)) {
-		return id.ID{}, conflictf(KindNode, nil, "has number %d in a plan with %d nodes", number, len(v.nodes))
+	if uint64(number) > uint64(len(a.nodes)) {
+		return id.ID{}, conflictf(KindNode, nil, "has number %d in a plan with %d nodes", number, len(a.nodes))
 	}
-	g := &v.nodes[number-1]
+	g := &a.nodes[number-1]
 	if !g.seen {
-		planned := v.moves.GetNodes()[number-1]
+		planned := a.moves.GetNodes()[number-1]
 		*g = nodeCheck{seen: true, node: asID(planned.GetNode())}
-		g.conflict = v.expect(&logv1.Expect{Kind: KindNode, Key: planned.GetNode(), Version: planned.GetVersion()})
+		g.conflict = a.expect(&logv1.Expect{Kind: KindNode, Key: planned.GetNode(), Version: planned.GetVersion()})
 		if g.conflict == nil {
-			g.conflict = v.placeable(g.node)
+			g.conflict = a.placeable(g.node)
 		}
 	}
 	return g.node, g.conflict
@@ -159,22 +159,22 @@ func (s *state) mergeReports(r *logv1.Reports) {
 	}
 }
 
-// unknownMoves reports whether m has fields that this version does not know.
-func unknownMoves(m *logv1.ServicePlan) bool {
-	if len(m.ProtoReflect().GetUnknown()) > 0 {
+// unknownMoves reports whether plan has fields that this version does not know.
+func unknownMoves(plan *logv1.ServicePlan) bool {
+	if len(plan.ProtoReflect().GetUnknown()) > 0 {
 		return true
 	}
-	for _, g := range m.GetNodes() {
-		if len(g.ProtoReflect().GetUnknown()) > 0 {
+	for _, n := range plan.GetNodes() {
+		if len(n.ProtoReflect().GetUnknown()) > 0 {
 			return true
 		}
 	}
-	for _, v := range m.GetMoves() {
-		if len(v.ProtoReflect().GetUnknown()) > 0 || len(v.GetMake().ProtoReflect().GetUnknown()) > 0 || unknownAttachments(v.GetMake().GetAttachments()) {
+	for _, slot := range plan.GetMoves() {
+		if len(slot.ProtoReflect().GetUnknown()) > 0 || len(slot.GetMake().ProtoReflect().GetUnknown()) > 0 || unknownAttachments(slot.GetMake().GetAttachments()) {
 			return true
 		}
-		for _, c := range v.GetChoices() {
-			if len(c.ProtoReflect().GetUnknown()) > 0 || unknownAttachments(c.GetAttachments()) {
+		for _, u := range slot.GetChoices() {
+			if len(u.ProtoReflect().GetUnknown()) > 0 || unknownAttachments(u.GetAttachments()) {
 				return true
 			}
 		}

@@ -149,8 +149,8 @@ func TestARequestIsAppliedOnce(t *testing.T) {
 		t.Error("the duplicate was applied")
 	}
 	now := s.Snapshot().LogTime().UnixNano()
-	if a := s.Snapshot().Answered("user:a", []byte("r")); a.GetIndex() != 2 || a.GetAt() != now {
-		t.Errorf("stored result = %v, want index 2 at time %d", a, now)
+	if r := s.Snapshot().Answered("user:a", []byte("r")); r.GetIndex() != 2 || r.GetAt() != now {
+		t.Errorf("stored result = %v, want index 2 at time %d", r, now)
 	}
 }
 
@@ -399,8 +399,8 @@ func TestARevisionIsImmutableAndKeptWhileReferenced(t *testing.T) {
 	t.Parallel()
 	s := small(t)
 	refused(t, s, "writing a revision again", opRevision(web, 1))
-	v := &modelv1.Service{Id: web.Bytes(), Previous: 1}
-	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	svc := &modelv1.Service{Id: web.Bytes(), Previous: 1}
+	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 	refused(t, s, "deleting the rollback revision", opDelete(KindRevision, RevisionKey(web, 1)))
 }
 

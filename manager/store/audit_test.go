@@ -180,11 +180,11 @@ func TestAuditRecordsNameTheSecretsOfAService(t *testing.T) {
 func TestReservedActionsAreRenamedInTheAuditTrail(t *testing.T) {
 	t.Parallel()
 	s := small(t)
-	var sights []*logv1.AuditEvent
+	var events []*logv1.AuditEvent
 	for _, did := range []string{"", audit.Begin, audit.Truncate, audit.Checkpoint, audit.History, "\x00\xff\"}"} {
-		sights = append(sights, auditEvent(did, "x", 1))
+		events = append(events, auditEvent(did, "x", 1))
 	}
-	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: append(sights, &logv1.AuditEvent{})}})
+	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: append(events, &logv1.AuditEvent{})}})
 	got := trail(t, s)
 	if len(got) != 8 {
 		t.Fatalf("got %d records, want 8", len(got))
@@ -223,15 +223,15 @@ func TestANewHistoryIsInTheTrail(t *testing.T) {
 func TestAnEventHasTheObjectsThatTheCallUsed(t *testing.T) {
 	t.Parallel()
 	s := small(t)
-	v := auditEvent("Exec", "", 1)
-	v.Objects = []*logv1.AuditObject{{Kind: "task", Id: num(7).Bytes(), Name: "web.1", Became: "ran sh"}, {Kind: "node", Id: num(8).Bytes(), Name: "dev02"}}
-	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{v}}})
+	e := auditEvent("Exec", "", 1)
+	e.Objects = []*logv1.AuditObject{{Kind: "task", Id: num(7).Bytes(), Name: "web.1", Became: "ran sh"}, {Kind: "node", Id: num(8).Bytes(), Name: "dev02"}}
+	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{e}}})
 	want := []audit.Object{{Kind: "task", ID: num(7).String(), Name: "web.1", Became: "ran sh"}, {Kind: "node", ID: num(8).String(), Name: "dev02"}}
 	if got := trail(t, s); !slices.Equal(got[len(got)-1].Objects, want) || got[len(got)-1].Result != audit.Done {
 		t.Errorf("the record is %+v, want the objects %+v", got[len(got)-1], want)
 	}
-	v.Requested = true
-	s.ApplyProto(11, 2, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{v}}})
+	e.Requested = true
+	s.ApplyProto(11, 2, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{e}}})
 	if got := trail(t, s); got[len(got)-1].Result != audit.Requested {
 		t.Errorf("the record of a use that can still fail is %+v, want the result %s", got[len(got)-1], audit.Requested)
 	}

@@ -25,19 +25,19 @@ type logClock struct {
 // after returns the clock for an entry with log time now. It ignores an entry that is not
 // later than the time already reached. Otherwise log time would lose the delay between
 // proposal and apply of each entry.
-func (p logClock) after(now int64) logClock {
-	if now < p.reached() {
-		return p
+func (c logClock) after(now int64) logClock {
+	if now < c.reached() {
+		return c
 	}
 	return logClock{logged: now, at: time.Now()}
 }
 
 // reached returns the log time that has been reached since the entry, 0 without an entry.
-func (p logClock) reached() int64 {
-	if p.at.IsZero() {
+func (c logClock) reached() int64 {
+	if c.at.IsZero() {
 		return 0 // no entry yet
 	}
-	return p.logged + int64(time.Since(p.at))/catchUpDenominator*catchUpNumerator
+	return c.logged + int64(time.Since(c.at))/catchUpDenominator*catchUpNumerator
 }
 
 // Now returns the time for plans and for new entries: the local clock, or the advanced
@@ -56,9 +56,9 @@ func (s *Store) Now() time.Time { return s.Snapshot().Now() }
 // ClockAhead returns how far the local clock is ahead of log time, advanced since the
 // last entry by the monotonic clock. It is negative if log time is ahead.
 func (s *Store) ClockAhead() time.Duration {
-	p := s.Snapshot().clock
-	if p.at.IsZero() {
+	c := s.Snapshot().clock
+	if c.at.IsZero() {
 		return 0 // no entry had a time
 	}
-	return time.Duration(time.Now().UnixNano() - p.logged - int64(time.Since(p.at)))
+	return time.Duration(time.Now().UnixNano() - c.logged - int64(time.Since(c.at)))
 }

@@ -90,9 +90,9 @@ func (q *queueTicket) join(ctx context.Context, keys ...string) error {
 }
 
 func (q *queueTicket) waitForTurn(ctx context.Context, s string) error {
-	l := q.queues.enter(s)
+	queue := q.queues.enter(s)
 	select {
-	case l.turn <- struct{}{}:
+	case queue.turn <- struct{}{}:
 		q.held = append(q.held, s)
 		return nil
 	case <-ctx.Done():
@@ -110,28 +110,28 @@ func (q *queueTicket) releaseFrom(n int) {
 }
 
 // enter adds an update to the queue for s.
-func (ls *conflictQueues) enter(s string) *conflictQueue {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	l := ls.byObjectKey[s]
-	if l == nil {
-		if ls.byObjectKey == nil {
-			ls.byObjectKey = make(map[string]*conflictQueue)
+func (q *conflictQueues) enter(s string) *conflictQueue {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	queue := q.byObjectKey[s]
+	if queue == nil {
+		if q.byObjectKey == nil {
+			q.byObjectKey = make(map[string]*conflictQueue)
 		}
-		l = &conflictQueue{turn: make(chan struct{}, 1)}
-		ls.byObjectKey[s] = l
+		queue = &conflictQueue{turn: make(chan struct{}, 1)}
+		q.byObjectKey[s] = queue
 	}
-	l.waiting++
-	return l
+	queue.waiting++
+	return queue
 }
 
 // exit removes an update from the queue for s. It deletes an empty queue.
-func (ls *conflictQueues) exit(s string) *conflictQueue {
-	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	l := ls.byObjectKey[s]
-	if l.waiting--; l.waiting == 0 {
-		delete(ls.byObjectKey, s)
+func (q *conflictQueues) exit(s string) *conflictQueue {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	queue := q.byObjectKey[s]
+	if queue.waiting--; queue.waiting == 0 {
+		delete(q.byObjectKey, s)
 	}
-	return l
+	return queue
 }

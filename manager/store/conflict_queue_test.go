@@ -19,8 +19,8 @@ import (
 func TestTurnsAreInQueueOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var ls conflictQueues
-		first := &queueTicket{queues: &ls}
+		var c conflictQueues
+		first := &queueTicket{queues: &c}
 		if err := first.join(t.Context(), "a"); err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func TestTurnsAreInQueueOrder(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 5 {
 			wg.Go(func() {
-				q := &queueTicket{queues: &ls}
+				q := &queueTicket{queues: &c}
 				if err := q.join(t.Context(), "a"); err != nil {
 					t.Error(err)
 				}
@@ -39,8 +39,8 @@ func TestTurnsAreInQueueOrder(t *testing.T) {
 		}
 		first.releaseFrom(0)
 		wg.Wait()
-		if !slices.Equal(order, []int{0, 1, 2, 3, 4}) || len(ls.byObjectKey) != 0 {
-			t.Errorf("order of turns = %v, want the order of queueing; %d queues left, want 0", order, len(ls.byObjectKey))
+		if !slices.Equal(order, []int{0, 1, 2, 3, 4}) || len(c.byObjectKey) != 0 {
+			t.Errorf("order of turns = %v, want the order of queueing; %d queues left, want 0", order, len(c.byObjectKey))
 		}
 	})
 }
@@ -48,8 +48,8 @@ func TestTurnsAreInQueueOrder(t *testing.T) {
 func TestACanceledUpdateLeavesAllQueues(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var ls conflictQueues
-		holder, late := &queueTicket{queues: &ls}, &queueTicket{queues: &ls}
+		var q conflictQueues
+		holder, late := &queueTicket{queues: &q}, &queueTicket{queues: &q}
 		if err := holder.join(t.Context(), "b"); err != nil {
 			t.Fatal(err)
 		}
@@ -59,21 +59,21 @@ func TestACanceledUpdateLeavesAllQueues(t *testing.T) {
 		if err := late.join(ctx, "b", "a"); !errors.Is(err, gone) {
 			t.Errorf("join = %v, want the context's cause", err)
 		}
-		if !slices.Equal(late.held, []string{"a"}) || len(ls.byObjectKey) != 2 {
-			t.Errorf("has its turn at %q of %d queues, want only a of 2", late.held, len(ls.byObjectKey))
+		if !slices.Equal(late.held, []string{"a"}) || len(q.byObjectKey) != 2 {
+			t.Errorf("has its turn at %q of %d queues, want only a of 2", late.held, len(q.byObjectKey))
 		}
 		late.releaseFrom(0)
 		holder.releaseFrom(0)
-		if len(ls.byObjectKey) != 0 {
-			t.Errorf("%d queues left, want 0", len(ls.byObjectKey))
+		if len(q.byObjectKey) != 0 {
+			t.Errorf("%d queues left, want 0", len(q.byObjectKey))
 		}
 	})
 }
 
 func TestAnObjectWithAHeldTurnIsNotContended(t *testing.T) {
 	t.Parallel()
-	var ls conflictQueues
-	q, other := &queueTicket{queues: &ls}, &queueTicket{queues: &ls}
+	var c conflictQueues
+	q, other := &queueTicket{queues: &c}, &queueTicket{queues: &c}
 	u := &logv1.Unit{Expects: []*logv1.Expect{{Kind: KindService, Key: web.Bytes()}, {Kind: KindNode, Key: node1.Bytes()}}}
 	claim := &modelv1.Claim{Kind: ClaimServiceName, Key: "web", Owner: web.Bytes()}
 	u.Operations = []*logv1.Operation{{Op: &logv1.Operation_Claim{Claim: claim}}, {Op: &logv1.Operation_Release{Release: claim}}, opService(web, "web")}
@@ -101,13 +101,13 @@ func TestTurnsNeverOverlapOrDeadlock(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		plans := rapid.SliceOfN(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c", "d"}), 1, 6), 2, 8).Draw(r, "plans")
 		synctest.Test(t, func(t *testing.T) { // synctest reports a deadlock
-			var ls conflictQueues
+			var c conflictQueues
 			var mu sync.Mutex // guards has
 			has := map[string]*queueTicket{}
 			var wg sync.WaitGroup
 			for _, plan := range plans {
 				wg.Go(func() {
-					q := &queueTicket{queues: &ls}
+					q := &queueTicket{queues: &c}
 					for _, s := range plan {
 						mu.Lock()
 						for _, h := range q.held { // join may give back any of its turns
@@ -136,8 +136,8 @@ func TestTurnsNeverOverlapOrDeadlock(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			if len(ls.byObjectKey) != 0 {
-				t.Errorf("%d queues left, want 0", len(ls.byObjectKey))
+			if len(c.byObjectKey) != 0 {
+				t.Errorf("%d queues left, want 0", len(c.byObjectKey))
 			}
 		})
 	})

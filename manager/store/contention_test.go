@@ -261,8 +261,8 @@ func TestAConflictIsRetriedTenTimes(t *testing.T) {
 		rivals, tries := 3, 0
 		log.Before = func([]byte) error {
 			if tries++; tries <= rivals {
-				v := proto.CloneOf(s.Snapshot().Service(x))
-				return log.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+				svc := proto.CloneOf(s.Snapshot().Service(x))
+				return log.Do(&logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 			}
 			return nil
 		}

@@ -108,8 +108,8 @@ func (r *retry) Error() string { return r.conflict.Error() }
 // propose.
 func (db *DB) run(req *logv1.Request, fn func(*Tx) error) (*logv1.Unit, uint64, error) {
 	snap := db.store.Snapshot()
-	if a := snap.Answered(req.GetCaller(), req.GetId()); req != nil && a != nil {
-		return nil, 0, checkDuplicate(req, duplicate(a))
+	if r := snap.Answered(req.GetCaller(), req.GetId()); req != nil && r != nil {
+		return nil, 0, checkDuplicate(req, duplicate(r))
 	}
 	tx := newTx(snap)
 	if err := fn(tx); err != nil {

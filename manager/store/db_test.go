@@ -29,9 +29,9 @@ func service(x id.ID, name string) *modelv1.Service {
 // count increments a number in the name of a service.
 func count(x id.ID) func(*store.Tx) error {
 	return func(tx *store.Tx) error {
-		v := proto.CloneOf(tx.Service(x))
-		v.LastRevision++
-		return tx.PutService(v)
+		svc := proto.CloneOf(tx.Service(x))
+		svc.LastRevision++
+		return tx.PutService(svc)
 	}
 }
 
@@ -54,9 +54,9 @@ func TestOnlyTheTransactionSeesItsUncommittedWrites(t *testing.T) {
 		if tx.ServiceByName("web") == nil || s.Snapshot().ServiceByName("web") != nil {
 			t.Error("the write is missing in the transaction, or visible outside it")
 		}
-		v := proto.CloneOf(tx.Service(x))
-		v.Removing = true
-		return tx.PutService(v)
+		svc := proto.CloneOf(tx.Service(x))
+		svc.Removing = true
+		return tx.PutService(svc)
 	})
 	if err != nil {
 		t.Fatal(err)

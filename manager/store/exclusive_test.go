@@ -188,8 +188,8 @@ func TestExclusiveServicesAreListed(t *testing.T) {
 	}
 	s = exclusiveStore(t)
 	var names []string
-	for v := range s.Snapshot().ExclusiveServices() {
-		names = append(names, v.GetSpec().GetName())
+	for svc := range s.Snapshot().ExclusiveServices() {
+		names = append(names, svc.GetSpec().GetName())
 	}
 	if !s.Snapshot().HasExclusiveServices() || len(names) != 1 || names[0] != "web" {
 		t.Errorf("HasExclusiveServices = %v, ExclusiveServices = %q, want true and web", s.Snapshot().HasExclusiveServices(), names)

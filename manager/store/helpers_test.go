@@ -41,11 +41,11 @@ func opUser(u id.ID, name string) *logv1.Operation {
 }
 
 func opToken(t id.ID, hash string, uses uint32, used ...id.ID) *logv1.Operation {
-	v := &modelv1.JoinToken{Id: t.Bytes(), SecretHash: []byte(hash), Role: modelv1.Role_ROLE_WORKER, Uses: uses}
+	token := &modelv1.JoinToken{Id: t.Bytes(), SecretHash: []byte(hash), Role: modelv1.Role_ROLE_WORKER, Uses: uses}
 	for _, n := range used {
-		v.Used = append(v.Used, &modelv1.TokenUse{Node: n.Bytes()})
+		token.Used = append(token.Used, &modelv1.TokenUse{Node: n.Bytes()})
 	}
-	return &logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: v}}
+	return &logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: token}}
 }
 
 func opTask(t, service, node id.ID, slot uint64) *logv1.Operation {

@@ -210,10 +210,10 @@ func fileKind(name string, k modelv1.FileKind) kind {
 	return kind{
 		name:    name,
 		version: func(s *state, key []byte) uint64 { return s.file(key).GetMeta().GetVersion() },
-		describe: func(old, now *state, key []byte) (name string, w changeText) {
+		describe: func(old, now *state, key []byte) (name string, t changeText) {
 			a, b := old.file(key), now.file(key)
-			w.file(a, b)
-			return cmp.Or(b.GetSpec().GetName(), a.GetSpec().GetName()), w
+			t.file(a, b)
+			return cmp.Or(b.GetSpec().GetName(), a.GetSpec().GetName()), t
 		},
 		encode: func(e *encoder, s *state) {
 			snap := Snapshot{state: s}
@@ -237,8 +237,8 @@ func (s *state) member(key []byte) *modelv1.Member {
 }
 
 func (s *state) service(key []byte) *modelv1.Service {
-	v, _ := s.services.get(&modelv1.Service{Id: key})
-	return v
+	svc, _ := s.services.get(&modelv1.Service{Id: key})
+	return svc
 }
 
 func (s *state) user(key []byte) *modelv1.User {

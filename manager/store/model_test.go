@@ -59,39 +59,39 @@ func (m model) unit(index uint64, u *logv1.Unit) (model, bool) {
 	return next, true
 }
 
-// move returns the model after the move v of ms, applied like a unit with the same
+// move returns the model after the move slot of plan, applied like a unit with the same
 // operations.
-func (m model) move(index uint64, ms *logv1.ServicePlan, v *logv1.SlotPlan) (model, bool) {
-	u := &logv1.Unit{Expects: []*logv1.Expect{{Kind: KindService, Key: ms.GetService(), Version: ms.GetVersion()}}}
-	sound := ms.GetVersion() != 0
+func (m model) move(index uint64, plan *logv1.ServicePlan, slot *logv1.SlotPlan) (model, bool) {
+	u := &logv1.Unit{Expects: []*logv1.Expect{{Kind: KindService, Key: plan.GetService(), Version: plan.GetVersion()}}}
+	sound := plan.GetVersion() != 0
 	node := func(number uint32) []byte {
 		if number == 0 {
 			return nil
 		}
-		if int(number) > len(ms.GetNodes()) {
+		if int(number) > len(plan.GetNodes()) {
 			sound = false
 			return nil
 		}
-		g := ms.GetNodes()[number-1]
-		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindNode, Key: g.GetNode(), Version: g.GetVersion()})
-		sound = sound && g.GetVersion() != 0
-		return g.GetNode()
+		n := plan.GetNodes()[number-1]
+		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindNode, Key: n.GetNode(), Version: n.GetVersion()})
+		sound = sound && n.GetVersion() != 0
+		return n.GetNode()
 	}
 	decided := map[string]bool{}
-	for _, c := range v.GetChoices() {
+	for _, update := range slot.GetChoices() {
 		// A second decision on a task conflicts if the first changed the task's version.
 		// The generated moves avoid that.
-		sound = sound && !decided[string(c.GetTask())] && m.tasks[asID(c.GetTask())].decided != 0
-		decided[string(c.GetTask())] = true
-		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindTask, Key: c.GetTask(), Version: c.GetVersion()})
-		if c.GetForget() {
-			u.Operations = append(u.Operations, opDelete(KindTask, c.GetTask()))
+		sound = sound && !decided[string(update.GetTask())] && m.tasks[asID(update.GetTask())].decided != 0
+		decided[string(update.GetTask())] = true
+		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindTask, Key: update.GetTask(), Version: update.GetVersion()})
+		if update.GetForget() {
+			u.Operations = append(u.Operations, opDelete(KindTask, update.GetTask()))
 			continue
 		}
-		u.Operations = append(u.Operations, opDecide(&logv1.Decide{Task: c.GetTask(), Desired: c.GetDesired(), Node: node(c.GetNode()), Reason: c.Reason}))
+		u.Operations = append(u.Operations, opDecide(&logv1.Decide{Task: update.GetTask(), Desired: update.GetDesired(), Node: node(update.GetNode()), Reason: update.Reason}))
 	}
-	if k := v.GetMake(); k != nil {
-		op := opTask(asID(k.GetTask()), asID(ms.GetService()), asID(node(k.GetNode())), k.GetSlot())
+	if k := slot.GetMake(); k != nil {
+		op := opTask(asID(k.GetTask()), asID(plan.GetService()), asID(node(k.GetNode())), k.GetSlot())
 		u.Operations = append(u.Operations, op)
 	}
 	if !sound {
@@ -222,8 +222,8 @@ func modelOf(snap *Snapshot) model {
 	for n := range snap.Nodes() {
 		m.versions["node"+asID(n.GetId()).String()] = n.GetMeta().GetVersion()
 	}
-	for v := range snap.Services() {
-		m.versions["service"+asID(v.GetId()).String()] = v.GetMeta().GetVersion()
+	for svc := range snap.Services() {
+		m.versions["service"+asID(svc.GetId()).String()] = svc.GetMeta().GetVersion()
 	}
 	for c := range snap.ClaimsOn("k", "") {
 		m.claims[c.GetKey()] = asID(c.GetOwner())
@@ -313,12 +313,12 @@ func drawMoves(t *rapid.T, m model) *logv1.ServicePlan {
 		return version
 	}
 	service := num(rapid.Uint64Range(10, 12).Draw(t, "service"))
-	ms := &logv1.ServicePlan{Service: service.Bytes(), Version: stale(m.version(KindService, service.Bytes()))}
+	plan := &logv1.ServicePlan{Service: service.Bytes(), Version: stale(m.version(KindService, service.Bytes()))}
 	for n := uint64(1); n <= 3; n++ {
-		ms.Nodes = append(ms.Nodes, &logv1.PlacementNode{Node: num(n).Bytes(), Version: stale(m.version(KindNode, num(n).Bytes()))})
+		plan.Nodes = append(plan.Nodes, &logv1.PlacementNode{Node: num(n).Bytes(), Version: stale(m.version(KindNode, num(n).Bytes()))})
 	}
 	for range rapid.IntRange(1, 3).Draw(t, "moves") {
-		v, drawn := &logv1.SlotPlan{}, map[uint64]bool{}
+		slot, drawn := &logv1.SlotPlan{}, map[uint64]bool{}
 		for range rapid.IntRange(0, 2).Draw(t, "choices") {
 			n := rapid.Uint64Range(100, 105).Draw(t, "task")
 			if drawn[n] {
@@ -326,18 +326,18 @@ func drawMoves(t *rapid.T, m model) *logv1.ServicePlan {
 			}
 			drawn[n] = true
 			x := num(n)
-			v.Choices = append(v.Choices, &logv1.TaskUpdate{
+			slot.Choices = append(slot.Choices, &logv1.TaskUpdate{
 				Task: x.Bytes(), Version: stale(m.version(KindTask, x.Bytes())), Desired: rapid.SampledFrom(randomStates).Draw(t, "desired"),
 				Node: rapid.Uint32Range(0, 4).Draw(t, "node"), Forget: rapid.IntRange(0, 4).Draw(t, "forget") == 0,
 			})
 		}
 		if rapid.Bool().Draw(t, "make") {
 			x := num(rapid.Uint64Range(100, 105).Draw(t, "made"))
-			v.Make = &logv1.TaskCreate{Task: x.Bytes(), Revision: 1, Slot: 1, Node: rapid.Uint32Range(0, 4).Draw(t, "ground")}
+			slot.Make = &logv1.TaskCreate{Task: x.Bytes(), Revision: 1, Slot: 1, Node: rapid.Uint32Range(0, 4).Draw(t, "ground")}
 		}
-		ms.Moves = append(ms.Moves, v)
+		plan.Moves = append(plan.Moves, slot)
 	}
-	return ms
+	return plan
 }
 
 // checkIndexes compares every index with the primary order.
@@ -427,9 +427,9 @@ func TestApplyAgreesWithTheSerialModel(t *testing.T) {
 				for _, u := range tx.GetUnits() {
 					count(m.unit(index, u))
 				}
-				for _, ms := range tx.GetMoves() {
-					for _, v := range ms.GetMoves() {
-						count(m.move(index, ms, v))
+				for _, plan := range tx.GetMoves() {
+					for _, slot := range plan.GetMoves() {
+						count(m.move(index, plan, slot))
 					}
 				}
 				if dropped := droppedBy(got[i]); !slices.Equal(dropped, want) {

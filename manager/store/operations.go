@@ -183,22 +183,22 @@ func memberChange(m *modelv1.Member) Change {
 	return Change{Kind: KindMember, Key: MemberKey(m.GetRaftId()), Node: asID(m.GetNode())}
 }
 
-func (s *state) putService(v *modelv1.Service) *Conflict {
-	if bad := checkID(KindService, v.GetId()); bad != nil {
+func (s *state) putService(svc *modelv1.Service) *Conflict {
+	if bad := checkID(KindService, svc.GetId()); bad != nil {
 		return bad
 	}
-	old, had := s.services.get(v)
-	if had && old.GetSpec().GetExclusive() != v.GetSpec().GetExclusive() {
-		return conflictf(KindService, v.GetId(), "cannot become exclusive or cease to be so")
+	old, had := s.services.get(svc)
+	if had && old.GetSpec().GetExclusive() != svc.GetSpec().GetExclusive() {
+		return conflictf(KindService, svc.GetId(), "cannot become exclusive or cease to be so")
 	}
-	if !sameAttachments(old.GetVirtualAddresses(), v.GetVirtualAddresses()) {
-		s.releaseAddresses(asID(v.GetId()), AttachmentsFromProto(old.GetVirtualAddresses()))
-		if bad := s.holdAddresses(asID(v.GetId()), AttachmentsFromProto(v.GetVirtualAddresses())); bad != nil {
+	if !sameAttachments(old.GetVirtualAddresses(), svc.GetVirtualAddresses()) {
+		s.releaseAddresses(asID(svc.GetId()), AttachmentsFromProto(old.GetVirtualAddresses()))
+		if bad := s.holdAddresses(asID(svc.GetId()), AttachmentsFromProto(svc.GetVirtualAddresses())); bad != nil {
 			return bad
 		}
 	}
-	v.Meta = s.newMeta(old.GetMeta())
-	put(s, &s.services, v, Change{Kind: KindService, Key: v.GetId()})
+	svc.Meta = s.newMeta(old.GetMeta())
+	put(s, &s.services, svc, Change{Kind: KindService, Key: svc.GetId()})
 	return nil
 }
 
@@ -332,8 +332,8 @@ func (s *state) removeRevision(key []byte) *Conflict {
 	if r == nil {
 		return nil
 	}
-	v := snap.Service(service)
-	if number == v.GetCurrent() || number == v.GetPrevious() || number == v.GetTarget() {
+	svc := snap.Service(service)
+	if number == svc.GetCurrent() || number == svc.GetPrevious() || number == svc.GetTarget() {
 		return conflictf(KindRevision, key, "is in use by its service")
 	}
 	for t := range snap.TasksByService(service) {

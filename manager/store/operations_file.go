@@ -73,15 +73,15 @@ func (s *state) putFile(f *modelv1.File) *Conflict {
 }
 
 // usesFile reports whether a service uses a secret or config and is not being removed.
-func (s *state) usesFile(v *modelv1.Service, file []byte) bool {
-	t := s.targetTemplate(v)
-	return !v.GetRemoving() && slices.ContainsFunc(slices.Concat(t.GetSecrets(), t.GetConfigs()),
+func (s *state) usesFile(svc *modelv1.Service, file []byte) bool {
+	t := s.targetTemplate(svc)
+	return !svc.GetRemoving() && slices.ContainsFunc(slices.Concat(t.GetSecrets(), t.GetConfigs()),
 		func(ref *modelv1.FileReference) bool { return bytes.Equal(ref.GetFile(), file) })
 }
 
 // targetTemplate returns the template of the revision that a service should run.
-func (s *state) targetTemplate(v *modelv1.Service) *modelv1.TaskTemplate {
-	r, _ := s.revisions.get(&modelv1.Revision{Service: v.GetId(), Number: v.GetTarget()})
+func (s *state) targetTemplate(svc *modelv1.Service) *modelv1.TaskTemplate {
+	r, _ := s.revisions.get(&modelv1.Revision{Service: svc.GetId(), Number: svc.GetTarget()})
 	return r.GetTemplate()
 }
 

@@ -17,24 +17,24 @@ type storeSize struct{ tasks, nodes, services, watchers uint64 }
 
 // newStore returns a store of this size. Tasks are spread over services and nodes, and each
 // watch selects a node of its own.
-func (c storeSize) newStore(b *testing.B) *Store {
+func (ss storeSize) newStore(b *testing.B) *Store {
 	s := New()
 	var units []*logv1.Unit
-	for i := range c.nodes {
+	for i := range ss.nodes {
 		units = append(units, unit(opNode(num(i+1))))
 	}
-	for i := range c.services {
+	for i := range ss.services {
 		units = append(units, unit(opService(num(i+1), fmt.Sprint("s", i)), opRevision(num(i+1), 1)))
 	}
-	for i := range c.tasks {
-		units = append(units, unit(opTask(num(1<<30+i), num(i%c.services+1), num(i%c.nodes+1), i/c.services+1)))
+	for i := range ss.tasks {
+		units = append(units, unit(opTask(num(1<<30+i), num(i%ss.services+1), num(i%ss.nodes+1), i/ss.services+1)))
 	}
 	for _, err := range s.ApplyProto(1, 1, []*logv1.Transaction{transaction(units...)}) {
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
-	for i := range c.watchers {
+	for i := range ss.watchers {
 		w := s.Watch(KeyAssignmentsOfNode(num(1<<40 + i)))
 		b.Cleanup(w.Close)
 	}
@@ -50,24 +50,24 @@ func BenchmarkScale(b *testing.B) {
 		sizes []uint64
 		set   func(*storeSize, uint64)
 	}{
-		{"tasks", []uint64{1000, 10_000, 100_000}, func(c *storeSize, n uint64) { c.tasks = n }},
-		{"nodes", []uint64{100, 1000, 10_000}, func(c *storeSize, n uint64) { c.nodes = n }},
-		{"services", []uint64{10, 100, 1000}, func(c *storeSize, n uint64) { c.services = n }},
-		{"watchers", []uint64{100, 1000, 10_000}, func(c *storeSize, n uint64) { c.watchers = n }},
+		{"tasks", []uint64{1000, 10_000, 100_000}, func(ss *storeSize, n uint64) { ss.tasks = n }},
+		{"nodes", []uint64{100, 1000, 10_000}, func(ss *storeSize, n uint64) { ss.nodes = n }},
+		{"services", []uint64{10, 100, 1000}, func(ss *storeSize, n uint64) { ss.services = n }},
+		{"watchers", []uint64{100, 1000, 10_000}, func(ss *storeSize, n uint64) { ss.watchers = n }},
 	} {
 		for _, n := range size.sizes {
-			c := middle
-			size.set(&c, n)
+			ss := middle
+			size.set(&ss, n)
 			for what, op := range scaleOperations {
 				b.Run(fmt.Sprintf("%s/%s=%d", what, size.of, n), func(b *testing.B) {
-					s := c.newStore(b)
+					s := ss.newStore(b)
 					index := uint64(1)
 					runtime.GC()
 					b.ReportAllocs()
 					before := processorTime(b)
 					for i := uint64(0); b.Loop(); i++ {
 						index++
-						op(b, s, c, index, i)
+						op(b, s, ss, index, i)
 					}
 					b.ReportMetric(float64((processorTime(b)-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
 				})

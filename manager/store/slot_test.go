@@ -17,11 +17,11 @@ func TestASecondTaskForASlotConflicts(t *testing.T) {
 			s := small(t)
 			must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: level}))
 			version := s.Snapshot().Version(KindService, web.Bytes())
-			move := func(task id.ID, beside [][]byte, choices ...*logv1.TaskUpdate) error {
+			move := func(task id.ID, beside [][]byte, updates ...*logv1.TaskUpdate) error {
 				snap := s.Snapshot()
 				tx := &logv1.Transaction{Moves: []*logv1.ServicePlan{{
 					Service: web.Bytes(), Version: version, Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: snap.Version(KindNode, node1.Bytes())}},
-					Moves: []*logv1.SlotPlan{{Choices: choices, Make: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Beside: beside}}},
+					Moves: []*logv1.SlotPlan{{Choices: updates, Make: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Beside: beside}}},
 				}}}
 				return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{tx})[0]
 			}
@@ -107,12 +107,12 @@ func TestACompletedTaskOfAJobIsNotReplaced(t *testing.T) {
 	t.Parallel()
 	s := small(t)
 	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: 2}))
-	move := func(m *logv1.SlotPlan) error {
+	move := func(slot *logv1.SlotPlan) error {
 		snap := s.Snapshot()
 		tx := &logv1.Transaction{Moves: []*logv1.ServicePlan{{
 			Service: web.Bytes(), Version: snap.Version(KindService, web.Bytes()),
 			Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: snap.Version(KindNode, node1.Bytes())}},
-			Moves: []*logv1.SlotPlan{m},
+			Moves: []*logv1.SlotPlan{slot},
 		}}}
 		return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{tx})[0]
 	}

@@ -55,8 +55,8 @@ func (s *Snapshot) Services() iter.Seq[*modelv1.Service] { return s.state.servic
 // ServiceByName returns the service with the name.
 func (s *Snapshot) ServiceByName(name string) *modelv1.Service {
 	from := &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: name}}
-	for v := range s.state.services.run(serviceByName, from, func(v *modelv1.Service) bool { return v.GetSpec().GetName() == name }) {
-		return v
+	for svc := range s.state.services.run(serviceByName, from, func(service *modelv1.Service) bool { return service.GetSpec().GetName() == name }) {
+		return svc
 	}
 	return nil
 }
@@ -254,8 +254,8 @@ func (s *Snapshot) ClaimsOn(kind, prefix string) iter.Seq[*modelv1.Claim] {
 // Answered returns the result of a request, while the state keeps it (see "Idempotent
 // requests" in architecture.md).
 func (s *Snapshot) Answered(caller string, request []byte) *logv1.CompletedRequest {
-	a, _ := s.state.answered.get(&logv1.CompletedRequest{Request: &logv1.Request{Caller: caller, Id: request}})
-	return a
+	r, _ := s.state.answered.get(&logv1.CompletedRequest{Request: &logv1.Request{Caller: caller, Id: request}})
+	return r
 }
 
 // Trail returns the audit trail. Readers share it and must not change it.

@@ -132,14 +132,14 @@ func serviceOrders() []order[*modelv1.Service] {
 	return []order[*modelv1.Service]{
 		{
 			less: func(a, b *modelv1.Service) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 },
-			rank: func(v *modelv1.Service) uint64 { return rankOf(v.GetId()) },
+			rank: func(svc *modelv1.Service) uint64 { return rankOf(svc.GetId()) },
 		},
 		{less: func(a, b *modelv1.Service) bool {
 			return cmp.Or(cmp.Compare(a.GetSpec().GetName(), b.GetSpec().GetName()), bytes.Compare(a.GetId(), b.GetId())) < 0
 		}},
 		{
 			less:  func(a, b *modelv1.Service) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 },
-			holds: func(v *modelv1.Service) bool { return v.GetSpec().GetExclusive() },
+			holds: func(svc *modelv1.Service) bool { return svc.GetSpec().GetExclusive() },
 		},
 	}
 }
@@ -198,18 +198,18 @@ func claimOrders() []order[*modelv1.Claim] {
 }
 
 func answeredOrders() []order[*logv1.CompletedRequest] {
-	byRequest := func(a, b *logv1.CompletedRequest) int {
-		return cmp.Or(bytes.Compare(a.GetRequest().GetId(), b.GetRequest().GetId()),
-			cmp.Compare(a.GetRequest().GetCaller(), b.GetRequest().GetCaller()))
+	byRequest := func(r, b *logv1.CompletedRequest) int {
+		return cmp.Or(bytes.Compare(r.GetRequest().GetId(), b.GetRequest().GetId()),
+			cmp.Compare(r.GetRequest().GetCaller(), b.GetRequest().GetCaller()))
 	}
 	return []order[*logv1.CompletedRequest]{
 		{
-			less: func(a, b *logv1.CompletedRequest) bool { return byRequest(a, b) < 0 },
-			rank: func(a *logv1.CompletedRequest) uint64 { return rankOf(a.GetRequest().GetId()) },
+			less: func(r, b *logv1.CompletedRequest) bool { return byRequest(r, b) < 0 },
+			rank: func(r *logv1.CompletedRequest) uint64 { return rankOf(r.GetRequest().GetId()) },
 		},
 		{
-			less: func(a, b *logv1.CompletedRequest) bool {
-				return cmp.Or(cmp.Compare(a.GetIndex(), b.GetIndex()), byRequest(a, b)) < 0
+			less: func(r, b *logv1.CompletedRequest) bool {
+				return cmp.Or(cmp.Compare(r.GetIndex(), b.GetIndex()), byRequest(r, b)) < 0
 			},
 			rank: (*logv1.CompletedRequest).GetIndex,
 		},

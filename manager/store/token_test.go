@@ -67,9 +67,9 @@ func TestConcurrentUsesOfATokenConflict(t *testing.T) {
 		stale := make([]*logv1.Unit, racers)
 		for i := range stale {
 			tx := newTx(s.Snapshot())
-			v := proto.CloneOf(tx.Token(tok))
-			v.Used = append(v.Used, &modelv1.TokenUse{Node: num(uint64(i) + 1).Bytes()})
-			if err := tx.PutToken(v); err != nil {
+			token := proto.CloneOf(tx.Token(tok))
+			token.Used = append(token.Used, &modelv1.TokenUse{Node: num(uint64(i) + 1).Bytes()})
+			if err := tx.PutToken(token); err != nil {
 				t.Fatal(err)
 			}
 			stale[i] = tx.finish()

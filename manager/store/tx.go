@@ -126,16 +126,16 @@ func (tx *Tx) PutMember(m *modelv1.Member) error {
 }
 
 // PutService writes a service, and sets edited_after of a job. It must be new or made from the object that tx read.
-func (tx *Tx) PutService(v *modelv1.Service) error {
-	if err := tx.checkBase(KindService, v.GetId(), v.GetMeta()); err != nil {
+func (tx *Tx) PutService(svc *modelv1.Service) error {
+	if err := tx.checkBase(KindService, svc.GetId(), svc.GetMeta()); err != nil {
 		return err
 	}
-	v = proto.CloneOf(v)
-	v.Meta = nil
-	if isJob := v.GetSpec().GetReplicatedJob() != nil || v.GetSpec().GetGlobalJob() != nil; isJob && tx.FeatureLevel() >= featurelevel.Third {
-		v.EditedAfter = tx.base.Index()
+	svc = proto.CloneOf(svc)
+	svc.Meta = nil
+	if isJob := svc.GetSpec().GetReplicatedJob() != nil || svc.GetSpec().GetGlobalJob() != nil; isJob && tx.FeatureLevel() >= featurelevel.Third {
+		svc.EditedAfter = tx.base.Index()
 	}
-	return tx.write(KindService, v.GetId(), &logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}})
+	return tx.write(KindService, svc.GetId(), &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}})
 }
 
 // PutUser writes a user. It must be new or made from the object that tx read.

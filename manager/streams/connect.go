@@ -33,13 +33,13 @@ func (s *Server) Connect(conn dispatchv1.Streams_ConnectServer) error {
 	if err != nil {
 		return err
 	}
-	x, err := s.answer(first.GetStream(), caller.Node)
+	str, err := s.answer(first.GetStream(), caller.Node)
 	if err != nil {
 		return err
 	}
-	x.connected <- conn // has room, because answer returns x only once
+	str.connected <- conn // has room, because answer returns str only once
 	select {
-	case <-x.ctx.Done():
+	case <-str.ctx.Done():
 	case <-conn.Context().Done():
 	}
 	return nil
@@ -53,25 +53,25 @@ func (s *Server) answer(stream []byte, node id.ID) (*Stream, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x := s.streams[key]
+	str := s.streams[key]
 	switch {
-	case x == nil || x.answered:
+	case str == nil || str.answered:
 		return nil, rpc.Errorf(errdefs.ErrNotFound, "open stream of node %s: this manager does not wait for it", node)
-	case idOf(x.node) != node:
+	case idOf(str.node) != node:
 		return nil, rpc.Errorf(errdefs.ErrPermissionDenied, "open stream of node %s: another node was asked for it", node)
 	}
-	x.answered = true
-	return x, nil
+	str.answered = true
+	return str, nil
 }
 
 // awaitAgent asks the agent for the stream and waits until it has connected.
-func (s *Server) awaitAgent(x *Stream) error {
+func (s *Server) awaitAgent(str *Stream) error {
 	began := time.Now()
-	ctx, stop := context.WithTimeout(x.ctx, answerTimeout)
+	ctx, stop := context.WithTimeout(str.ctx, answerTimeout)
 	defer stop()
 	repeat := time.NewTicker(requestInterval)
 	defer repeat.Stop()
-	r := &dispatchv1.DialRequest{Stream: x.id.Bytes(), Node: x.node.GetId(), Manager: s.cfg.Self.Bytes()}
+	r := &dispatchv1.DialRequest{Stream: str.id.Bytes(), Node: str.node.GetId(), Manager: s.cfg.Self.Bytes()}
 	var last error // of the newest request that did not run into the timeout
 	for {
 		changed, err := s.request(ctx, r)
@@ -82,13 +82,13 @@ func (s *Server) awaitAgent(x *Stream) error {
 			return last
 		}
 		select {
-		case x.conn = <-x.connected:
+		case str.conn = <-str.connected:
 			return nil
 		case <-ctx.Done():
-			if errors.Is(x.ctx.Err(), context.Canceled) {
-				return context.Cause(x.ctx)
+			if errors.Is(str.ctx.Err(), context.Canceled) {
+				return context.Cause(str.ctx)
 			}
-			return s.unanswered(x.node, time.Since(began), last)
+			return s.unanswered(str.node, time.Since(began), last)
 		case <-changed:
 		case <-repeat.C:
 		}

@@ -222,9 +222,9 @@ const kind = dispatchv1.StreamKind_STREAM_KIND_CHECK_NETWORK
 // open opens a stream from a manager to the node.
 func (f *fixture) open(ctx context.Context, from id.ID) *Stream {
 	f.Helper()
-	x, err := f.managers[from].Open(ctx, node, kind, wrapperspb.String("request"))
+	s, err := f.managers[from].Open(ctx, node, kind, wrapperspb.String("request"))
 	if err != nil {
 		f.Fatal(err)
 	}
-	return x
+	return s
 }

@@ -15,7 +15,7 @@ type oneMessage struct {
 	message *dispatchv1.ConnectRequest
 }
 
-func (c oneMessage) Recv() (*dispatchv1.ConnectRequest, error) { return c.message, nil }
+func (m oneMessage) Recv() (*dispatchv1.ConnectRequest, error) { return m.message, nil }
 
 // FuzzAgentMessages checks that a manager reads any message of an agent, and that an error of the
 // agent never looks like a result.
@@ -30,12 +30,12 @@ func FuzzAgentMessages(f *testing.F) {
 		if len(failure) == 0 {
 			failure = nil // as gRPC decodes it
 		}
-		x := &Stream{node: &modelv1.Node{}, ctx: t.Context(), conn: oneMessage{message: &dispatchv1.ConnectRequest{Data: data, Error: failure}}}
-		if err := x.Recv(&localv1.CheckNetworkResponse{}); failure != nil && err == nil {
+		s := &Stream{node: &modelv1.Node{}, ctx: t.Context(), conn: oneMessage{message: &dispatchv1.ConnectRequest{Data: data, Error: failure}}}
+		if err := s.Recv(&localv1.CheckNetworkResponse{}); failure != nil && err == nil {
 			t.Errorf("the error %x looks like a result", failure)
 		}
-		if x, err := New(Config{}).answer(stream, id.New()); err == nil {
-			t.Errorf("id %x answers the stream %v, but there is none", stream, x)
+		if str, err := New(Config{}).answer(stream, id.New()); err == nil {
+			t.Errorf("id %x answers the stream %v, but there is none", stream, str)
 		}
 	})
 }

@@ -25,14 +25,14 @@ func (f *fixture) as(user string, role modelv1.UserRole) context.Context {
 func (f *fixture) openAll(ctx context.Context, kind dispatchv1.StreamKind) (open []*Stream) {
 	f.Helper()
 	for range maxNodeStreams + 1 {
-		x, err := f.managers[num(1)].Open(ctx, node, kind, wrapperspb.String(""))
+		s, err := f.managers[num(1)].Open(ctx, node, kind, wrapperspb.String(""))
 		if errdefs.IsResourceExhausted(err) {
 			return open
 		}
 		if err != nil {
 			f.Fatal(err)
 		}
-		open = append(open, x)
+		open = append(open, s)
 	}
 	f.Fatalf("%d streams to a node are open, want a limit", len(open))
 	return nil

@@ -107,8 +107,8 @@ func (s *Server) Run(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true
-	for _, x := range s.streams {
-		x.cancel(errStopping)
+	for _, str := range s.streams {
+		str.cancel(errStopping)
 	}
 	return nil
 }
@@ -150,59 +150,59 @@ func (s *Server) Open(ctx context.Context, node id.ID, kind dispatchv1.StreamKin
 	if err != nil {
 		return nil, err
 	}
-	x, err := s.add(ctx, n)
+	str, err := s.add(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	if err = s.awaitAgent(x); err == nil {
-		err = x.send(&dispatchv1.ConnectResponse{Kind: kind, Data: data})
+	if err = s.awaitAgent(str); err == nil {
+		err = str.send(&dispatchv1.ConnectResponse{Kind: kind, Data: data})
 	}
 	if err != nil {
-		x.Close()
+		str.Close()
 		return nil, err
 	}
-	return x, nil
+	return str, nil
 }
 
 // Call is Open for a handler that sends one message, which Call stores in response.
 func (s *Server) Call(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error {
-	x, err := s.Open(ctx, node, kind, request)
+	str, err := s.Open(ctx, node, kind, request)
 	if err != nil {
 		return err
 	}
-	defer x.Close()
-	if err := x.Recv(response); !errors.Is(err, io.EOF) {
+	defer str.Close()
+	if err := str.Recv(response); !errors.Is(err, io.EOF) {
 		return err
 	}
-	return nodeError(x.node, "sent no answer")
+	return nodeError(str.node, "sent no answer")
 }
 
 // Send sends the next message to the handler. It waits while the handler does not read.
-func (x *Stream) Send(m proto.Message) error {
+func (s *Stream) Send(m proto.Message) error {
 	data, err := proto.Marshal(m)
 	if err != nil {
 		return err
 	}
-	return x.send(&dispatchv1.ConnectResponse{Data: data})
+	return s.send(&dispatchv1.ConnectResponse{Data: data})
 }
 
-func (x *Stream) send(m *dispatchv1.ConnectResponse) error {
-	if err := x.conn.Send(m); err != nil {
-		return x.reason()
+func (s *Stream) send(m *dispatchv1.ConnectResponse) error {
+	if err := s.conn.Send(m); err != nil {
+		return s.reason()
 	}
 	return nil
 }
 
 // Recv stores the handler's next message in m. It returns io.EOF when the handler has ended,
 // or the handler's error.
-func (x *Stream) Recv(m proto.Message) error {
+func (s *Stream) Recv(m proto.Message) error {
 	for {
-		req, err := x.conn.Recv()
+		req, err := s.conn.Recv()
 		switch {
 		case errors.Is(err, io.EOF):
 			return io.EOF
 		case err != nil:
-			return x.reason()
+			return s.reason()
 		case req.GetError() != nil:
 			return handlerError(req.GetError())
 		case req.Data != nil:
@@ -219,20 +219,20 @@ func handlerError(encoded []byte) error {
 }
 
 // reason returns why the stream is broken.
-func (x *Stream) reason() error {
-	switch err := x.ctx.Err(); {
+func (s *Stream) reason() error {
+	switch err := s.ctx.Err(); {
 	case errors.Is(err, context.DeadlineExceeded):
-		return nodeError(x.node, "has not answered in time")
-	case errors.Is(context.Cause(x.ctx), errStopping):
+		return nodeError(s.node, "has not answered in time")
+	case errors.Is(context.Cause(s.ctx), errStopping):
 		return errInterrupted
 	case err != nil:
-		return context.Cause(x.ctx)
+		return context.Cause(s.ctx)
 	}
-	return nodeError(x.node, "has closed the connection")
+	return nodeError(s.node, "has closed the connection")
 }
 
 // Close ends the stream and its handler. It can be called several times.
-func (x *Stream) Close() { x.cancel(nil) }
+func (s *Stream) Close() { s.cancel(nil) }
 
 // add registers a new stream, which ends with ctx.
 func (s *Server) add(ctx context.Context, n *modelv1.Node) (*Stream, error) {
@@ -245,16 +245,16 @@ func (s *Server) add(ctx context.Context, n *modelv1.Node) (*Stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	x := &Stream{id: id.New(), node: n, connected: make(chan dispatchv1.Streams_ConnectServer, 1)}
-	x.ctx, x.cancel = context.WithCancelCause(ctx)
-	s.streams[x.id] = x
-	context.AfterFunc(x.ctx, func() {
+	str := &Stream{id: id.New(), node: n, connected: make(chan dispatchv1.Streams_ConnectServer, 1)}
+	str.ctx, str.cancel = context.WithCancelCause(ctx)
+	s.streams[str.id] = str
+	context.AfterFunc(str.ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.streams, x.id)
+		delete(s.streams, str.id)
 		leave()
 	})
-	return x, nil
+	return str, nil
 }
 
 // idOf returns the id of a stored node, which the store has validated.

@@ -73,18 +73,18 @@ func TestAnyManagerReachesANode(t *testing.T) {
 func TestAStreamCarriesMessagesInBothDirections(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.handle(echo)
-		x := f.open(f.ctx, num(1))
-		defer x.Close()
-		if err := x.Recv(&wrapperspb.BytesValue{}); err != nil {
+		s := f.open(f.ctx, num(1))
+		defer s.Close()
+		if err := s.Recv(&wrapperspb.BytesValue{}); err != nil {
 			t.Fatal(err)
 		}
 		got := &wrapperspb.StringValue{}
 		for _, text := range []string{"a", "", "b"} {
-			if err := errors.Join(x.Send(wrapperspb.String(text)), x.Recv(got)); err != nil || got.GetValue() != text {
+			if err := errors.Join(s.Send(wrapperspb.String(text)), s.Recv(got)); err != nil || got.GetValue() != text {
 				t.Errorf("sent %q, got %q, %v", text, got.GetValue(), err)
 			}
 		}
-		if err := errors.Join(x.Send(wrapperspb.String("end")), x.Recv(got)); !errors.Is(err, io.EOF) {
+		if err := errors.Join(s.Send(wrapperspb.String("end")), s.Recv(got)); !errors.Is(err, io.EOF) {
 			t.Errorf("after the end of the handler: %v, want EOF", err)
 		}
 	})
@@ -132,15 +132,15 @@ func TestAHandlerWaitsWhileTheCallerDoesNotRead(t *testing.T) {
 			}
 			return nil
 		})
-		x := f.open(f.ctx, num(1))
-		defer x.Close()
+		str := f.open(f.ctx, num(1))
+		defer str.Close()
 		synctest.Wait()
 		before := sent.Load()
 		if before > 100 {
 			t.Errorf("%d messages of 16 KiB were sent and not read", before)
 		}
 		for range 2 * before {
-			if err := x.Recv(&wrapperspb.BytesValue{}); err != nil {
+			if err := str.Recv(&wrapperspb.BytesValue{}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -161,9 +161,9 @@ func TestTheHandlerEndsWhenTheCallerIsGone(t *testing.T) {
 		})
 		for _, unread := range []int{0, 5} { // messages that the handler does not read
 			ctx, leave := context.WithCancel(f.ctx)
-			x := f.open(ctx, num(1))
+			s := f.open(ctx, num(1))
 			for range unread {
-				if err := x.Send(wrapperspb.String("input")); err != nil {
+				if err := s.Send(wrapperspb.String("input")); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -177,7 +177,7 @@ func TestTheHandlerEndsWhenTheCallerIsGone(t *testing.T) {
 			if running.Load() != 0 {
 				t.Errorf("the handler runs on after its caller left, with %d unread messages", unread)
 			}
-			if err := x.Recv(&wrapperspb.StringValue{}); !errors.Is(err, context.Canceled) {
+			if err := s.Recv(&wrapperspb.StringValue{}); !errors.Is(err, context.Canceled) {
 				t.Errorf("read after the end: %v", err)
 			}
 		}
@@ -190,13 +190,13 @@ func TestTheHandlerEndsWhenTheCallerIsGone(t *testing.T) {
 func TestStreamsEndWithTheirManagerButNotWithTheLeader(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.handle(echo)
-		x := f.open(f.ctx, num(3))
+		s := f.open(f.ctx, num(3))
 		f.set(func() { f.leader = num(2) })
-		if err := errors.Join(x.Recv(&wrapperspb.BytesValue{}), x.Send(wrapperspb.String("a")), x.Recv(&wrapperspb.StringValue{})); err != nil {
+		if err := errors.Join(s.Recv(&wrapperspb.BytesValue{}), s.Send(wrapperspb.String("a")), s.Recv(&wrapperspb.StringValue{})); err != nil {
 			t.Errorf("stream after a change of the leader: %v", err)
 		}
 		f.managers[num(3)].stop()
-		if err := x.Recv(&wrapperspb.StringValue{}); err == nil || !strings.Contains(err.Error(), "this manager is stopping") || rpc.RefusalOf(err).GetUnknown() == nil {
+		if err := s.Recv(&wrapperspb.StringValue{}); err == nil || !strings.Contains(err.Error(), "this manager is stopping") || rpc.RefusalOf(err).GetUnknown() == nil {
 			t.Errorf("stream of a manager that stops: %v; want that the result is unknown, so that no client repeats the request", err)
 		}
 		if _, err := f.managers[num(3)].Open(f.ctx, node, kind, wrapperspb.String("")); !errdefs.IsUnavailable(err) || rpc.RefusalOf(err).GetUnknown() != nil {
@@ -229,7 +229,7 @@ func TestOnlyTheAskedNodeAnswersAndOnlyOnce(t *testing.T) {
 		f.handle(echo)
 		f.set(func() { f.lost = 1 })
 		opened := make(chan *Stream)
-		go func() { x, _ := f.managers[num(1)].Open(f.ctx, node, kind, wrapperspb.String("")); opened <- x }()
+		go func() { s, _ := f.managers[num(1)].Open(f.ctx, node, kind, wrapperspb.String("")); opened <- s }()
 		synctest.Wait()
 		var stream []byte
 		f.set(func() { stream = f.dials[0].GetStream() })
@@ -252,14 +252,14 @@ func TestOnlyTheAskedNodeAnswersAndOnlyOnce(t *testing.T) {
 		if err := answer(num(11)); !errdefs.IsPermissionDenied(err) {
 			t.Errorf("another node answers: %v, want PermissionDenied", err)
 		}
-		x := <-opened // the repeated request has reached the node
-		if x == nil {
+		str := <-opened // the repeated request has reached the node
+		if str == nil {
 			t.Fatal("the stream was not opened after another node had answered")
 		}
 		if err := answer(node); !errdefs.IsNotFound(err) {
 			t.Errorf("the node answers again: %v, want NotFound", err)
 		}
-		x.Close()
+		str.Close()
 		synctest.Wait()
 		if err := answer(node); !errdefs.IsNotFound(err) {
 			t.Errorf("the node answers after the end: %v, want NotFound", err)

@@ -174,7 +174,7 @@ func repeats(t *testing.T, r *conformanceRun) {
 	s, c := r.started(t, r.Forever)
 	must(t, "prepare again", c.Prepare(r.ctx))
 	must(t, "start again", c.Start(r.ctx))
-	if l, _ := r.listed(t, s.Task); !l.Running {
+	if c, _ := r.listed(t, s.Task); !c.Running {
 		t.Error("the container does not run after it was started twice")
 	}
 	for range 2 {
@@ -214,7 +214,7 @@ func startsOnce(t *testing.T, r *conformanceRun) {
 		if exit.Code != 5 {
 			t.Errorf("exit code %d after another start, want 5", exit.Code)
 		}
-		if l, _ := r.listed(t, s.Task); l.Running {
+		if c, _ := r.listed(t, s.Task); c.Running {
 			t.Error("a container that had ended runs again")
 		}
 	}

@@ -21,16 +21,16 @@ func keepsHealth(t *testing.T, r *conformanceRun) {
 	if h.Check.GetRetries() != 7 || h.Check.GetInterval() == 0 || h.StartedAt.Before(began) || h.State != (exec.HealthState{}) {
 		t.Errorf("health of a new container is %+v, want 7 retries, complete values, the time of its start and no state", h)
 	}
-	if l, _ := r.listed(t, s.Task); !l.AwaitsHealth {
-		t.Errorf("a container without a successful check is listed as %+v, want that it waits for one", l)
+	if c, _ := r.listed(t, s.Task); !c.AwaitsHealth {
+		t.Errorf("a container without a successful check is listed as %+v, want that it waits for one", c)
 	}
 	want := exec.HealthState{Healthy: true, Failures: 2, Unhealthy: "unhealthy: no answer"}
 	must(t, "store the health", c.SaveHealth(r.ctx, want))
 	if h, err = r.runtime().Task(s).Health(r.ctx); err != nil || h.State != want {
 		t.Errorf("health is %+v, %v; want state %+v", h, err, want)
 	}
-	if l, _ := r.listed(t, s.Task); l.AwaitsHealth {
-		t.Errorf("a healthy container is listed as %+v, want that it does not wait for a check", l)
+	if c, _ := r.listed(t, s.Task); c.AwaitsHealth {
+		t.Errorf("a healthy container is listed as %+v, want that it does not wait for a check", c)
 	}
 	must(t, "shut down", c.Shutdown(r.ctx))
 	exit, err := c.Wait(r.ctx)

@@ -132,16 +132,16 @@ func drains(t *testing.T, r *conformanceRun) {
 	s, c := r.started(t, networked(r.Forever))
 	calls := 0
 	r.network.SetDrain(func(_ context.Context, task id.ID) error {
-		if l, _ := r.listed(t, s.Task); task != s.Task || !l.Running {
-			t.Errorf("drained task %s while task %s runs: %v; want that task, running", task, s.Task, l.Running)
+		if c, _ := r.listed(t, s.Task); task != s.Task || !c.Running {
+			t.Errorf("drained task %s while task %s runs: %v; want that task, running", task, s.Task, c.Running)
 		}
 		calls++
 		return errors.New("broken")
 	})
 	defer r.network.SetDrain(nil)
 	must(t, "shut down", c.Shutdown(r.ctx))
-	if l, _ := r.listed(t, s.Task); calls != 1 || l.Running {
-		t.Errorf("drained %d times, the container still runs: %v; want once and a stopped container", calls, l.Running)
+	if c, _ := r.listed(t, s.Task); calls != 1 || c.Running {
+		t.Errorf("drained %d times, the container still runs: %v; want once and a stopped container", calls, c.Running)
 	}
 }
 

@@ -18,8 +18,8 @@ func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
 	web, api, idle := s.Service("web", front, "10.0.1.2"), s.Service("api", front, "10.0.1.3"), s.Service("idle", front, "10.0.1.4")
 	db, lone := s.Service("db", back, "10.0.2.2"), s.Service("lone", closed, "")
 	networktest.Publish(idle, networktest.TCP, 8080, 80)
-	add := func(slot uint64, node uint32, v *dispatchv1.NetworkService, n *dispatchv1.Network, address string) *dispatchv1.NetworkTask {
-		x := s.Task(node, v, n, address)
+	add := func(slot uint64, node uint32, svc *dispatchv1.NetworkService, n *dispatchv1.Network, address string) *dispatchv1.NetworkTask {
+		x := s.Task(node, svc, n, address)
 		x.Slot = slot
 		return x
 	}

@@ -109,8 +109,8 @@ type testServer struct {
 // start starts a server on a free port. Without name servers of the test, it asks none.
 func start(t testing.TB, c Config) *testServer {
 	t.Helper()
-	x := &testServer{reload: make(chan os.Signal), log: &logBuffer{}}
-	c.Log = slog.New(slog.NewTextHandler(x.log, nil))
+	s := &testServer{reload: make(chan os.Signal), log: &logBuffer{}}
+	c.Log = slog.New(slog.NewTextHandler(s.log, nil))
 	if !c.listen.IsValid() {
 		c.listen = netip.AddrPortFrom(newAddress(), 0)
 	}
@@ -121,37 +121,37 @@ func start(t testing.TB, c Config) *testServer {
 		c = nameServers(t, c, refuse)
 	}
 	var err error
-	if x.server, err = open(t.Context(), c.withDefaults()); err != nil {
+	if s.server, err = open(t.Context(), c.withDefaults()); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		if err := x.run(ctx, x.reload); err != nil {
+		if err := s.run(ctx, s.reload); err != nil {
 			t.Error(err)
 		}
 	})
-	x.stop = func() { cancel(); running.Wait() }
-	t.Cleanup(x.stop)
-	return x
+	s.stop = func() { cancel(); running.Wait() }
+	t.Cleanup(s.stop)
+	return s
 }
 
 // ask sends a question from an address and returns the answer.
-func (x *testServer) ask(t testing.TB, from, network, name string, kind uint16) *dns.Msg {
+func (s *testServer) ask(t testing.TB, from, network, name string, kind uint16) *dns.Msg {
 	t.Helper()
 	q := new(dns.Msg).SetQuestion(dns.Fqdn(name), kind)
-	return x.exchange(t, from, network, q)
+	return s.exchange(t, from, network, q)
 }
 
-func (x *testServer) exchange(t testing.TB, from, network string, q *dns.Msg) *dns.Msg {
+func (s *testServer) exchange(t testing.TB, from, network string, q *dns.Msg) *dns.Msg {
 	t.Helper()
-	at := x.udp.LocalAddr()
+	at := s.udp.LocalAddr()
 	if network == "tcp" {
-		at = x.tcp.Addr()
+		at = s.tcp.Addr()
 	}
 	r, err := exchangeFrom(from, at, q)
 	if err != nil {
-		t.Fatalf("%s over %s: %v; log:\n%s", q.Question[0].String(), network, err, x.log)
+		t.Fatalf("%s over %s: %v; log:\n%s", q.Question[0].String(), network, err, s.log)
 	}
 	return r
 }

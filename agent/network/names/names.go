@@ -183,8 +183,8 @@ func allNames(s *state.State) (all []entry) {
 // one can have names without an address. The containers of an isolated network do not reach each other, so it has no
 // names. The host names of the tasks are also names of their service.
 func namesOf(s *state.State, service id.ID) (all []entry) {
-	v := s.Services.Get(service)
-	if v.Name == "" {
+	svc := s.Services.Get(service)
+	if svc.Name == "" {
 		return nil
 	}
 	for network := range s.NetworksOf(service) {
@@ -193,15 +193,15 @@ func namesOf(s *state.State, service id.ID) (all []entry) {
 		}
 		tasks := s.Backends(state.Membership{Service: service, Network: network})
 		direct := tasks
-		if i := slices.IndexFunc(v.Virtual, func(a state.Attachment) bool { return a.Network == network }); i >= 0 {
-			direct = []netip.Addr{v.Virtual[i].Address}
+		if i := slices.IndexFunc(svc.Virtual, func(a state.Attachment) bool { return a.Network == network }); i >= 0 {
+			direct = []netip.Addr{svc.Virtual[i].Address}
 		}
 		add := func(order int, name string, addresses []netip.Addr) {
 			all = append(all, entry{network, order, strings.ToLower(name), service, addresses})
 		}
-		add(serviceNames, v.Name, direct)
-		for _, name := range append([]string{v.Name}, v.Aliases[network]...) {
-			if !strings.EqualFold(name, v.Name) {
+		add(serviceNames, svc.Name, direct)
+		for _, name := range append([]string{svc.Name}, svc.Aliases[network]...) {
+			if !strings.EqualFold(name, svc.Name) {
 				add(aliases, name, direct)
 			}
 			add(taskNames, "tasks."+name, tasks)

@@ -92,14 +92,14 @@ func TestAChangeOfSomeServicesGivesTheSameNamesAsAllServices(t *testing.T) {
 		in, last := networktest.DrawState(t, ids), List{}
 		for range rapid.IntRange(2, 6).Draw(t, "states") {
 			in = networktest.DrawChange(t, in)
-			for i, v := range in.GetServices() {
+			for i, svc := range in.GetServices() {
 				if rapid.IntRange(0, 3).Draw(t, "change of the names") > 0 {
 					continue
 				}
-				v = proto.CloneOf(v)
-				v.Name = rapid.SampledFrom([]string{"", "a", "b", "s_a", "t_a"}).Draw(t, "name")
-				v.Memberships[0].Aliases = rapid.SliceOfN(rapid.SampledFrom([]string{"a", "A", "b", "tasks.a"}), 0, 3).Draw(t, "aliases")
-				in.Services[i] = v
+				svc = proto.CloneOf(svc)
+				svc.Name = rapid.SampledFrom([]string{"", "a", "b", "s_a", "t_a"}).Draw(t, "name")
+				svc.Memberships[0].Aliases = rapid.SliceOfN(rapid.SampledFrom([]string{"a", "A", "b", "tasks.a"}), 0, 3).Draw(t, "aliases")
+				in.Services[i] = svc
 			}
 			if n := len(in.GetTasks()); n > 0 && rapid.Bool().Draw(t, "has name servers") {
 				x := proto.CloneOf(in.GetTasks()[n-1])

@@ -32,9 +32,9 @@ func localAddresses(s *state.State) map[id.ID][]netip.Addr {
 
 // stackOf returns the stack of a service in lower case, or "". The managers send no labels. A service of a stack has the
 // name STACK_NAME, and the alias NAME in its networks.
-func stackOf(s *state.State, v state.Service) (stack string) {
-	name := strings.ToLower(v.Name)
-	for network, aliases := range v.Aliases {
+func stackOf(s *state.State, svc state.Service) (stack string) {
+	name := strings.ToLower(svc.Name)
+	for network, aliases := range svc.Aliases {
 		if n, has := s.Networks[network]; !has || n.Isolated {
 			continue
 		}

@@ -25,16 +25,16 @@ func DrawState(t *rapid.T, ids []id.ID) *dispatchv1.NetworkState {
 		n := s.Network("n", netip.AddrFrom4([4]byte{10, 0, byte(i), 0}).String()+"/24")
 		n.Id = ids[i].Bytes()
 		n.Internal, n.Isolated, n.Ipv6 = rapid.Bool().Draw(t, "internal"), rapid.IntRange(0, 4).Draw(t, "isolated") == 0, rapid.Bool().Draw(t, "IPv6")
-		v := s.Service("s", n, "")
-		v.Id = ids[10+i].Bytes()
+		svc := s.Service("s", n, "")
+		svc.Id = ids[10+i].Bytes()
 		if rapid.IntRange(0, 3).Draw(t, "virtual") > 0 {
-			v.VirtualAddresses = Attachments(n, netip.AddrFrom4([4]byte{10, 0, byte(i), 2}).String())
+			svc.VirtualAddresses = Attachments(n, netip.AddrFrom4([4]byte{10, 0, byte(i), 2}).String())
 		}
 		if rapid.Bool().Draw(t, "published") {
-			Publish(v, TCP, uint32(8080+i), 80)
+			Publish(svc, TCP, uint32(8080+i), 80)
 		}
 		for j := range rapid.IntRange(0, 5).Draw(t, "tasks") {
-			x := s.Task(rapid.Uint32Range(1, 3).Draw(t, "node"), v, n, netip.AddrFrom4([4]byte{10, 0, byte(i), byte(10 + j)}).String())
+			x := s.Task(rapid.Uint32Range(1, 3).Draw(t, "node"), svc, n, netip.AddrFrom4([4]byte{10, 0, byte(i), byte(10 + j)}).String())
 			x.Task, x.Ready = ids[20+10*i+j].Bytes(), rapid.Bool().Draw(t, "ready")
 			x.Stopping = !x.GetReady() && rapid.Bool().Draw(t, "stopping")
 			if rapid.IntRange(0, 3).Draw(t, "host port") == 0 {
@@ -72,15 +72,15 @@ func DrawChange(t *rapid.T, in *dispatchv1.NetworkState) *dispatchv1.NetworkStat
 		}
 		next.Tasks = append(next.Tasks, x)
 	}
-	for _, v := range in.GetServices() {
+	for _, svc := range in.GetServices() {
 		if rapid.IntRange(0, 3).Draw(t, "change of the ports") == 0 {
-			v = proto.CloneOf(v)
-			v.Ports = nil
+			svc = proto.CloneOf(svc)
+			svc.Ports = nil
 			if rapid.Bool().Draw(t, "published") {
-				Publish(v, UDP, rapid.Uint32Range(8080, 8082).Draw(t, "port"), 80)
+				Publish(svc, UDP, rapid.Uint32Range(8080, 8082).Draw(t, "port"), 80)
 			}
 		}
-		next.Services = append(next.Services, v)
+		next.Services = append(next.Services, svc)
 	}
 	return next
 }

@@ -72,8 +72,8 @@ func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 			t.Attachments = nil
 			out.Tasks = append(out.Tasks, t)
 		}
-		for _, v := range s.Services {
-			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: v.GetId(), Name: v.GetName(), Ports: v.GetPorts()})
+		for _, svc := range s.Services {
+			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetName(), Ports: svc.GetPorts()})
 		}
 	}
 	for n, address := range s.Hosts {
@@ -111,20 +111,20 @@ func (s *Swarm) Network(name string, subnets ...string) *dispatchv1.Network {
 
 // Service adds a service with a virtual address in a network, or none.
 func (s *Swarm) Service(name string, n *dispatchv1.Network, virtual string, aliases ...string) *dispatchv1.NetworkService {
-	v := &dispatchv1.NetworkService{
+	svc := &dispatchv1.NetworkService{
 		Id: id.New().Bytes(), Name: name,
 		Memberships: []*modelv1.NetworkMembership{{Network: n.GetId(), Aliases: aliases}},
 	}
 	if virtual != "" {
-		v.VirtualAddresses = Attachments(n, virtual)
+		svc.VirtualAddresses = Attachments(n, virtual)
 	}
-	s.Services = append(s.Services, v)
-	return v
+	s.Services = append(s.Services, svc)
+	return svc
 }
 
 // Publish adds a port of every node. Call it before Task.
-func Publish(v *dispatchv1.NetworkService, protocol modelv1.PortProtocol, published, target uint32) {
-	v.Ports = append(v.Ports, &modelv1.PublishedPort{Protocol: protocol, Published: published, Target: target})
+func Publish(svc *dispatchv1.NetworkService, protocol modelv1.PortProtocol, published, target uint32) {
+	svc.Ports = append(svc.Ports, &modelv1.PublishedPort{Protocol: protocol, Published: published, Target: target})
 }
 
 // The protocols for Publish.
@@ -134,12 +134,12 @@ const (
 )
 
 // Task adds a ready task with one address.
-func (s *Swarm) Task(node uint32, v *dispatchv1.NetworkService, n *dispatchv1.Network, address string) *dispatchv1.NetworkTask {
+func (s *Swarm) Task(node uint32, svc *dispatchv1.NetworkService, n *dispatchv1.Network, address string) *dispatchv1.NetworkTask {
 	t := &dispatchv1.NetworkTask{
-		Task: id.New().Bytes(), Service: v.GetId(), Node: node, Ready: true, CreatedIndex: 1,
+		Task: id.New().Bytes(), Service: svc.GetId(), Node: node, Ready: true, CreatedIndex: 1,
 		Attachments: Attachments(n, address),
 	}
-	if len(v.GetPorts()) > 0 {
+	if len(svc.GetPorts()) > 0 {
 		t.PublishedAddress = t.GetAttachments()[0].GetAddress()
 	}
 	s.Tasks = append(s.Tasks, t)
@@ -168,9 +168,9 @@ func Example() (s *Swarm, api []*dispatchv1.NetworkTask) {
 	s = NewSwarm("10.99.0.11", "10.99.0.12", "10.99.0.13")
 	web, db := s.Network("web", "10.0.1.0/24"), s.Network("db", "10.0.2.0/24")
 	db.Internal = true
-	v := s.Service("api", web, "10.0.1.2")
+	svc := s.Service("api", web, "10.0.1.2")
 	for node := range uint32(3) {
-		api = append(api, s.Task(node+1, v, web, netip.AddrFrom4([4]byte{10, 0, 1, byte(11 + node)}).String()))
+		api = append(api, s.Task(node+1, svc, web, netip.AddrFrom4([4]byte{10, 0, 1, byte(11 + node)}).String()))
 	}
 	return s, api
 }

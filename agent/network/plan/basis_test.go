@@ -25,9 +25,9 @@ import (
 // drawSecondNetworks connects some of the services and tasks of networktest.DrawState with the first network, too.
 func drawSecondNetworks(t *rapid.T, in *dispatchv1.NetworkState) {
 	first := in.GetNetworks()[0]
-	for i, v := range in.GetServices() {
+	for i, svc := range in.GetServices() {
 		if i > 0 && rapid.Bool().Draw(t, "second virtual address") {
-			v.VirtualAddresses = append(v.VirtualAddresses, networktest.Attachments(first, netip.AddrFrom4([4]byte{10, 0, 0, byte(2 + i)}).String())...)
+			svc.VirtualAddresses = append(svc.VirtualAddresses, networktest.Attachments(first, netip.AddrFrom4([4]byte{10, 0, 0, byte(2 + i)}).String())...)
 		}
 	}
 	for i, x := range in.GetTasks() {
@@ -85,8 +85,8 @@ func TestAChangeOfSomeServicesGivesTheSameObjectsAsAFreshPlan(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		in, last, kernel := networktest.DrawState(t, ids), &Basis{Underlay: testUnderlay, IPv6: IPv6Host{HasClients: true}}, Plans{}
 		if rapid.Bool().Draw(t, "no port") { // few of the other states have none
-			for _, v := range in.GetServices() {
-				v.Ports = nil
+			for _, svc := range in.GetServices() {
+				svc.Ports = nil
 			}
 			for _, x := range in.GetTasks() {
 				x.HostPorts, x.PublishedAddress = nil, nil

@@ -64,7 +64,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 
 // needsRouter reports whether a node needs a router for a state.
 func needsRouter(in *dispatchv1.NetworkState) bool {
-	return len(in.GetNetworks()) > 0 || slices.ContainsFunc(in.GetServices(), func(v *dispatchv1.NetworkService) bool { return len(v.GetPorts()) > 0 })
+	return len(in.GetNetworks()) > 0 || slices.ContainsFunc(in.GetServices(), func(svc *dispatchv1.NetworkService) bool { return len(svc.GetPorts()) > 0 })
 }
 
 // addObjects adds the tasks and services. It copies those of the earlier state that were made from the same message.
@@ -79,9 +79,9 @@ func (s *State) addObjects(in *dispatchv1.NetworkState, earlier *State) error {
 			errs = append(errs, wrap("task", fmt.Sprintf("%x", t.GetTask()), s.parseTask(t, tasks)))
 		}
 	}
-	for _, v := range in.GetServices() {
-		if earlier == nil || !earlier.copyService(v, services) {
-			errs = append(errs, wrap("service", v.GetName(), s.parseService(v, services)))
+	for _, svc := range in.GetServices() {
+		if earlier == nil || !earlier.copyService(svc, services) {
+			errs = append(errs, wrap("service", svc.GetName(), s.parseService(svc, services)))
 		}
 	}
 	s.Services = s.Services.with(services)
@@ -103,16 +103,16 @@ func (s *State) parseChanges(in *dispatchv1.NetworkState) *State {
 		tasks[id.ID(t.GetTask())] = nil
 	}
 	removedServices, addedServices := compareMessages(s.source.GetServices(), in.GetServices(), (*dispatchv1.NetworkService).GetId)
-	for _, v := range removedServices {
-		services[id.ID(v.GetId())] = nil
+	for _, svc := range removedServices {
+		services[id.ID(svc.GetId())] = nil
 	}
 	for _, t := range addedTasks {
 		if s.parseTask(t, tasks) != nil {
 			return nil
 		}
 	}
-	for _, v := range addedServices {
-		if s.parseService(v, services) != nil {
+	for _, svc := range addedServices {
+		if s.parseService(svc, services) != nil {
 			return nil
 		}
 	}
@@ -274,8 +274,8 @@ func (s *State) parseService(in *dispatchv1.NetworkService, services map[id.ID]*
 	if err != nil {
 		return err
 	}
-	v := Service{source: in, Name: in.GetName(), Aliases: map[id.ID][]string{}}
-	if v.Virtual, err = s.parseAttachments(in.GetVirtualAddresses()); err != nil {
+	svc := Service{source: in, Name: in.GetName(), Aliases: map[id.ID][]string{}}
+	if svc.Virtual, err = s.parseAttachments(in.GetVirtualAddresses()); err != nil {
 		return err
 	}
 	for _, m := range in.GetMemberships() {
@@ -283,12 +283,12 @@ func (s *State) parseService(in *dispatchv1.NetworkService, services map[id.ID]*
 		if err != nil {
 			return err
 		}
-		v.Aliases[n] = slices.Clone(m.GetAliases())
+		svc.Aliases[n] = slices.Clone(m.GetAliases())
 	}
-	if v.Ports, err = parsePorts(in.GetPorts()); err != nil {
+	if svc.Ports, err = parsePorts(in.GetPorts()); err != nil {
 		return err
 	}
-	services[x] = &v
+	services[x] = &svc
 	return nil
 }
 

@@ -74,7 +74,7 @@ func (p *port) Addr() net.Addr { return memoryAddr(p.address) }
 type memoryAddr string
 
 func (memoryAddr) Network() string  { return "memory" }
-func (w memoryAddr) String() string { return string(w) }
+func (a memoryAddr) String() string { return string(a) }
 
 // A pipe carries bytes in one direction. Its buffer is unbounded, so writes never block.
 type pipe struct {
@@ -88,20 +88,20 @@ type pipe struct {
 
 func newPipe() *pipe { return &pipe{changed: make(chan struct{})} }
 
-func (w *pipe) change(do func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (p *pipe) change(do func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	do()
-	close(w.changed)
-	w.changed = make(chan struct{})
+	close(p.changed)
+	p.changed = make(chan struct{})
 }
 
-func (w *pipe) read(b []byte) (int, error) {
+func (p *pipe) read(b []byte) (int, error) {
 	for {
-		w.mu.Lock()
-		n, closed, until, changed := copy(b, w.buf), w.closed, w.deadline, w.changed
-		w.buf = w.buf[n:]
-		w.mu.Unlock()
+		p.mu.Lock()
+		n, closed, until, changed := copy(b, p.buf), p.closed, p.deadline, p.changed
+		p.buf = p.buf[n:]
+		p.mu.Unlock()
 		switch {
 		case n > 0 || len(b) == 0:
 			return n, nil

@@ -89,8 +89,8 @@ func (f *File) checkTypes() error {
 			continue
 		}
 		slices.SortStableFunc(found, func(a, b finding) int { return a.place(d, i).Compare(b.place(d, i)) })
-		for _, x := range found {
-			faults, paths = append(faults, d.fault(x.place(d, i), x.path, x.message())), append(paths, x.path)
+		for _, f := range found {
+			faults, paths = append(faults, d.fault(f.place(d, i), f.path, f.message())), append(paths, f.path)
 		}
 	}
 	if len(paths) > 0 {
@@ -132,7 +132,7 @@ func (d document) findings(s *jsonschema.Schema) ([]finding, error) {
 // checkWritten checks content whose variables are not replaced. It omits the settings that a variable can make valid.
 func checkWritten(s *jsonschema.Schema, content any) ([]finding, error) {
 	found, err := validate(s, content)
-	return slices.DeleteFunc(found, func(x finding) bool { return x.wantsScalar() && hasVariable(content, x.path) }), err
+	return slices.DeleteFunc(found, func(f finding) bool { return f.wantsScalar() && hasVariable(content, f.path) }), err
 }
 
 // validate returns the settings in the content of a document that do not fit the schema.
@@ -180,8 +180,8 @@ func (d document) without(s *jsonschema.Schema, paths [][]string) map[string]any
 			return content
 		}
 		paths = nil
-		for _, x := range found {
-			paths = append(paths, x.path)
+		for _, f := range found {
+			paths = append(paths, f.path)
 		}
 	}
 	return nil
@@ -212,12 +212,12 @@ type finding struct {
 }
 
 // wantsScalar reports whether another text, number or truth value can be valid for the setting.
-func (x finding) wantsScalar() bool {
-	return x.choice || slices.ContainsFunc(x.want, func(name string) bool { return name == "boolean" || name == "integer" || name == "number" })
+func (f finding) wantsScalar() bool {
+	return f.choice || slices.ContainsFunc(f.want, func(name string) bool { return name == "boolean" || name == "integer" || name == "number" })
 }
 
-func (x finding) place(d document, number int) Place {
-	line, _ := d.line(x.path)
+func (f finding) place(d document, number int) Place {
+	line, _ := d.line(f.path)
 	return Place{d.file, line, number}
 }
 
@@ -232,17 +232,17 @@ func typeName(name string) string {
 }
 
 // message returns what is wrong with the setting.
-func (x finding) message() string {
-	if len(x.want) == 0 {
-		return x.text
+func (f finding) message() string {
+	if len(f.want) == 0 {
+		return f.text
 	}
 	var want []string
-	for _, name := range x.want {
+	for _, name := range f.want {
 		if name != "null" {
 			want = append(want, typeName(name))
 		}
 	}
-	return fmt.Sprintf("want %s, got %s", strings.Join(want, " or "), typeName(x.got))
+	return fmt.Sprintf("want %s, got %s", strings.Join(want, " or "), typeName(f.got))
 }
 
 // findings returns the settings behind an error of the schema library.
@@ -264,8 +264,8 @@ func findings(e *jsonschema.ValidationError) (all []finding) {
 // greatest depth. If only the types differ, it returns all types.
 func closest(alternatives []*jsonschema.ValidationError) (best []finding) {
 	depth := func(all []finding) (n int) {
-		for _, x := range all {
-			n = max(n, len(x.path))
+		for _, f := range all {
+			n = max(n, len(f.path))
 		}
 		return n
 	}

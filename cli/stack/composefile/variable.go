@@ -70,9 +70,9 @@ func (f *File) checkChoices() error {
 			return fmt.Errorf("%s: %w", d.file, err)
 		}
 		slices.SortStableFunc(found, func(a, b finding) int { return a.place(d, i).Compare(b.place(d, i)) })
-		for _, x := range found {
-			if x.choice && hasVariable(content, x.path) {
-				faults = append(faults, d.fault(x.place(d, i), x.path, x.message()+", also as the value of a variable"))
+		for _, f := range found {
+			if f.choice && hasVariable(content, f.path) {
+				faults = append(faults, d.fault(f.place(d, i), f.path, f.message()+", also as the value of a variable"))
 			}
 		}
 	}

@@ -24,8 +24,8 @@ func TestOnlyServicesOfActiveProfilesAreDeployed(t *testing.T) {
 		got := stackspec.Translate(p, stackspec.Options{Stack: "shop", Ignore: []string{tt.ignore},
 			LookupEnv: func(name string) (string, bool) { return tt.profiles, name == "COMPOSE_PROFILES" }})
 		var names []string
-		for _, v := range got.Services {
-			names = append(names, v.Spec.GetName())
+		for _, s := range got.Services {
+			names = append(names, s.Spec.GetName())
 		}
 		for _, f := range got.Files {
 			names = append(names, f.Spec.GetName())

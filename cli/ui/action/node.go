@@ -54,12 +54,12 @@ func availability(label, name, value string, to modelv1.Availability, effects fu
 func drainEffects(n *state.Node) (effects []Effect) {
 	var global, pinned []string
 	moving := 0
-	for _, t := range n.Slots {
+	for _, s := range n.Slots {
 		switch {
-		case t.Service.IsGlobal():
-			global = append(global, t.Service.Name)
-		case len(t.Task.GetTask().GetVolumes()) > 0:
-			pinned = append(pinned, t.Name())
+		case s.Service.IsGlobal():
+			global = append(global, s.Service.Name)
+		case len(s.Task.GetTask().GetVolumes()) > 0:
+			pinned = append(pinned, s.Name())
 		default:
 			moving++
 		}

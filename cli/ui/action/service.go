@@ -37,11 +37,11 @@ var scale = &Action{
 // errNothingToDo is the result of an edit whose request must not be sent.
 var errNothingToDo = errors.New("nothing to do")
 
-func setReplicas(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
-	if v.Paused() && f.Number == v.Spec().GetReplicated().GetReplicas() { // a request without a change would continue the update
+func setReplicas(s *state.Service, f Form, req *controlv1.UpdateServiceRequest) (err error) {
+	if s.Paused() && f.Number == s.Spec().GetReplicated().GetReplicas() { // a request without a change would continue the update
 		return errNothingToDo
 	}
-	req.Spec, err = spec.Scale(v.Spec(), f.Number)
+	req.Spec, err = spec.Scale(s.Spec(), f.Number)
 	return err
 }
 
@@ -59,9 +59,9 @@ var restart = &Action{
 	Do: update(setForce),
 }
 
-func setForce(v *state.Service, f Form, req *controlv1.UpdateServiceRequest) error {
-	req.Spec, req.Template = v.Spec(), &modelv1.TaskTemplate{}
-	proto.Merge(req.Template, v.GetTemplate())
+func setForce(s *state.Service, f Form, req *controlv1.UpdateServiceRequest) error {
+	req.Spec, req.Template = s.Spec(), &modelv1.TaskTemplate{}
+	proto.Merge(req.Template, s.GetTemplate())
 	req.Template.Force = f.Number
 	return nil
 }
@@ -141,7 +141,7 @@ func balancePlan(resp *controlv1.BalanceServicesResponse) Plan {
 
 func stays(t Target) bool { return !t.Service.GetService().GetRemoving() }
 
-func version(v *state.Service) uint64 { return v.GetService().GetMeta().GetVersion() }
+func version(s *state.Service) uint64 { return s.GetService().GetMeta().GetVersion() }
 
 // An edit puts the change of a form into a request.
 type edit func(*state.Service, Form, *controlv1.UpdateServiceRequest) error

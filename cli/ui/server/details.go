@@ -21,13 +21,13 @@ import (
 const lastOutputLines = 6
 
 func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
-	v := req.Swarm.Service(req.Ref)
-	if v == nil {
+	s := req.Swarm.Service(req.Ref)
+	if s == nil {
 		return d
 	}
 	var asking sync.WaitGroup
-	asking.Go(func() { d.Findings = explain(ctx, api, v.ID()) })
-	if failing := v.In(state.Failing); len(failing) > 0 {
+	asking.Go(func() { d.Findings = explain(ctx, api, s.ID()) })
+	if failing := s.In(state.Failing); len(failing) > 0 {
 		slot := failing[max(0, slices.IndexFunc(failing, isFirstFinding))]
 		reader := logs.NewReader([]string{formatter.ID(slot.Failure.GetTask().GetId())}, logs.Query{}, 0, lastOutputLines)
 		_, _ = reader.Read(ctx, api, func(lines []logs.Line) { d.LastOutput = append(d.LastOutput, lines...) })
@@ -37,9 +37,9 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 }
 
 // isFirstFinding reports whether the likeliest cause of the trouble of a service is about a slot.
-func isFirstFinding(t *state.Slot) bool {
-	findings := t.Service.Findings
-	return len(findings) > 0 && slices.ContainsFunc(findings[0].GetTasks(), func(id []byte) bool { return bytes.Equal(id, t.Task.GetTask().GetId()) })
+func isFirstFinding(s *state.Slot) bool {
+	findings := s.Service.Findings
+	return len(findings) > 0 && slices.ContainsFunc(findings[0].GetTasks(), func(id []byte) bool { return bytes.Equal(id, s.Task.GetTask().GetId()) })
 }
 
 func nodeDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {

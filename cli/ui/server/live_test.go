@@ -21,9 +21,9 @@ func patched(stream string) (ids []string) {
 
 func TestAnIdlePageGetsOnlyComments(t *testing.T) {
 	serve(t, uitest.Healthy, func(s *site) {
-		b := s.follow(s.get("/"))
-		b.read(time.Second)
-		if got, want := b.read(50*time.Second), ":\n\n:\n\n:\n\n"; got != want {
+		tb := s.follow(s.get("/"))
+		tb.read(time.Second)
+		if got, want := tb.read(50*time.Second), ":\n\n:\n\n:\n\n"; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -31,14 +31,14 @@ func TestAnIdlePageGetsOnlyComments(t *testing.T) {
 
 func TestOnlyTheElementsThatHaveChangedAreSent(t *testing.T) {
 	serve(t, uitest.Healthy, func(s *site) {
-		b := s.follow(s.get("/nodes"))
-		b.read(time.Second)
+		tb := s.follow(s.get("/nodes"))
+		tb.read(time.Second)
 		s.swarm.Edit(func(s *uitest.Swarm) { s.Node("w06").Node.Status.ClockAhead = int64(time.Minute) })
-		if got, want := patched(b.read(2*time.Second)), []string{"head", "n-w06"}; !slices.Equal(got, want) {
+		if got, want := patched(tb.read(2*time.Second)), []string{"head", "n-w06"}; !slices.Equal(got, want) {
 			t.Errorf("after a change of a node: got %q, want %q", got, want)
 		}
 		s.swarm.Edit(func(s *uitest.Swarm) { s.AddNode("w10") })
-		if got, want := patched(b.read(2*time.Second)), []string{"views", "head", "machines"}; !slices.Equal(got, want) {
+		if got, want := patched(tb.read(2*time.Second)), []string{"views", "head", "machines"}; !slices.Equal(got, want) {
 			t.Errorf("after a new node: got %q, want %q", got, want)
 		}
 	})
@@ -74,20 +74,20 @@ func TestEachLogLineIsShownOnce(t *testing.T) {
 		write("before-the-page")
 		page := s.get("/logs?in=shop_web")
 		write("before-the-stream")
-		b := s.follow(page)
-		shown := page + b.read(time.Second)
-		b.close()
+		tb := s.follow(page)
+		shown := page + tb.read(time.Second)
+		tb.close()
 		write("while-hidden")
-		b = s.follow(page)
-		shown += b.read(time.Second)
+		tb = s.follow(page)
+		shown += tb.read(time.Second)
 		s.swarm.Edit(func(s *uitest.Swarm) { s.Managers[0].Off = true })
 		write("without-power")
-		shown += b.read(5 * time.Second)
+		shown += tb.read(5 * time.Second)
 		got := regexp.MustCompile(`line:[\w-]+`).FindAllString(shown, -1)
 		if want := []string{"line:before-the-page", "line:before-the-stream", "line:while-hidden", "line:without-power"}; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		b.close()
+		tb.close()
 		time.Sleep(readerLife + time.Second)
 		if got := s.follow(page).read(time.Second); !strings.HasPrefix(got, "event: reload") {
 			t.Errorf("a tab that was hidden for long gets %q, want a reload", got)

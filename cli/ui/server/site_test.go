@@ -81,21 +81,21 @@ type tab struct {
 	sent bytes.Buffer
 }
 
-func (b *tab) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.sent.Write(p)
+func (tb *tab) Write(p []byte) (int, error) {
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	return tb.sent.Write(p)
 }
 
-func (b *tab) WriteString(text string) (int, error) { return b.Write([]byte(text)) }
+func (tb *tab) WriteString(text string) (int, error) { return tb.Write([]byte(text)) }
 
 // read returns what the stream has sent since the last call, up to some time from now.
-func (b *tab) read(d time.Duration) string {
+func (tb *tab) read(d time.Duration) string {
 	time.Sleep(d)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	defer b.sent.Reset()
-	return b.sent.String()
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	defer tb.sent.Reset()
+	return tb.sent.String()
 }
 
 var liveAttribute = regexp.MustCompile(` data-live="([^"]*)"`)
@@ -104,10 +104,10 @@ var liveAttribute = regexp.MustCompile(` data-live="([^"]*)"`)
 func (s *site) follow(page string) *tab {
 	ctx, stop := context.WithCancel(s.Context())
 	var running sync.WaitGroup
-	b := &tab{close: func() { stop(); running.Wait() }}
+	tb := &tab{close: func() { stop(); running.Wait() }}
 	running.Go(func() {
-		s.ServeHTTP(b, httptest.NewRequestWithContext(ctx, "GET", html.UnescapeString(liveAttribute.FindStringSubmatch(page)[1]), nil))
+		s.ServeHTTP(tb, httptest.NewRequestWithContext(ctx, "GET", html.UnescapeString(liveAttribute.FindStringSubmatch(page)[1]), nil))
 	})
-	s.Cleanup(b.close)
-	return b
+	s.Cleanup(tb.close)
+	return tb
 }

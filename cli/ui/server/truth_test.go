@@ -128,11 +128,11 @@ type withoutTasks struct {
 	fails *atomic.Bool
 }
 
-func (m withoutTasks) ListTasks(ctx context.Context, q *controlv1.ListTasksRequest, opts ...grpc.CallOption) (*controlv1.ListTasksResponse, error) {
-	if m.fails.Load() {
+func (t withoutTasks) ListTasks(ctx context.Context, q *controlv1.ListTasksRequest, opts ...grpc.CallOption) (*controlv1.ListTasksResponse, error) {
+	if t.fails.Load() {
 		return nil, errors.New("too many requests")
 	}
-	return m.ControlClient.ListTasks(ctx, q, opts...)
+	return t.ControlClient.ListTasks(ctx, q, opts...)
 }
 
 func TestListsThatCannotBeReadAreNotLive(t *testing.T) {

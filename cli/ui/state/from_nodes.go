@@ -42,14 +42,14 @@ func readFindings(ctx context.Context, api controlv1.ControlClient, s *Swarm) ma
 // readPulls returns the progress of image pulls, by task id.
 func readPulls(ctx context.Context, api controlv1.ControlClient, s *Swarm) map[string]*modelv1.PullProgress {
 	filter := &controlv1.Filter{}
-	for _, v := range s.Services {
-		pulling := Where(v.Slots, func(t *Slot) bool { return t.State() == taskstate.Preparing && t.Phase != Lost })
+	for _, svc := range s.Services {
+		pulling := Where(svc.Slots, func(s *Slot) bool { return s.State() == taskstate.Preparing && s.Phase != Lost })
 		if len(pulling) == 0 || len(filter.Services) == maxExplained {
 			continue
 		}
-		filter.Services = append(filter.Services, v.ID())
-		for _, t := range pulling[:min(len(pulling), maxChanged)] {
-			filter.Ids = append(filter.Ids, formatter.ID(t.Task.GetTask().GetId()))
+		filter.Services = append(filter.Services, svc.ID())
+		for _, s := range pulling[:min(len(pulling), maxChanged)] {
+			filter.Ids = append(filter.Ids, formatter.ID(s.Task.GetTask().GetId()))
 		}
 	}
 	if len(filter.Services) == 0 {

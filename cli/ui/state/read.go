@@ -15,8 +15,8 @@ import (
 type Managers func() ([]conn.Manager, error)
 
 // preferring returns the managers, the one with the host first.
-func (list Managers) preferring(host string) ([]conn.Manager, error) {
-	all, err := list()
+func (ms Managers) preferring(host string) ([]conn.Manager, error) {
+	all, err := ms()
 	if err == nil && len(all) == 0 {
 		err = errors.New("list the managers: the context has none")
 	}

@@ -60,10 +60,10 @@ func (s *Swarm) Recovery(n *Node) *Recovery {
 			r.Down = time.Duration(e.At - r.LostAt)
 		}
 	}
-	for _, v := range Where(s.Services, func(v *Service) bool { return !v.IsGlobal() }) {
-		for _, t := range v.Slots {
-			if at := slices.IndexFunc(t.Tasks, r.interrupted); at >= 0 {
-				r.Moves = append(r.Moves, r.move(t, at))
+	for _, svc := range Where(s.Services, func(s *Service) bool { return !s.IsGlobal() }) {
+		for _, s := range svc.Slots {
+			if at := slices.IndexFunc(s.Tasks, r.interrupted); at >= 0 {
+				r.Moves = append(r.Moves, r.move(s, at))
 			}
 		}
 	}
@@ -79,10 +79,10 @@ func (r *Recovery) interrupted(view *controlv1.TaskView) bool {
 }
 
 // move returns the move of a slot. lost is the index of the interrupted task.
-func (r *Recovery) move(t *Slot, lost int) Move {
-	m := Move{Slot: t, Back: t.Phase >= Outdated}
+func (r *Recovery) move(s *Slot, lost int) Move {
+	m := Move{Slot: s, Back: s.Phase >= Outdated}
 	if m.Back && lost == 1 {
-		m.After = time.Duration(max(1, t.ChangedAt()-r.LostAt))
+		m.After = time.Duration(max(1, s.ChangedAt()-r.LostAt))
 	}
 	return m
 }

@@ -43,51 +43,51 @@ type Service struct {
 }
 
 // Spec returns the settings of the service.
-func (v *Service) Spec() *modelv1.ServiceSpec { return v.GetService().GetSpec() }
+func (s *Service) Spec() *modelv1.ServiceSpec { return s.GetService().GetSpec() }
 
 // ID returns the id of the service as text.
-func (v *Service) ID() string { return formatter.ID(v.GetService().GetId()) }
+func (s *Service) ID() string { return formatter.ID(s.GetService().GetId()) }
 
 // ShortName returns the name without that of the stack.
-func (v *Service) ShortName() string {
-	if v.Stack == "" {
-		return v.Name
+func (s *Service) ShortName() string {
+	if s.Stack == "" {
+		return s.Name
 	}
-	return strings.TrimPrefix(v.Name, v.Stack+"_")
+	return strings.TrimPrefix(s.Name, s.Stack+"_")
 }
 
 // IsJob reports whether the tasks are meant to end.
-func (v *Service) IsJob() bool { return orchestrate.IsJob(v.Spec()) }
+func (s *Service) IsJob() bool { return orchestrate.IsJob(s.Spec()) }
 
 // IsGlobal reports whether the service has a task on each node.
-func (v *Service) IsGlobal() bool { return orchestrate.HasNodeSlots(v.Spec()) }
+func (s *Service) IsGlobal() bool { return orchestrate.HasNodeSlots(s.Spec()) }
 
 // LastRun returns the last run of a job, or nil.
-func (v *Service) LastRun() *modelv1.JobRun { return orchestrate.LastRun(v.GetService()) }
+func (s *Service) LastRun() *modelv1.JobRun { return orchestrate.LastRun(s.GetService()) }
 
 // UpdateState returns the state of the last update.
-func (v *Service) UpdateState() modelv1.UpdateState { return v.GetService().GetUpdate().GetState() }
+func (s *Service) UpdateState() modelv1.UpdateState { return s.GetService().GetUpdate().GetState() }
 
 // Updating reports whether an update or a rollback is in progress.
-func (v *Service) Updating() bool {
-	return v.UpdateState() == modelv1.UpdateState_UPDATE_STATE_UPDATING || v.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
+func (s *Service) Updating() bool {
+	return s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_UPDATING || s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
 }
 
 // Paused reports whether an update or a rollback waits for an operator.
-func (v *Service) Paused() bool {
-	return v.UpdateState() == modelv1.UpdateState_UPDATE_STATE_PAUSED || v.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+func (s *Service) Paused() bool {
+	return s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_PAUSED || s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
 }
 
 // In returns the slots that are in one of the phases.
-func (v *Service) In(phases ...Phase) []*Slot {
-	return Where(v.Slots, func(t *Slot) bool { return slices.Contains(phases, t.Phase) })
+func (s *Service) In(phases ...Phase) []*Slot {
+	return Where(s.Slots, func(slo *Slot) bool { return slices.Contains(phases, slo.Phase) })
 }
 
 // Up returns the number of slots that run.
-func (v *Service) Up() int { return len(Where(v.Slots, (*Slot).Runs)) }
+func (s *Service) Up() int { return len(Where(s.Slots, (*Slot).Runs)) }
 
 // Wanted returns the number of slots that should run now.
-func (v *Service) Wanted() int { return int(v.GetDesired()) }
+func (s *Service) Wanted() int { return int(s.GetDesired()) }
 
 func (s *Swarm) addServices(f *facts) {
 	tasks := map[string][]*controlv1.TaskView{}
@@ -101,38 +101,38 @@ func (s *Swarm) addServices(f *facts) {
 	}
 	for _, view := range f.services {
 		id, spec := string(view.GetService().GetId()), view.GetService().GetSpec()
-		v := &Service{ServiceView: view, Name: cmp.Or(spec.GetName(), formatter.ID([]byte(id)))}
-		if view.GetService().GetRemoving() && uses[v.Name] > 1 { // the name is free before the last task has ended
-			v.Name = v.ID()
+		svc := &Service{ServiceView: view, Name: cmp.Or(spec.GetName(), formatter.ID([]byte(id)))}
+		if view.GetService().GetRemoving() && uses[svc.Name] > 1 { // the name is free before the last task has ended
+			svc.Name = svc.ID()
 		}
 		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; plainName.MatchString(stack) {
-			v.Stack = stack
+			svc.Stack = stack
 		}
-		v.Slots = s.slots(v, tasks[id])
-		if v.Trouble = trouble(v); v.Trouble != NoTrouble {
-			v.Findings = f.findings[id]
+		svc.Slots = s.slots(svc, tasks[id])
+		if svc.Trouble = trouble(svc); svc.Trouble != NoTrouble {
+			svc.Findings = f.findings[id]
 		}
-		s.Services, s.services[v.Name] = append(s.Services, v), v
+		s.Services, s.services[svc.Name] = append(s.Services, svc), svc
 	}
 	slices.SortFunc(s.Services, func(a, b *Service) int { return formatter.CompareNatural(a.Name, b.Name) })
-	for _, v := range s.Services {
-		for _, t := range v.Slots {
-			t.account(f)
+	for _, svc := range s.Services {
+		for _, s := range svc.Slots {
+			s.account(f)
 		}
 	}
 }
 
-func trouble(v *Service) Trouble {
-	switch run := v.LastRun().GetState(); {
-	case v.GetService().GetRemoving():
+func trouble(s *Service) Trouble {
+	switch run := s.LastRun().GetState(); {
+	case s.GetService().GetRemoving():
 		return NoTrouble
 	case run == modelv1.JobRunState_JOB_RUN_STATE_FAILED, run == modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT:
 		return RunFailed
-	case v.Paused():
+	case s.Paused():
 		return UpdatePaused
-	case len(v.In(Failing)) > 0:
+	case len(s.In(Failing)) > 0:
 		return TaskFails
-	case len(v.In(Waiting)) > 0, v.GetService().GetRefusal() != "":
+	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "":
 		return TaskWaits
 	}
 	return NoTrouble

@@ -62,10 +62,10 @@ type Slot struct {
 }
 
 // Name returns "service.slot".
-func (t *Slot) Name() string { return t.Service.Name + "." + t.Label }
+func (s *Slot) Name() string { return s.Service.Name + "." + s.Label }
 
 // State returns the observed state of the current task.
-func (t *Slot) State() taskstate.State { return stateOf(t.Task) }
+func (s *Slot) State() taskstate.State { return stateOf(s.Task) }
 
 func stateOf(t *controlv1.TaskView) taskstate.State { return t.GetTask().GetStatus().GetState() }
 
@@ -75,7 +75,7 @@ func changedAt(t *controlv1.TaskView) int64 {
 }
 
 // ChangedAt returns when the current task got its state.
-func (t *Slot) ChangedAt() int64 { return changedAt(t.Task) }
+func (s *Slot) ChangedAt() int64 { return changedAt(s.Task) }
 
 // holdsSlot reports whether a task is meant to run and has not ended.
 func holdsSlot(t *controlv1.TaskView) bool {
@@ -83,7 +83,7 @@ func holdsSlot(t *controlv1.TaskView) bool {
 }
 
 // slots groups the tasks of a service.
-func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
+func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 	type key struct {
 		number uint64
 		node   string
@@ -91,7 +91,7 @@ func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 	slices.SortFunc(tasks, func(a, b *controlv1.TaskView) int {
 		return cmp.Compare(b.GetTask().GetCreatedIndex(), a.GetTask().GetCreatedIndex())
 	})
-	byKey, run := map[key]*Slot{}, v.LastRun().GetNumber()
+	byKey, run := map[key]*Slot{}, svc.LastRun().GetNumber()
 	for _, view := range tasks {
 		task := view.GetTask()
 		if task.GetDesired() == taskstate.Remove || task.GetRun() != run {
@@ -102,15 +102,15 @@ func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 			k.node, label = string(task.GetNode()), cmp.Or(view.GetNodeName(), formatter.ShortID(task.GetNode()))
 		}
 		if byKey[k] == nil {
-			byKey[k] = &Slot{Service: v, Label: label}
+			byKey[k] = &Slot{Service: svc, Label: label}
 			slots = append(slots, byKey[k])
 		}
 		byKey[k].Tasks = append(byKey[k].Tasks, view)
 	}
-	for _, t := range slots {
-		t.Task = t.Tasks[max(0, slices.IndexFunc(t.Tasks, holdsSlot))]
-		t.Node = s.NodeByID(t.Task.GetTask().GetNode())
-		t.Phase, t.Wait = t.phase(s.AsOf), time.Duration(max(0, t.Task.GetNextAt()-s.AsOf))
+	for _, slo := range slots {
+		slo.Task = slo.Tasks[max(0, slices.IndexFunc(slo.Tasks, holdsSlot))]
+		slo.Node = s.NodeByID(slo.Task.GetTask().GetNode())
+		slo.Phase, slo.Wait = slo.phase(s.AsOf), time.Duration(max(0, slo.Task.GetNextAt()-s.AsOf))
 	}
 	slots = slices.DeleteFunc(slots, (*Slot).abandoned)
 	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })
@@ -118,117 +118,117 @@ func (s *Swarm) slots(v *Service, tasks []*controlv1.TaskView) (slots []*Slot) {
 }
 
 // abandoned reports whether a slot only has the history of a node or a run that needs no task any more.
-func (t *Slot) abandoned() bool {
-	switch v := t.Service; {
-	case holdsSlot(t.Task), t.Phase == Done:
+func (s *Slot) abandoned() bool {
+	switch svc := s.Service; {
+	case holdsSlot(s.Task), s.Phase == Done:
 		return false
-	case v.IsGlobal():
-		return t.Phase != Failing || t.Node == nil || t.Node.Absent() || t.Node.Drained()
-	case v.IsJob():
-		return t.Phase != Failing
+	case svc.IsGlobal():
+		return s.Phase != Failing || s.Node == nil || s.Node.Absent() || s.Node.Drained()
+	case svc.IsJob():
+		return s.Phase != Failing
 	}
-	return t.Service.Wanted() == 0
+	return s.Service.Wanted() == 0
 }
 
 // phase judges the slot, and sets Failure.
-func (t *Slot) phase(now int64) Phase {
-	task, state := t.Task.GetTask(), t.State()
+func (s *Slot) phase(now int64) Phase {
+	task, state := s.Task.GetTask(), s.State()
 	switch {
-	case t.failed(t.Task):
-		t.Failure = t.Task
+	case s.failed(s.Task):
+		s.Failure = s.Task
 		return Failing
 	case state == taskstate.Complete:
 		return Done
-	case t.Node != nil && t.Node.Absent() && taskstate.UnknownSince(state, t.Node.Status()) != 0:
+	case s.Node != nil && s.Node.Absent() && taskstate.UnknownSince(state, s.Node.Status()) != 0:
 		return Lost
-	case t.EndedByReboot():
-		t.Failure = t.Task
+	case s.EndedByReboot():
+		s.Failure = s.Task
 		return Failing
-	case !holdsSlot(t.Task): // its successor comes when it has stopped
+	case !holdsSlot(s.Task): // its successor comes when it has stopped
 		return Starting
 	case len(task.GetNode()) == 0 && task.GetReason() != "":
 		return Waiting
-	case t.failsAgain(now):
-		t.Failure = t.Tasks[1]
+	case s.failsAgain(now):
+		s.Failure = s.Tasks[1]
 		return Failing
 	case state != taskstate.Running:
 		return Starting
-	case task.GetRevision() != t.Service.GetService().GetTarget() && (t.Service.Updating() || t.Service.Paused()):
+	case task.GetRevision() != s.Service.GetService().GetTarget() && (s.Service.Updating() || s.Service.Paused()):
 		return Outdated
 	}
 	return Running
 }
 
 // EndedByReboot reports whether the host of the current task has started again, and its agent has not reported the end of the task.
-func (t *Slot) EndedByReboot() bool {
-	since := t.Task.GetUnknownSince()
-	return since != 0 && t.Node != nil && since == t.Node.Status().GetRebootedAt()
+func (s *Slot) EndedByReboot() bool {
+	since := s.Task.GetUnknownSince()
+	return since != 0 && s.Node != nil && since == s.Node.Status().GetRebootedAt()
 }
 
 // failed reports whether a task of the slot has ended although it should not.
-func (t *Slot) failed(task *controlv1.TaskView) bool {
+func (s *Slot) failed(task *controlv1.TaskView) bool {
 	switch stateOf(task) {
 	case taskstate.Failed, taskstate.Rejected:
 		return true
 	case taskstate.Complete:
-		return !t.Service.IsJob() && cmp.Or(t.Service.Spec().GetRestart().GetCondition(), modelv1.RestartCondition_RESTART_CONDITION_ANY) == modelv1.RestartCondition_RESTART_CONDITION_ANY
+		return !s.Service.IsJob() && cmp.Or(s.Service.Spec().GetRestart().GetCondition(), modelv1.RestartCondition_RESTART_CONDITION_ANY) == modelv1.RestartCondition_RESTART_CONDITION_ANY
 	}
 	return false
 }
 
 // failsAgain reports whether the two tasks before the current one have failed with its revision, and the current one has not
 // run much longer than they did.
-func (t *Slot) failsAgain(now int64) bool {
-	if len(t.Tasks) < 3 {
+func (s *Slot) failsAgain(now int64) bool {
+	if len(s.Tasks) < 3 {
 		return false
 	}
 	proven := provenAfter
-	for i, earlier := range t.Tasks[1:3] {
+	for i, earlier := range s.Tasks[1:3] {
 		life := time.Duration(changedAt(earlier) - earlier.GetTask().GetCreatedAt())
-		if !t.causedSuccessor(i+1) || life > longestFailingLife {
+		if !s.causedSuccessor(i+1) || life > longestFailingLife {
 			return false
 		}
 		// The life of the first task that failed includes its wait for a node and for its image. Without an exit code, the
 		// program has not run, or its host has restarted.
-		first := i == 1 && (len(t.Tasks) < 4 || !t.causedSuccessor(3))
+		first := i == 1 && (len(s.Tasks) < 4 || !s.causedSuccessor(3))
 		if status := earlier.GetTask().GetStatus(); !first && status != nil && status.ExitCode != nil {
 			proven = max(proven, 2*life)
 		}
 	}
-	return t.State() != taskstate.Running || time.Duration(now-t.ChangedAt()) < proven
+	return s.State() != taskstate.Running || time.Duration(now-s.ChangedAt()) < proven
 }
 
 // causedSuccessor reports whether a task of Tasks was replaced because it failed, by one with the same revision.
-func (t *Slot) causedSuccessor(index int) bool {
-	task, successor := t.Tasks[index], t.Tasks[index-1].GetTask()
+func (s *Slot) causedSuccessor(index int) bool {
+	task, successor := s.Tasks[index], s.Tasks[index-1].GetTask()
 	replacedBefore := changedAt(task) > successor.GetCreatedAt() // a host that returns reports its lost tasks as failed
-	return t.failed(task) && !replacedBefore && task.GetTask().GetRevision() == successor.GetRevision()
+	return s.failed(task) && !replacedBefore && task.GetTask().GetRevision() == successor.GetRevision()
 }
 
 // RecentFailure returns the time at which the task before the current one has failed, if that was in the last minutes, or 0.
-func (t *Slot) RecentFailure(now int64) int64 {
-	if len(t.Tasks) < 2 || t.Task != t.Tasks[0] || !t.causedSuccessor(1) || time.Duration(now-changedAt(t.Tasks[1])) > failureMemory {
+func (s *Slot) RecentFailure(now int64) int64 {
+	if len(s.Tasks) < 2 || s.Task != s.Tasks[0] || !s.causedSuccessor(1) || time.Duration(now-changedAt(s.Tasks[1])) > failureMemory {
 		return 0
 	}
-	return changedAt(t.Tasks[1])
+	return changedAt(s.Tasks[1])
 }
 
 // Runs reports whether the container of the slot runs now. It also does between the failures of a crash loop.
-func (t *Slot) Runs() bool {
-	return t.Phase == Running || t.Phase == Outdated || t.Phase == Failing && t.Failure != t.Task && t.State() == taskstate.Running
+func (s *Slot) Runs() bool {
+	return s.Phase == Running || s.Phase == Outdated || s.Phase == Failing && s.Failure != s.Task && s.State() == taskstate.Running
 }
 
 // account adds the slot and its usage to its service and its node.
-func (t *Slot) account(f *facts) {
-	id := t.Task.GetTask().GetId()
+func (s *Slot) account(f *facts) {
+	id := s.Task.GetTask().GetId()
 	switch {
-	case t.State() == taskstate.Preparing:
-		t.Pull = f.pulls[string(id)]
-	case t.State() == taskstate.Running && t.Phase != Lost:
-		t.Usage = f.usage[string(id)]
+	case s.State() == taskstate.Preparing:
+		s.Pull = f.pulls[string(id)]
+	case s.State() == taskstate.Running && s.Phase != Lost:
+		s.Usage = f.usage[string(id)]
 	}
-	t.Service.Usage = t.Service.Usage.Plus(t.Usage)
-	if t.Node != nil && t.Phase != Done {
-		t.Node.Slots, t.Node.Usage = append(t.Node.Slots, t), t.Node.Usage.Plus(t.Usage)
+	s.Service.Usage = s.Service.Usage.Plus(s.Usage)
+	if s.Node != nil && s.Phase != Done {
+		s.Node.Slots, s.Node.Usage = append(s.Node.Slots, s), s.Node.Usage.Plus(s.Usage)
 	}
 }

@@ -119,12 +119,12 @@ func newSwarm(f *facts) *Swarm {
 
 func (s *Swarm) addStacks() {
 	byName := map[string]*Stack{}
-	for _, v := range s.Services {
-		if byName[v.Stack] == nil {
-			byName[v.Stack] = &Stack{Name: v.Stack}
-			s.Stacks = append(s.Stacks, byName[v.Stack])
+	for _, svc := range s.Services {
+		if byName[svc.Stack] == nil {
+			byName[svc.Stack] = &Stack{Name: svc.Stack}
+			s.Stacks = append(s.Stacks, byName[svc.Stack])
 		}
-		byName[v.Stack].Services = append(byName[v.Stack].Services, v)
+		byName[svc.Stack].Services = append(byName[svc.Stack].Services, svc)
 	}
 	slices.SortFunc(s.Stacks, func(a, b *Stack) int { return formatter.CompareNatural(a.Name, b.Name) })
 }
@@ -134,7 +134,7 @@ func (s *Swarm) Service(name string) *Service { return s.services[name] }
 
 // Stack returns the stack with a name, or nil.
 func (s *Swarm) Stack(name string) *Stack {
-	return first(s.Stacks, func(k *Stack) bool { return k.Name == name })
+	return first(s.Stacks, func(stack *Stack) bool { return stack.Name == name })
 }
 
 // Node returns the node with a Node.Ref, or nil.
@@ -160,7 +160,7 @@ func (s *Swarm) Voters() []*Node {
 
 // Troubled returns the services that need an operator.
 func (s *Swarm) Troubled() []*Service {
-	return Where(s.Services, func(v *Service) bool { return v.Trouble != NoTrouble })
+	return Where(s.Services, func(s *Service) bool { return s.Trouble != NoTrouble })
 }
 
 // Since returns the time from at to the last answer.

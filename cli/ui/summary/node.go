@@ -124,7 +124,7 @@ func Node(s *state.Swarm, n *state.Node) string {
 
 // TasksUp returns the number of tasks that run on a node.
 func TasksUp(n *state.Node) int {
-	return len(state.Where(n.Slots, func(t *state.Slot) bool { return t.Runs() }))
+	return len(state.Where(n.Slots, func(s *state.Slot) bool { return s.Runs() }))
 }
 
 // Nodes returns the first two lines about all nodes.

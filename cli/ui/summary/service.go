@@ -15,13 +15,13 @@ import (
 )
 
 // ServiceName returns the name of a service, for Names.
-func ServiceName(v *state.Service) string { return v.Name }
+func ServiceName(s *state.Service) string { return s.Name }
 
 // Trouble returns what is wrong with a service, to follow its name: "fails on w06".
-func Trouble(v *state.Service) string {
-	switch v.Trouble {
+func Trouble(s *state.Service) string {
+	switch s.Trouble {
 	case state.TaskFails:
-		nodes := Names(v.In(state.Failing), func(t *state.Slot) string { return cmp.Or(t.Failure.GetNodeName(), "a former node") })
+		nodes := Names(s.In(state.Failing), func(slo *state.Slot) string { return cmp.Or(slo.Failure.GetNodeName(), "a former node") })
 		slices.SortFunc(nodes, formatter.CompareNatural)
 		return "fails on " + List(slices.Compact(nodes))
 	case state.UpdatePaused:
@@ -35,71 +35,71 @@ func Trouble(v *state.Service) string {
 }
 
 // Service returns how a service is, for the line below its name.
-func Service(v *state.Service) string {
+func Service(s *state.Service) string {
 	trouble := ""
-	if v.Trouble != state.NoTrouble {
-		trouble = "It " + Trouble(v) + "."
+	if s.Trouble != state.NoTrouble {
+		trouble = "It " + Trouble(s) + "."
 	}
 	switch {
-	case v.GetService().GetRemoving():
+	case s.GetService().GetRemoving():
 		return "It is being removed."
-	case v.IsJob():
-		return sentences(trouble, lastRun(v), nextRun(v))
-	case v.Spec().GetExclusive():
-		return sentences(update(v), trouble, replicas(v), "At most one container of each slot runs at any time.")
+	case s.IsJob():
+		return sentences(trouble, lastRun(s), nextRun(s))
+	case s.Spec().GetExclusive():
+		return sentences(update(s), trouble, replicas(s), "At most one container of each slot runs at any time.")
 	}
-	return sentences(update(v), trouble, replicas(v))
+	return sentences(update(s), trouble, replicas(s))
 }
 
-func update(v *state.Service) string {
-	if !v.Updating() {
+func update(s *state.Service) string {
+	if !s.Updating() {
 		return ""
 	}
-	if moves := len(v.GetService().GetMoves()); moves > 0 {
+	if moves := len(s.GetService().GetMoves()); moves > 0 {
 		return "It moves " + Count(moves, "task") + " to other nodes."
 	}
 	how := "updated"
-	if v.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+	if s.UpdateState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
 		how = "rolled back"
 	}
-	done := len(v.In(state.Running))
-	return fmt.Sprintf("It is being %s to %s: %s of %s %s done.", how, ServiceVersion(v), Number(done), Count(v.Wanted(), "task"), Verb(done, "is", "are"))
+	done := len(s.In(state.Running))
+	return fmt.Sprintf("It is being %s to %s: %s of %s %s done.", how, ServiceVersion(s), Number(done), Count(s.Wanted(), "task"), Verb(done, "is", "are"))
 }
 
 // ServiceVersion returns the version of the image that a service should run.
-func ServiceVersion(v *state.Service) string {
-	return Version(v.GetTemplate().GetContainer().GetImage())
+func ServiceVersion(s *state.Service) string {
+	return Version(s.GetTemplate().GetContainer().GetImage())
 }
 
-func replicas(v *state.Service) string {
-	switch up, wanted := v.Up(), v.Wanted(); {
+func replicas(s *state.Service) string {
+	switch up, wanted := s.Up(), s.Wanted(); {
 	case wanted == 0 && up == 0:
 		return "It has no tasks."
 	case up != wanted:
 		return fmt.Sprintf("%s of %s %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"))
 	case up == 1:
-		return "Its task runs on " + state.Where(v.Slots, (*state.Slot).Runs)[0].Task.GetNodeName() + "."
+		return "Its task runs on " + state.Where(s.Slots, (*state.Slot).Runs)[0].Task.GetNodeName() + "."
 	}
-	return fmt.Sprintf("All %s run, on %s.", Count(v.Up(), "task"), Count(nodesOf(v), "node"))
+	return fmt.Sprintf("All %s run, on %s.", Count(s.Up(), "task"), Count(nodesOf(s), "node"))
 }
 
 // nodesOf returns the number of nodes on which the services run.
 func nodesOf(services ...*state.Service) int {
 	nodes := map[*state.Node]bool{}
-	for _, v := range services {
-		for _, t := range state.Where(v.Slots, (*state.Slot).Runs) {
-			nodes[t.Node] = true
+	for _, s := range services {
+		for _, slo := range state.Where(s.Slots, (*state.Slot).Runs) {
+			nodes[slo.Node] = true
 		}
 	}
 	return len(nodes)
 }
 
-func lastRun(v *state.Service) string {
-	switch run := v.LastRun(); run.GetState() {
+func lastRun(s *state.Service) string {
+	switch run := s.LastRun(); run.GetState() {
 	case modelv1.JobRunState_JOB_RUN_STATE_UNSPECIFIED:
 		return "It has not run yet."
 	case modelv1.JobRunState_JOB_RUN_STATE_RUNNING:
-		return fmt.Sprintf("Run %d is in progress: %d of %s completed.", run.GetNumber(), v.GetCompleted(), formatter.Count(v.GetCompletions(), "task"))
+		return fmt.Sprintf("Run %d is in progress: %d of %s completed.", run.GetNumber(), s.GetCompleted(), formatter.Count(s.GetCompletions(), "task"))
 	case modelv1.JobRunState_JOB_RUN_STATE_COMPLETED:
 		return fmt.Sprintf("Run %d has completed.", run.GetNumber())
 	default:
@@ -107,52 +107,52 @@ func lastRun(v *state.Service) string {
 	}
 }
 
-func nextRun(v *state.Service) string {
-	if v.GetNextRun() == 0 {
+func nextRun(s *state.Service) string {
+	if s.GetNextRun() == 0 {
 		return ""
 	}
-	return "The next run starts at " + formatter.NextRun(v.ServiceView) + "."
+	return "The next run starts at " + formatter.NextRun(s.ServiceView) + "."
 }
 
 // Stack returns how the services of a stack are.
-func Stack(k *state.Stack) string {
-	troubled := state.Where(k.Services, func(v *state.Service) bool { return v.Trouble != state.NoTrouble })
+func Stack(stack *state.Stack) string {
+	troubled := state.Where(stack.Services, func(s *state.Service) bool { return s.Trouble != state.NoTrouble })
 	if len(troubled) > 0 {
 		shown := troubled[:min(len(troubled), maxListed)]
-		return fmt.Sprintf("%s of %s %s attention. ", Number(len(troubled)), Count(len(k.Services), "service"), Verb(len(troubled), "needs", "need")) +
-			sentences(Names(shown, func(v *state.Service) string { return v.ShortName() + " " + Trouble(v) + "." })...)
+		return fmt.Sprintf("%s of %s %s attention. ", Number(len(troubled)), Count(len(stack.Services), "service"), Verb(len(troubled), "needs", "need")) +
+			sentences(Names(shown, func(s *state.Service) string { return s.ShortName() + " " + Trouble(s) + "." })...)
 	}
 	up, wanted := 0, 0
-	for _, v := range k.Services {
-		up, wanted = up+v.Up(), wanted+v.Wanted()
+	for _, s := range stack.Services {
+		up, wanted = up+s.Up(), wanted+s.Wanted()
 	}
 	if up < wanted {
-		return fmt.Sprintf("%s of %s %s, in %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"), Count(len(k.Services), "service"))
+		return fmt.Sprintf("%s of %s %s, in %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"), Count(len(stack.Services), "service"))
 	}
-	all := Verb(len(k.Services), "Its service runs", "All "+Count(len(k.Services), "service")+" run")
-	return fmt.Sprintf("%s, with %s on %s.", all, Count(up, "task"), Count(nodesOf(k.Services...), "node"))
+	all := Verb(len(stack.Services), "Its service runs", "All "+Count(len(stack.Services), "service")+" run")
+	return fmt.Sprintf("%s, with %s on %s.", all, Count(up, "task"), Count(nodesOf(stack.Services...), "node"))
 }
 
 // Slot returns what the task of a slot does, in a few words: "pulls its image, 62 %".
-func Slot(t *state.Slot) string {
-	switch t.Phase {
+func Slot(s *state.Slot) string {
+	switch s.Phase {
 	case state.Failing:
-		if t.EndedByReboot() {
+		if s.EndedByReboot() {
 			return "ended with a reboot of its host"
 		}
-		if t.Runs() {
-			return "runs again after: " + TaskEnd(t.Failure)
+		if s.Runs() {
+			return "runs again after: " + TaskEnd(s.Failure)
 		}
-		return TaskEnd(t.Failure)
+		return TaskEnd(s.Failure)
 	case state.Lost:
-		if t.Service.Spec().GetExclusive() && t.Node.Presence == state.Down {
+		if s.Service.Spec().GetExclusive() && s.Node.Presence == state.Down {
 			return "waits: it is exclusive"
 		}
-		return "no contact with " + t.Node.Name
+		return "no contact with " + s.Node.Name
 	case state.Waiting:
-		return t.Task.GetTask().GetReason()
+		return s.Task.GetTask().GetReason()
 	case state.Starting:
-		return step(t)
+		return step(s)
 	case state.Done:
 		return "completed"
 	}
@@ -160,23 +160,23 @@ func Slot(t *state.Slot) string {
 }
 
 // SlotWithWait is Slot, followed by the time for which the slot still gets no next task.
-func SlotWithWait(t *state.Slot) string {
-	if t.Wait < time.Second || t.Phase == state.Lost && t.Node.Presence != state.Down {
-		return Slot(t)
+func SlotWithWait(s *state.Slot) string {
+	if s.Wait < time.Second || s.Phase == state.Lost && s.Node.Presence != state.Down {
+		return Slot(s)
 	}
-	return Slot(t) + "; next task in " + Age(t.Wait)
+	return Slot(s) + "; next task in " + Age(s.Wait)
 }
 
 // step returns how far a slot is on its way to run.
-func step(t *state.Slot) string {
-	switch task := t.Task.GetTask(); {
+func step(s *state.Slot) string {
+	switch task := s.Task.GetTask(); {
 	case task.GetDesired() > taskstate.Running:
 		return "is being replaced"
 	case len(task.GetNode()) == 0:
 		return "gets a node"
-	case t.Pull.GetTotal() > 0:
-		return fmt.Sprintf("pulls its image, %.0f %%", 100*float64(min(t.Pull.GetReceived(), t.Pull.GetTotal()))/float64(t.Pull.GetTotal()))
-	case t.State() == taskstate.Starting:
+	case s.Pull.GetTotal() > 0:
+		return fmt.Sprintf("pulls its image, %.0f %%", 100*float64(min(s.Pull.GetReceived(), s.Pull.GetTotal()))/float64(s.Pull.GetTotal()))
+	case s.State() == taskstate.Starting:
 		return "started, not healthy yet"
 	}
 	return "is being prepared"
@@ -196,18 +196,18 @@ func TaskEnd(t *controlv1.TaskView) string {
 }
 
 // Elsewhere returns a hint if the revision that fails on one node runs on others, and otherwise "".
-func Elsewhere(v *state.Service) string {
-	failing := v.In(state.Failing)
+func Elsewhere(s *state.Service) string {
+	failing := s.In(state.Failing)
 	if len(failing) == 0 {
 		return ""
 	}
 	failed, others := failing[0].Failure, map[string]bool{}
-	if slices.ContainsFunc(failing, func(t *state.Slot) bool { return t.Failure.GetNodeName() != failed.GetNodeName() }) {
+	if slices.ContainsFunc(failing, func(slo *state.Slot) bool { return slo.Failure.GetNodeName() != failed.GetNodeName() }) {
 		return ""
 	}
-	for _, t := range v.In(state.Running, state.Outdated) {
-		if t.Task.GetTask().GetRevision() == failed.GetTask().GetRevision() {
-			others[t.Task.GetNodeName()] = true
+	for _, slo := range s.In(state.Running, state.Outdated) {
+		if slo.Task.GetTask().GetRevision() == failed.GetTask().GetRevision() {
+			others[slo.Task.GetNodeName()] = true
 		}
 	}
 	if len(others) == 0 || others[failed.GetNodeName()] {

@@ -193,14 +193,14 @@ func troubledServices(s *state.Swarm, troubled []*state.Service) Lines {
 }
 
 // cause returns the likeliest cause of a service's trouble.
-func cause(v *state.Service) string {
-	if len(v.Findings) > 0 {
-		return period(v.Findings[0].GetCause())
+func cause(s *state.Service) string {
+	if len(s.Findings) > 0 {
+		return period(s.Findings[0].GetCause())
 	}
-	if slots := v.In(state.Failing, state.Waiting); len(slots) > 0 {
+	if slots := s.In(state.Failing, state.Waiting); len(slots) > 0 {
 		return period(slots[0].Name() + ": " + Slot(slots[0]))
 	}
-	return v.Name + " " + Trouble(v) + "."
+	return s.Name + " " + Trouble(s) + "."
 }
 
 // running returns the lines about a swarm without trouble.
@@ -220,23 +220,23 @@ func running(s *state.Swarm) Lines {
 }
 
 // isStarting reports whether a service that should run has no task that does.
-func isStarting(v *state.Service) bool {
-	return !v.IsJob() && v.Wanted() > 0 && v.Up() == 0 && !hasEnded(v)
+func isStarting(s *state.Service) bool {
+	return !s.IsJob() && s.Wanted() > 0 && s.Up() == 0 && !hasEnded(s)
 }
 
 // hasEnded reports whether all tasks of a service that is no job have completed, and its restart policy starts no others.
-func hasEnded(v *state.Service) bool {
-	return !v.IsJob() && v.Wanted() > 0 && len(v.In(state.Done)) >= v.Wanted()
+func hasEnded(s *state.Service) bool {
+	return !s.IsJob() && s.Wanted() > 0 && len(s.In(state.Done)) >= s.Wanted()
 }
 
 // restarted names the slots whose last task has failed in the last minutes, or returns "".
 func restarted(s *state.Swarm) string {
 	var names []string
 	last := int64(0)
-	for _, v := range s.Services {
-		for _, t := range v.Slots {
-			if at := t.RecentFailure(s.AsOf); at != 0 && t.Runs() {
-				names, last = append(names, t.Name()), max(last, at)
+	for _, svc := range s.Services {
+		for _, slo := range svc.Slots {
+			if at := slo.RecentFailure(s.AsOf); at != 0 && slo.Runs() {
+				names, last = append(names, slo.Name()), max(last, at)
 			}
 		}
 	}
@@ -248,8 +248,8 @@ func restarted(s *state.Swarm) string {
 
 // withoutNodes names the global services whose constraints no node satisfies, or returns "".
 func withoutNodes(s *state.Swarm) string {
-	names := Names(state.Where(s.Services, func(v *state.Service) bool {
-		return v.IsGlobal() && !v.IsJob() && v.Wanted() == 0 && !v.GetService().GetRemoving()
+	names := Names(state.Where(s.Services, func(s *state.Service) bool {
+		return s.IsGlobal() && !s.IsJob() && s.Wanted() == 0 && !s.GetService().GetRemoving()
 	}), ServiceName)
 	if len(names) == 0 {
 		return ""
@@ -273,8 +273,8 @@ func nodeFaults(s *state.Swarm) string {
 // changes returns what is being changed, or "".
 func changes(s *state.Swarm) string {
 	updating, starting := state.Where(s.Services, (*state.Service).Updating), 0
-	for _, v := range s.Services {
-		starting += len(v.In(state.Starting, state.Lost))
+	for _, svc := range s.Services {
+		starting += len(svc.In(state.Starting, state.Lost))
 	}
 	switch {
 	case len(updating) > 0:

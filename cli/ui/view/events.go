@@ -75,17 +75,17 @@ const (
 
 func swarmTimeline(s *state.Swarm, entries []summary.Entry, limit int) timeline {
 	nodes := state.Where(entries, func(e summary.Entry) bool { return e.GetType() == "node" })
-	t := newTimeline(s, entries, limit, func(v *state.Service) string { return cmp.Or(v.Stack, "Services") })
+	t := newTimeline(s, entries, limit, func(s *state.Service) string { return cmp.Or(s.Stack, "Services") })
 	t.Lanes = slices.Insert(t.Lanes, 0, lane{"Nodes", track(s, nodes)})
 	return t
 }
 
-func stackTimeline(s *state.Swarm, k *state.Stack) timeline {
-	return newTimeline(s, summary.History(s.Events), maxLanes, func(v *state.Service) string {
-		if v.Stack != k.Name {
+func stackTimeline(s *state.Swarm, stack *state.Stack) timeline {
+	return newTimeline(s, summary.History(s.Events), maxLanes, func(s *state.Service) string {
+		if s.Stack != stack.Name {
 			return ""
 		}
-		return v.ShortName()
+		return s.ShortName()
 	})
 }
 
@@ -94,9 +94,9 @@ func newTimeline(s *state.Swarm, entries []summary.Entry, limit int, laneOf func
 	var names []string
 	byLane := map[string][]summary.Entry{}
 	for _, e := range entries {
-		if v := s.Service(e.Service); v != nil && laneOf(v) != "" && markClass(e) != "" {
-			if byLane[laneOf(v)] = append(byLane[laneOf(v)], e); len(byLane[laneOf(v)]) == 1 {
-				names = append(names, laneOf(v))
+		if svc := s.Service(e.Service); svc != nil && laneOf(svc) != "" && markClass(e) != "" {
+			if byLane[laneOf(svc)] = append(byLane[laneOf(svc)], e); len(byLane[laneOf(svc)]) == 1 {
+				names = append(names, laneOf(svc))
 			}
 		}
 	}

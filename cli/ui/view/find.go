@@ -29,14 +29,14 @@ func Find(r Request) *Page {
 }
 
 func find(s *state.Swarm, query string) (hits []hit) {
-	for _, k := range s.Stacks {
-		if k.Name != "" && contains(k.Name, query) {
-			hits = append(hits, hit{link{Text: k.Name, Path: stackPath(k.Name)}, "Stack"})
+	for _, stack := range s.Stacks {
+		if stack.Name != "" && contains(stack.Name, query) {
+			hits = append(hits, hit{link{Text: stack.Name, Path: stackPath(stack.Name)}, "Stack"})
 		}
 	}
-	for _, v := range s.Services {
-		if image := v.GetTemplate().GetContainer().GetImage(); contains(v.Name, query) || contains(image, query) {
-			hits = append(hits, hit{link{Text: v.Name, Path: servicePath(v.Name)}, "Service, " + formatter.Image(image, false)})
+	for _, svc := range s.Services {
+		if image := svc.GetTemplate().GetContainer().GetImage(); contains(svc.Name, query) || contains(image, query) {
+			hits = append(hits, hit{link{Text: svc.Name, Path: servicePath(svc.Name)}, "Service, " + formatter.Image(image, false)})
 		}
 	}
 	for _, n := range s.Nodes {
@@ -47,10 +47,10 @@ func find(s *state.Swarm, query string) (hits []hit) {
 	if len(hits) > 0 {
 		return hits
 	}
-	for _, v := range s.Services {
-		for _, t := range v.Slots {
-			if contains(t.Name(), query) || strings.HasPrefix(formatter.ID(t.Task.GetTask().GetId()), query) {
-				hits = append(hits, hit{link{Text: t.Name(), Path: servicePath(v.Name)}, "Task, " + cut(summary.Slot(t), maxNote)})
+	for _, svc := range s.Services {
+		for _, s := range svc.Slots {
+			if contains(s.Name(), query) || strings.HasPrefix(formatter.ID(s.Task.GetTask().GetId()), query) {
+				hits = append(hits, hit{link{Text: s.Name(), Path: servicePath(svc.Name)}, "Task, " + cut(summary.Slot(s), maxNote)})
 			}
 		}
 	}

@@ -46,25 +46,25 @@ type LogScope struct {
 
 // ServiceScope returns the scope for the page of a service. Of many slots it contains the worst.
 func ServiceScope(r Request) LogScope {
-	v := r.Swarm.Service(r.Ref)
-	if v == nil {
+	s := r.Swarm.Service(r.Ref)
+	if s == nil {
 		return LogScope{}
 	}
-	scope := LogScope{Refs: []string{v.ID()}, Tail: ServiceLines}
-	if len(v.Slots) > maxSlots {
+	scope := LogScope{Refs: []string{s.ID()}, Tail: ServiceLines}
+	if len(s.Slots) > maxSlots {
 		scope.Refs, scope.Tail = nil, 2
-		for _, t := range worstSlots(v.Slots)[:maxRows] {
-			scope.Refs = append(scope.Refs, taskRef(t))
+		for _, slo := range worstSlots(s.Slots)[:maxRows] {
+			scope.Refs = append(scope.Refs, taskRef(slo))
 		}
 	}
 	return scope
 }
 
-func taskRef(t *state.Slot) string {
-	if t.Service.IsGlobal() {
-		return formatter.ID(t.Task.GetTask().GetId())
+func taskRef(s *state.Slot) string {
+	if s.Service.IsGlobal() {
+		return formatter.ID(s.Task.GetTask().GetId())
 	}
-	return t.Name()
+	return s.Name()
 }
 
 // ages are the values of the parameter "since". The first is the default.
@@ -82,16 +82,16 @@ func LogsScope(r Request) LogScope {
 			scope.Age = a.age
 		}
 	}
-	switch k, v := s.Stack(in), s.Service(in); {
+	switch stack, svc := s.Stack(in), s.Service(in); {
 	case in == "":
 		scope.services = s.Services
-	case k != nil:
-		scope.services = k.Services
-	case v != nil:
-		scope.services = []*state.Service{v}
+	case stack != nil:
+		scope.services = stack.Services
+	case svc != nil:
+		scope.services = []*state.Service{svc}
 	}
-	for _, v := range scope.services {
-		scope.tasks += max(1, len(v.Slots))
+	for _, s := range scope.services {
+		scope.tasks += max(1, len(s.Slots))
 	}
 	if scope.tasks <= maxLogTasks {
 		scope.Refs = summary.Names(scope.services, (*state.Service).ID)
@@ -115,8 +115,8 @@ type logRow struct {
 func logRows(r Request, lines []logs.Line, q logs.Query) (rows []logRow) {
 	for i, l := range lines {
 		name := l.Service
-		if v := r.Swarm.Service(name); v != nil && (r.Ref != "" || r.Query.Get("in") != "") {
-			name = v.ShortName()
+		if s := r.Swarm.Service(name); s != nil && (r.Ref != "" || r.Query.Get("in") != "") {
+			name = s.ShortName()
 		}
 		rows = append(rows, logRow{
 			Time: summary.Clock(l.At), Task: name + "." + l.Slot, Text: marked(cut(l.Text, maxLine), q), Error: l.IsError(),
@@ -202,12 +202,12 @@ func logsArguments(scope LogScope) string {
 
 func scopeOptions(s *state.Swarm, selected string) []option {
 	options := []option{{Text: "everything"}}
-	for _, k := range atMost(state.Where(s.Stacks, func(k *state.Stack) bool { return k.Name != "" }), pageRows) {
-		options = append(options, option{k.Name, k.Name, k.Name == selected})
+	for _, stack := range atMost(state.Where(s.Stacks, func(st *state.Stack) bool { return st.Name != "" }), pageRows) {
+		options = append(options, option{stack.Name, stack.Name, stack.Name == selected})
 	}
-	for _, v := range s.Services {
-		if (len(s.Services) <= maxAllServices || v.Name == selected || v.Stack != "" && v.Stack == selected) && s.Stack(v.Name) == nil {
-			options = append(options, option{v.Name, v.Name, v.Name == selected})
+	for _, svc := range s.Services {
+		if (len(s.Services) <= maxAllServices || svc.Name == selected || svc.Stack != "" && svc.Stack == selected) && s.Stack(svc.Name) == nil {
+			options = append(options, option{svc.Name, svc.Name, svc.Name == selected})
 		}
 	}
 	return options

@@ -36,21 +36,21 @@ type answer struct {
 func Network(r Request) *Page {
 	s, services, body := r.Swarm, r.Swarm.Services, networkPage{Command: r.command("ctl network ls")}
 	if len(services) > maxReachRows || len(s.Networks) > maxColumns && len(s.Stacks) > 1 {
-		k := s.Stack(r.Query.Get("stack"))
-		if k == nil {
-			k = s.Stacks[0]
+		stack := s.Stack(r.Query.Get("stack"))
+		if stack == nil {
+			stack = s.Stacks[0]
 		}
-		services, body.Stack = k.Services, k.Name
+		services, body.Stack = stack.Services, stack.Name
 		for _, o := range s.Stacks {
-			body.Stacks = append(body.Stacks, option{o.Name, stackName(o.Name), o == k})
+			body.Stacks = append(body.Stacks, option{o.Name, stackName(o.Name), o == stack})
 		}
 	}
 	body.Reach = newReach(s, services)
 	body.Networks = networkItems(s, body.Reach, body.Stacks == nil)
 	from, to := s.Service(r.Query.Get("from")), s.Service(r.Query.Get("to"))
-	for i, v := range atMost(services, pageRows) {
-		body.From = append(body.From, option{v.Name, v.Name, v == from})
-		body.To = append(body.To, option{v.Name, v.Name, v == to || to == nil && i == 1})
+	for i, s := range atMost(services, pageRows) {
+		body.From = append(body.From, option{s.Name, s.Name, s == from})
+		body.To = append(body.To, option{s.Name, s.Name, s == to || to == nil && i == 1})
 	}
 	if from != nil && to != nil {
 		body.Answer, body.Command = newAnswer(r.Details), r.command("ctl network check "+from.Name+" "+to.Name)
@@ -61,10 +61,10 @@ func Network(r Request) *Page {
 func portsHead(s *state.Swarm) head {
 	var ways []string
 	open := 0
-	for _, v := range s.Services {
-		ranges := formatter.PortRanges(v.Spec().GetPorts())
-		if open += len(v.Spec().GetPorts()); len(ranges) > 0 {
-			ways = append(ways, v.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), formatter.PortRange.Published), ", "))
+	for _, svc := range s.Services {
+		ranges := formatter.PortRanges(svc.Spec().GetPorts())
+		if open += len(svc.Spec().GetPorts()); len(ranges) > 0 {
+			ways = append(ways, svc.Name+" has "+strings.Join(summary.Names(atMost(ranges, 3), formatter.PortRange.Published), ", "))
 		}
 	}
 	h := head{First: "No port is open on every node."}
@@ -85,9 +85,9 @@ func portsHead(s *state.Swarm) head {
 // networkItems lists all networks, or only those in the picture.
 func networkItems(s *state.Swarm, picture reach, all bool) (items []item) {
 	addresses := map[string]int{}
-	for _, v := range s.Services {
-		for _, t := range v.In(state.Starting, state.Outdated, state.Running) {
-			for _, a := range t.Task.GetTask().GetAttachments() {
+	for _, svc := range s.Services {
+		for _, s := range svc.In(state.Starting, state.Outdated, state.Running) {
+			for _, a := range s.Task.GetTask().GetAttachments() {
 				addresses[string(a.GetNetwork())]++
 			}
 		}

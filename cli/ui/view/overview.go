@@ -137,9 +137,9 @@ func nodesFact(s *state.Swarm) fact {
 func tasksFact(s *state.Swarm) fact {
 	var others cells
 	up, wanted := 0, 0
-	for _, v := range s.Services {
-		up, wanted = up+v.Up(), wanted+v.Wanted()
-		others = append(others, state.Where(cellsOf(v), func(p state.Phase) bool { return p < state.Outdated })...)
+	for _, svc := range s.Services {
+		up, wanted = up+svc.Up(), wanted+svc.Wanted()
+		others = append(others, state.Where(cellsOf(svc), func(p state.Phase) bool { return p < state.Outdated })...)
 	}
 	f := fact{Name: "Tasks", Value: summary.Number(up) + " of " + summary.Number(wanted) + " running", Note: cmp.Or(others.label(), "None fails or waits")}
 	if slices.ContainsFunc(others, func(p state.Phase) bool { return p < state.Starting }) {

@@ -79,36 +79,36 @@ func networkKinds(s *state.Swarm) map[string]networkKind {
 	return kinds
 }
 
-func usesHostNetwork(v *state.Service) bool { return len(v.GetTemplate().GetNetworks()) == 0 }
+func usesHostNetwork(s *state.Service) bool { return len(s.GetTemplate().GetNetworks()) == 0 }
 
 // networksOf returns the names of the networks of a service's template.
-func networksOf(v *state.Service) (names []string) {
-	for _, m := range v.GetTemplate().GetNetworks() {
-		if at := slices.IndexFunc(v.GetNetworks(), func(n *controlv1.NetworkSummary) bool { return string(n.GetId()) == string(m.GetNetwork()) }); at >= 0 {
-			names = append(names, v.GetNetworks()[at].GetName())
+func networksOf(s *state.Service) (names []string) {
+	for _, m := range s.GetTemplate().GetNetworks() {
+		if at := slices.IndexFunc(s.GetNetworks(), func(n *controlv1.NetworkSummary) bool { return string(n.GetId()) == string(m.GetNetwork()) }); at >= 0 {
+			names = append(names, s.GetNetworks()[at].GetName())
 		}
 	}
 	return names
 }
 
 // entrances returns the open ports of a service, or "host" if all its ports are open.
-func entrances(v *state.Service) []string {
-	if usesHostNetwork(v) {
+func entrances(s *state.Service) []string {
+	if usesHostNetwork(s) {
 		return []string{clusterspec.HostNetwork}
 	}
-	return atMost(openPorts(v), 2)
+	return atMost(openPorts(s), 2)
 }
 
 // walk returns the steps from an open port to each service, and all networks in the order in which they are reached.
 func walk(services []*state.Service, kinds map[string]networkKind) (steps map[*state.Service]int, networks []string) {
 	steps, members := map[*state.Service]int{}, map[string][]*state.Service{}
 	var queue []*state.Service
-	for _, v := range services {
-		if steps[v] = unreached; len(entrances(v)) > 0 {
-			steps[v], queue = 0, append(queue, v)
+	for _, s := range services {
+		if steps[s] = unreached; len(entrances(s)) > 0 {
+			steps[s], queue = 0, append(queue, s)
 		}
-		for _, name := range networksOf(v) {
-			members[name] = append(members[name], v)
+		for _, name := range networksOf(s) {
+			members[name] = append(members[name], s)
 		}
 	}
 	for ; len(queue) > 0; queue = queue[1:] {
@@ -117,13 +117,13 @@ func walk(services []*state.Service, kinds map[string]networkKind) (steps map[*s
 				continue
 			}
 			networks = append(networks, name)
-			for _, v := range state.Where(members[name], func(v *state.Service) bool { return steps[v] == unreached }) {
-				steps[v], queue = steps[queue[0]]+1, append(queue, v)
+			for _, s := range state.Where(members[name], func(svc *state.Service) bool { return steps[svc] == unreached }) {
+				steps[s], queue = steps[queue[0]]+1, append(queue, s)
 			}
 		}
 	}
-	for _, v := range services {
-		networks = append(networks, state.Where(networksOf(v), func(name string) bool { return !slices.Contains(networks, name) })...)
+	for _, s := range services {
+		networks = append(networks, state.Where(networksOf(s), func(name string) bool { return !slices.Contains(networks, name) })...)
 	}
 	return steps, networks
 }
@@ -133,10 +133,10 @@ func newReach(s *state.Swarm, services []*state.Service) (r reach) {
 	kinds := networkKinds(s)
 	steps, order := walk(s.Services, kinds)
 	firstNetwork, used := map[*state.Service]int{}, map[string]bool{}
-	for _, v := range services {
-		firstNetwork[v] = len(order)
-		for _, name := range networksOf(v) {
-			firstNetwork[v], used[name] = min(firstNetwork[v], slices.Index(order, name)), true
+	for _, s := range services {
+		firstNetwork[s] = len(order)
+		for _, name := range networksOf(s) {
+			firstNetwork[s], used[name] = min(firstNetwork[s], slices.Index(order, name)), true
 		}
 	}
 	order = state.Where(order, func(name string) bool { return used[name] })
@@ -178,19 +178,19 @@ func stepsTitle(steps int) string {
 
 func reachRows(services []*state.Service, columns []column) []reachRow {
 	rows := make([]reachRow, len(services))
-	for i, v := range services {
-		rows[i] = reachRow{link: link{Text: v.Name, Path: servicePath(v.Name)}, Ports: entrances(v)}
+	for i, s := range services {
+		rows[i] = reachRow{link: link{Text: s.Name, Path: servicePath(s.Name)}, Ports: entrances(s)}
 	}
 	for _, c := range columns {
-		member := func(v *state.Service) bool { return slices.Contains(networksOf(v), c.Name) }
+		member := func(s *state.Service) bool { return slices.Contains(networksOf(s), c.Name) }
 		first, last := slices.IndexFunc(services, member), -1
-		for i, v := range services {
-			if member(v) {
+		for i, s := range services {
+			if member(s) {
 				last = i
 			}
 		}
-		for i, v := range services {
-			x := crossing{column: c, On: member(v)}
+		for i, s := range services {
+			x := crossing{column: c, On: member(s)}
 			if c.Kind != isolated {
 				x.Up, x.Down, x.Lead = first < i && i <= last, first <= i && i < last, i <= first
 				if x.On {

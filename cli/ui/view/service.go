@@ -75,25 +75,25 @@ const (
 
 // Service is the page of a service.
 func Service(r Request) *Page {
-	s, v := r.Swarm, r.Swarm.Service(r.Ref)
-	if v == nil {
+	s, svc := r.Swarm, r.Swarm.Service(r.Ref)
+	if svc == nil {
 		return NotFound(r, "service "+r.Ref)
 	}
 	body := servicePage{
-		Why: newWhy(r, urgency(v) < urgencyOf(iconMove)), Blocks: blocks(s, v), Environment: atMost(v.GetTemplate().GetContainer().GetEnv(), pageRows),
+		Why: newWhy(r, urgency(svc) < urgencyOf(iconMove)), Blocks: blocks(s, svc), Environment: atMost(svc.GetTemplate().GetContainer().GetEnv(), pageRows),
 		Lines: logRows(r, r.Output.Lines[max(0, len(r.Output.Lines)-ServiceLines):], logs.Query{}), LogNote: strings.Join(atMost(r.Output.Warnings, 1), ""),
-		LogPath: "/logs?" + url.Values{"in": {v.Name}}.Encode(), Command: r.command("ctl service ps " + v.Name),
+		LogPath: "/logs?" + url.Values{"in": {svc.Name}}.Encode(), Command: r.command("ctl service ps " + svc.Name),
 	}
-	body.Slots, body.MoreSlots = slotRows(s, v.Slots)
-	body.Update = newUpdate(s, v, body.Slots)
+	body.Slots, body.MoreSlots = slotRows(s, svc.Slots)
+	body.Update = newUpdate(s, svc, body.Slots)
 	if body.Why != nil {
-		body.Why.Hint = summary.Elsewhere(v)
+		body.Why.Hint = summary.Elsewhere(svc)
 	}
-	h := head{Path: []link{{Text: "Services", Path: "/"}}, First: v.ShortName(), Second: summary.Service(v), Actions: r.actions(action.Target{Service: v})}
-	if v.Stack != "" {
-		h.Path = append(h.Path, link{Text: v.Stack, Path: stackPath(v.Stack)})
+	h := head{Path: []link{{Text: "Services", Path: "/"}}, First: svc.ShortName(), Second: summary.Service(svc), Actions: r.actions(action.Target{Service: svc})}
+	if svc.Stack != "" {
+		h.Path = append(h.Path, link{Text: svc.Stack, Path: stackPath(svc.Stack)})
 	}
-	return r.page("service", "/", v.Name, h, body)
+	return r.page("service", "/", svc.Name, h, body)
 }
 
 // newWhy returns nil if there are no findings. urgent is true if the object needs an operator.
@@ -114,19 +114,19 @@ func newWhy(r Request, urgent bool) *why {
 }
 
 // newUpdate returns nil unless an update replaces the tasks of a service.
-func newUpdate(s *state.Swarm, v *state.Service, slots []slotRow) *update {
-	if !v.Updating() && !v.Paused() || len(v.GetService().GetMoves()) > 0 {
+func newUpdate(s *state.Swarm, svc *state.Service, slots []slotRow) *update {
+	if !svc.Updating() && !svc.Paused() || len(svc.GetService().GetMoves()) > 0 {
 		return nil
 	}
-	u := &update{Note: "started " + summary.Age(s.Since(v.GetService().GetUpdate().GetStartedAt())) + " ago", Slots: slots, New: "new", Old: "old"}
+	u := &update{Note: "started " + summary.Age(s.Since(svc.GetService().GetUpdate().GetStartedAt())) + " ago", Slots: slots, New: "new", Old: "old"}
 	for _, e := range slices.Backward(s.Events) {
-		if e.Is("service", "update") && e.GetName() == v.Name && e.Attribute("revision.new") != "" {
+		if e.Is("service", "update") && e.GetName() == svc.Name && e.Attribute("revision.new") != "" {
 			u.Note = strings.TrimSuffix(u.Note+" by "+e.User(), " by ")
 			break
 		}
 	}
-	if old := v.In(state.Outdated); len(old) > 0 && summary.Version(old[0].Task.GetImage()) != summary.ServiceVersion(v) {
-		u.New, u.Old = summary.ServiceVersion(v), summary.Version(old[0].Task.GetImage())
+	if old := svc.In(state.Outdated); len(old) > 0 && summary.Version(old[0].Task.GetImage()) != summary.ServiceVersion(svc) {
+		u.New, u.Old = summary.ServiceVersion(svc), summary.Version(old[0].Task.GetImage())
 	}
 	return u
 }
@@ -138,37 +138,37 @@ func slotRows(s *state.Swarm, slots []*state.Slot) (rows []slotRow, more string)
 		slots = worstSlots(slots)[:maxRows]
 	}
 	histories := 0
-	for i, t := range slots {
-		row := newSlotRow(s, t)
-		if row.ID = fmt.Sprint("slot-", i+1); t.Phase == state.Failing && histories < maxHistories {
-			row.Attempts, histories = attempts(s, t), histories+1
+	for i, slo := range slots {
+		row := newSlotRow(s, slo)
+		if row.ID = fmt.Sprint("slot-", i+1); slo.Phase == state.Failing && histories < maxHistories {
+			row.Attempts, histories = attempts(s, slo), histories+1
 		}
 		rows = append(rows, row)
 	}
 	return rows, more
 }
 
-func newSlotRow(s *state.Swarm, t *state.Slot) slotRow {
+func newSlotRow(s *state.Swarm, slo *state.Slot) slotRow {
 	row := slotRow{
-		Label: t.Label, Name: t.Name(), Path: servicePath(t.Service.Name), Icon: slotIcon(t), Old: t.Phase == state.Outdated,
-		Text: formatter.Title(cut(summary.SlotWithWait(t), maxOutputLine)), Node: nodeLink(t.Node), Version: summary.Version(t.Task.GetImage()),
-		CPUs: cpus(t.Usage, 2), Memory: summary.Bytes(t.Usage.Memory), Since: summary.Age(s.Since(t.ChangedAt())),
+		Label: slo.Label, Name: slo.Name(), Path: servicePath(slo.Service.Name), Icon: slotIcon(slo), Old: slo.Phase == state.Outdated,
+		Text: formatter.Title(cut(summary.SlotWithWait(slo), maxOutputLine)), Node: nodeLink(slo.Node), Version: summary.Version(slo.Task.GetImage()),
+		CPUs: cpus(slo.Usage, 2), Memory: summary.Bytes(slo.Usage.Memory), Since: summary.Age(s.Since(slo.ChangedAt())),
 	}
-	if t.Phase == state.Lost {
-		row.Since = summary.Age(s.Since(t.Node.Status().GetLostSince()))
+	if slo.Phase == state.Lost {
+		row.Since = summary.Age(s.Since(slo.Node.Status().GetLostSince()))
 	}
 	return row
 }
 
-func slotIcon(t *state.Slot) icon {
+func slotIcon(s *state.Slot) icon {
 	return [...]icon{
 		state.Failing: iconBad, state.Lost: iconBad, state.Waiting: iconWait, state.Starting: iconMove,
 		state.Outdated: iconOK, state.Running: iconOK, state.Done: iconOff,
-	}[t.Phase]
+	}[s.Phase]
 }
 
-func attempts(s *state.Swarm, t *state.Slot) (all []attempt) {
-	for _, task := range atMost(state.Where(t.Tasks, func(o *controlv1.TaskView) bool { return o != t.Task }), maxAttempts) {
+func attempts(s *state.Swarm, slo *state.Slot) (all []attempt) {
+	for _, task := range atMost(state.Where(slo.Tasks, func(o *controlv1.TaskView) bool { return o != slo.Task }), maxAttempts) {
 		status := task.GetTask().GetStatus()
 		a := attempt{
 			Icon: iconOff, State: formatter.Title(taskstate.Name(status.GetState())), Node: task.GetNodeName(), Version: summary.Version(task.GetImage()),

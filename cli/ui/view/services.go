@@ -50,12 +50,12 @@ func overviewTable(s *state.Swarm) serviceTable {
 	if len(s.Services) <= maxAllServices {
 		return serviceTable{Groups: groups(s, worstFirst(s.Services))}
 	}
-	loud := state.Where(s.Services, func(v *state.Service) bool { return urgency(v) < quiet })
+	loud := state.Where(s.Services, func(s *state.Service) bool { return urgency(s) < quiet })
 	loud = atMost(worstFirst(loud), maxRows)
 	table := serviceTable{Groups: groups(s, loud), More: &link{Text: "All " + summary.Count(len(s.Services), "service"), Path: "/services"}}
 	rest := group{ID: "stacks", Stack: link{Text: summary.Count(len(s.Stacks), "stack")}}
-	for _, k := range atMost(s.Stacks, maxRows-len(loud)) {
-		rest.Rows = append(rest.Rows, stackRow(s, k))
+	for _, stack := range atMost(s.Stacks, maxRows-len(loud)) {
+		rest.Rows = append(rest.Rows, stackRow(s, stack))
 	}
 	if len(rest.Rows) < len(s.Stacks) {
 		rest.Note = "the first " + summary.Number(len(rest.Rows))
@@ -77,7 +77,7 @@ func pagedTable(r Request, services []*state.Service) serviceTable {
 const quiet = 3
 
 // urgency is lowest for the services that come first.
-func urgency(v *state.Service) int { return urgencyOf(serviceIcon(v)) }
+func urgency(s *state.Service) int { return urgencyOf(serviceIcon(s)) }
 
 func urgencyOf(i icon) int {
 	if at := slices.Index([]icon{iconBad, iconWait, iconMove}, i); at >= 0 {
@@ -88,8 +88,8 @@ func urgencyOf(i icon) int {
 
 func worstFirst(services []*state.Service) []*state.Service {
 	urgencies := make(map[*state.Service]int, len(services))
-	for _, v := range services {
-		urgencies[v] = urgency(v)
+	for _, s := range services {
+		urgencies[s] = urgency(s)
 	}
 	return slices.SortedStableFunc(slices.Values(services), func(a, b *state.Service) int { return cmp.Compare(urgencies[a], urgencies[b]) })
 }
@@ -97,24 +97,24 @@ func worstFirst(services []*state.Service) []*state.Service {
 // groups returns a group for each stack, in the order of their first services.
 func groups(s *state.Swarm, services []*state.Service) (all []group) {
 	places := map[string]int{}
-	for _, v := range services {
-		if _, known := places[v.Stack]; !known {
-			places[v.Stack], all = len(all), append(all, newGroup(s, s.Stack(v.Stack)))
+	for _, svc := range services {
+		if _, known := places[svc.Stack]; !known {
+			places[svc.Stack], all = len(all), append(all, newGroup(s, s.Stack(svc.Stack)))
 		}
-		g := &all[places[v.Stack]]
-		g.Rows = append(g.Rows, newServiceRow(s, v))
+		g := &all[places[svc.Stack]]
+		g.Rows = append(g.Rows, newServiceRow(s, svc))
 	}
 	return all
 }
 
-func newGroup(s *state.Swarm, k *state.Stack) group {
-	g, tasks := group{ID: "g-" + k.Name}, 0
-	for _, v := range k.Services {
-		tasks += v.Wanted()
+func newGroup(s *state.Swarm, stack *state.Stack) group {
+	g, tasks := group{ID: "g-" + stack.Name}, 0
+	for _, s := range stack.Services {
+		tasks += s.Wanted()
 	}
 	switch g.Note = summary.Count(tasks, "task"); {
-	case k.Name != "":
-		g.Stack = link{Text: k.Name, Path: stackPath(k.Name)}
+	case stack.Name != "":
+		g.Stack = link{Text: stack.Name, Path: stackPath(stack.Name)}
 	case len(s.Stacks) > 1:
 		g.Stack = link{Text: stackName("")}
 	}
@@ -123,82 +123,82 @@ func newGroup(s *state.Swarm, k *state.Stack) group {
 
 func stackName(name string) string { return cmp.Or(name, "Without a stack") }
 
-func serviceIcon(v *state.Service) icon {
+func serviceIcon(s *state.Service) icon {
 	switch {
-	case v.Trouble == state.TaskWaits:
+	case s.Trouble == state.TaskWaits:
 		return iconWait
-	case v.Trouble != state.NoTrouble, len(v.In(state.Lost)) > 0:
+	case s.Trouble != state.NoTrouble, len(s.In(state.Lost)) > 0:
 		return iconBad
-	case v.Updating(), v.GetService().GetRemoving(), v.Up() < v.Wanted():
+	case s.Updating(), s.GetService().GetRemoving(), s.Up() < s.Wanted():
 		return iconMove
-	case v.Wanted() == 0 && !v.IsJob():
+	case s.Wanted() == 0 && !s.IsJob():
 		return iconOff
 	}
 	return iconOK
 }
 
 // cellsOf returns the cells of a service, also for slots that have no task yet.
-func cellsOf(v *state.Service) (c cells) {
-	for _, t := range v.Slots {
-		if t.Phase != state.Done {
-			c = append(c, t.Phase)
+func cellsOf(s *state.Service) (c cells) {
+	for _, slo := range s.Slots {
+		if slo.Phase != state.Done {
+			c = append(c, slo.Phase)
 		}
 	}
 	const maxMissing = 100_000 // a user can ask for any number
-	for range min(maxMissing, v.Wanted()-len(v.Slots)) {
+	for range min(maxMissing, s.Wanted()-len(s.Slots)) {
 		c = append(c, state.Starting)
 	}
 	return c
 }
 
-func newServiceRow(s *state.Swarm, v *state.Service) serviceRow {
+func newServiceRow(s *state.Swarm, svc *state.Service) serviceRow {
 	row := serviceRow{
-		ID: "s-" + v.Name, Name: v.ShortName(), FullName: v.Name, Path: servicePath(v.Name), Icon: serviceIcon(v), Cells: cellsOf(v),
-		Note: cut(serviceNote(v), maxNote), Count: fraction(v.Up(), v.Wanted()), CPUs: cpus(v.Usage, 1), Memory: summary.Bytes(v.Usage.Memory),
-		Ports: strings.Join(atMost(openPorts(v), 3), " "), Version: summary.ServiceVersion(v), Changed: summary.Age(s.Since(v.GetService().GetMeta().GetUpdatedAt())),
+		ID: "s-" + svc.Name, Name: svc.ShortName(), FullName: svc.Name, Path: servicePath(svc.Name), Icon: serviceIcon(svc), Cells: cellsOf(svc),
+		Note: cut(serviceNote(svc), maxNote), Count: fraction(svc.Up(), svc.Wanted()), CPUs: cpus(svc.Usage, 1), Memory: summary.Bytes(svc.Usage.Memory),
+		Ports: strings.Join(atMost(openPorts(svc), 3), " "), Version: summary.ServiceVersion(svc), Changed: summary.Age(s.Since(svc.GetService().GetMeta().GetUpdatedAt())),
 	}
-	if v.IsJob() && v.Wanted() == 0 {
+	if svc.IsJob() && svc.Wanted() == 0 {
 		row.Count = ""
-		if v.LastRun().GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+		if svc.LastRun().GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 			row.Count = "done"
 		}
 	}
 	return row
 }
 
-func stackRow(s *state.Swarm, k *state.Stack) serviceRow {
-	row := serviceRow{ID: "k-" + k.Name, Name: stackName(k.Name), Path: stackPath(k.Name), Icon: serviceIcon(worstFirst(k.Services)[0])}
+func stackRow(s *state.Swarm, stack *state.Stack) serviceRow {
+	row := serviceRow{ID: "k-" + stack.Name, Name: stackName(stack.Name), Path: stackPath(stack.Name), Icon: serviceIcon(worstFirst(stack.Services)[0])}
 	var usage state.Usage
 	up, wanted, changed := 0, 0, int64(0)
-	for _, v := range k.Services {
-		row.Cells, usage = append(row.Cells, cellsOf(v)...), usage.Plus(v.Usage)
-		up, wanted, changed = up+v.Up(), wanted+v.Wanted(), max(changed, v.GetService().GetMeta().GetUpdatedAt())
+	for _, s := range stack.Services {
+		row.Cells, usage = append(row.Cells, cellsOf(s)...), usage.Plus(s.Usage)
+		up, wanted, changed = up+s.Up(), wanted+s.Wanted(), max(changed, s.GetService().GetMeta().GetUpdatedAt())
 	}
-	row.Note, row.Count = summary.Count(len(k.Services), "service"), fraction(up, wanted)
+	row.Note, row.Count = summary.Count(len(stack.Services), "service"), fraction(up, wanted)
 	row.CPUs, row.Memory, row.Changed = cpus(usage, 1), summary.Bytes(usage.Memory), summary.Age(s.Since(changed))
 	return row
 }
 
 // serviceNote returns the most important thing about a service, in a few words.
-func serviceNote(v *state.Service) string {
-	switch worst := worstSlots(v.Slots); {
-	case v.GetService().GetRemoving():
+func serviceNote(s *state.Service) string {
+	switch worst := worstSlots(s.Slots); {
+	case s.GetService().GetRemoving():
 		return "is being removed"
-	case v.Trouble == state.UpdatePaused, v.Trouble == state.RunFailed:
-		return summary.Trouble(v)
-	case v.Trouble == state.TaskFails:
+	case s.Trouble == state.UpdatePaused, s.Trouble == state.RunFailed:
+		return summary.Trouble(s)
+	case s.Trouble == state.TaskFails:
 		return summary.Slot(worst[0]) + " on " + worst[0].Failure.GetNodeName()
-	case v.Updating() && v.Trouble == state.NoTrouble:
-		return summary.Number(len(v.In(state.Running))) + " of " + summary.Number(v.Wanted()) + " updated"
+	case s.Updating() && s.Trouble == state.NoTrouble:
+		return summary.Number(len(s.In(state.Running))) + " of " + summary.Number(s.Wanted()) + " updated"
 	case len(worst) > 0 && worst[0].Phase < state.Outdated:
 		return summary.Slot(worst[0])
-	case v.Trouble != state.NoTrouble:
-		return v.GetService().GetRefusal()
-	case v.GetNextRun() != 0:
-		return "next run at " + time.Unix(0, v.GetNextRun()).UTC().Format("2 Jan 15:04")
-	case v.Spec().GetExclusive():
+	case s.Trouble != state.NoTrouble:
+		return s.GetService().GetRefusal()
+	case s.GetNextRun() != 0:
+		return "next run at " + time.Unix(0, s.GetNextRun()).UTC().Format("2 Jan 15:04")
+	case s.Spec().GetExclusive():
 		return "exclusive"
-	case v.IsGlobal():
+	case s.IsGlobal():
 		return "one on each node"
 	}
 	return ""
@@ -210,8 +210,8 @@ func worstSlots(slots []*state.Slot) []*state.Slot {
 }
 
 // openPorts returns the published ports of a service, and those that its tasks have on their nodes.
-func openPorts(v *state.Service) (ports []string) {
-	for _, r := range formatter.PortRanges(slices.Concat(v.Spec().GetPorts(), v.GetTemplate().GetHostPorts())) {
+func openPorts(s *state.Service) (ports []string) {
+	for _, r := range formatter.PortRanges(slices.Concat(s.Spec().GetPorts(), s.GetTemplate().GetHostPorts())) {
 		ports = append(ports, strings.TrimSuffix(r.Published()+"/"+r.Protocol(), "/tcp"))
 	}
 	return ports

@@ -26,29 +26,29 @@ func filled(all []setting) []setting {
 	return state.Where(all, func(s setting) bool { return s.Text != "" })
 }
 
-func blocks(s *state.Swarm, v *state.Service) []block {
+func blocks(s *state.Swarm, svc *state.Service) []block {
 	return []block{
-		{"Connections", atMost(connections(s, v), maxRows)},
-		{"Files and storage", atMost(storage(v.GetTemplate()), maxRows)},
-		{"How it runs", howItRuns(v)},
+		{"Connections", atMost(connections(s, svc), maxRows)},
+		{"Files and storage", atMost(storage(svc.GetTemplate()), maxRows)},
+		{"How it runs", howItRuns(svc)},
 	}
 }
 
-func connections(s *state.Swarm, v *state.Service) []setting {
+func connections(s *state.Swarm, svc *state.Service) []setting {
 	all := filled([]setting{
-		{"Ports", formatter.Ports(v.Spec().GetPorts()), "on every node"},
-		{"Ports", formatter.Ports(v.GetTemplate().GetHostPorts()), "on the nodes of its tasks"},
+		{"Ports", formatter.Ports(svc.Spec().GetPorts()), "on every node"},
+		{"Ports", formatter.Ports(svc.GetTemplate().GetHostPorts()), "on the nodes of its tasks"},
 	})
-	if usesHostNetwork(v) {
+	if usesHostNetwork(svc) {
 		return append(all, setting{Name: "Network", Text: "That of its host", Note: "every port that it opens is open there"})
 	}
 	if len(all) == 0 {
 		all = []setting{{Name: "Ports", Text: "None"}}
 	}
 	kinds := networkKinds(s)
-	for _, name := range networksOf(v) {
+	for _, name := range networksOf(svc) {
 		text := "no other service"
-		others := state.Where(s.Services, func(o *state.Service) bool { return o != v && slices.Contains(networksOf(o), name) })
+		others := state.Where(s.Services, func(o *state.Service) bool { return o != svc && slices.Contains(networksOf(o), name) })
 		if len(others) > 0 && kinds[name] != isolated {
 			text = "with " + summary.List(summary.Names(others, summary.ServiceName))
 		}
@@ -80,8 +80,8 @@ func storage(t *modelv1.TaskTemplate) (all []setting) {
 	return all
 }
 
-func howItRuns(v *state.Service) []setting {
-	t, policy := v.GetTemplate(), v.Spec().GetUpdate()
+func howItRuns(s *state.Service) []setting {
+	t, policy := s.GetTemplate(), s.Spec().GetUpdate()
 	updates := setting{Name: "Updates", Text: "all at once", Note: "stop first"}
 	if n := policy.GetParallelism(); n > 0 {
 		updates.Text = fmt.Sprintf("%d at a time", n)
@@ -91,7 +91,7 @@ func howItRuns(v *state.Service) []setting {
 	}
 	return filled([]setting{
 		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false)},
-		{Name: "Mode", Text: formatter.ServiceMode(v.ServiceView), Note: v.Spec().GetSchedule().GetCron()},
+		{Name: "Mode", Text: formatter.ServiceMode(s.ServiceView), Note: s.Spec().GetSchedule().GetCron()},
 		{Name: "Placement", Text: strings.Join(t.GetPlacement().GetConstraints(), ", ")},
 		healthCheck(t.GetContainer().GetHealth()),
 		{Name: "Limits", Text: resources(t.GetLimits().GetNanoCpus(), t.GetLimits().GetMemoryBytes())},

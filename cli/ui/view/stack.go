@@ -29,32 +29,32 @@ type item struct {
 
 // Stack is the page of a stack.
 func Stack(r Request) *Page {
-	s, k := r.Swarm, r.Swarm.Stack(r.Ref)
-	if k == nil {
+	s, stack := r.Swarm, r.Swarm.Stack(r.Ref)
+	if stack == nil {
 		return NotFound(r, "stack "+r.Ref)
 	}
 	body := stackPage{
-		Table: pagedTable(r, k.Services), Reach: newReach(s, k.Services), Files: atMost(slices.Concat(volumes(k, r.Details), filesOf(s, k, r.Details)), maxSlots),
-		Timeline: stackTimeline(s, k), Command: r.command("ctl stack services " + k.Name),
+		Table: pagedTable(r, stack.Services), Reach: newReach(s, stack.Services), Files: atMost(slices.Concat(volumes(stack, r.Details), filesOf(s, stack, r.Details)), maxSlots),
+		Timeline: stackTimeline(s, stack), Command: r.command("ctl stack services " + stack.Name),
 	}
 	for i := range body.Table.Groups {
 		body.Table.Groups[i].Stack = link{}
 	}
-	return r.page("stack", "/", k.Name, head{
-		Path: []link{{Text: "Services", Path: "/"}}, First: k.Name, Second: summary.Stack(k),
-		Actions: []link{{Text: "Logs", Path: "/logs?" + url.Values{"in": {k.Name}}.Encode()}},
+	return r.page("stack", "/", stack.Name, head{
+		Path: []link{{Text: "Services", Path: "/"}}, First: stack.Name, Second: summary.Stack(stack),
+		Actions: []link{{Text: "Logs", Path: "/logs?" + url.Values{"in": {stack.Name}}.Encode()}},
 	}, body)
 }
 
 // usersIn returns the short names of those services that belong to a stack.
-func usersIn(k *state.Stack, services []string) []string {
-	return summary.Names(state.Where(k.Services, func(v *state.Service) bool { return slices.Contains(services, v.Name) }), (*state.Service).ShortName)
+func usersIn(stack *state.Stack, services []string) []string {
+	return summary.Names(state.Where(stack.Services, func(s *state.Service) bool { return slices.Contains(services, s.Name) }), (*state.Service).ShortName)
 }
 
-func volumes(k *state.Stack, d Details) (items []item) {
+func volumes(stack *state.Stack, d Details) (items []item) {
 	for _, v := range d.Volumes {
-		users, volume := usersIn(k, v.GetServices()), v.GetVolume()
-		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[stackspec.NamespaceLabel] != k.Name {
+		users, volume := usersIn(stack, v.GetServices()), v.GetVolume()
+		if volume.GetAnonymous() || len(users) == 0 && volume.GetLabels()[stackspec.NamespaceLabel] != stack.Name {
 			continue
 		}
 		place := " on "
@@ -62,14 +62,14 @@ func volumes(k *state.Stack, d Details) (items []item) {
 			place = " pinned to "
 		}
 		items = append(items, item{
-			Name: strings.TrimPrefix(volume.GetName(), k.Name+"_"), Kind: "Volume", Users: summary.List(users), Unused: len(v.GetServices()) == 0,
+			Name: strings.TrimPrefix(volume.GetName(), stack.Name+"_"), Kind: "Volume", Users: summary.List(users), Unused: len(v.GetServices()) == 0,
 			Note: strings.TrimSpace(summary.Bytes(uint64(max(0, volume.GetSize()))) + place + v.GetNodeName()),
 		})
 	}
 	return items
 }
 
-func filesOf(s *state.Swarm, k *state.Stack, d Details) (items []item) {
+func filesOf(s *state.Swarm, stack *state.Stack, d Details) (items []item) {
 	for _, f := range d.Files {
 		var services []string
 		for _, u := range d.Users {
@@ -77,12 +77,12 @@ func filesOf(s *state.Swarm, k *state.Stack, d Details) (items []item) {
 				services = append(services, u.GetName())
 			}
 		}
-		users := usersIn(k, services)
-		if len(users) == 0 && f.GetSpec().GetLabels()[stackspec.NamespaceLabel] != k.Name {
+		users := usersIn(stack, services)
+		if len(users) == 0 && f.GetSpec().GetLabels()[stackspec.NamespaceLabel] != stack.Name {
 			continue
 		}
 		it := item{
-			Name: strings.TrimPrefix(f.GetSpec().GetName(), k.Name+"_"), Kind: "Secret", Users: summary.List(users), Unused: len(services) == 0,
+			Name: strings.TrimPrefix(f.GetSpec().GetName(), stack.Name+"_"), Kind: "Secret", Users: summary.List(users), Unused: len(services) == 0,
 			Note: fmt.Sprintf("version %d, %s old", max(1, f.GetNumber()), summary.Age(s.Since(f.GetMeta().GetCreatedAt()))),
 		}
 		if f.GetKind() == modelv1.FileKind_FILE_KIND_CONFIG {

@@ -62,50 +62,50 @@ type figure struct {
 }
 
 // noHosts prepares a scenario that makes its own lab hosts.
-func noHosts(_ context.Context, s scenario, o options, b *results) (*environment, error) {
+func noHosts(_ context.Context, s scenario, o options, res *results) (*environment, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("lab hosts need root")
 	}
-	return &environment{scenario: s, book: b, ctl: o.ctl}, nil
+	return &environment{scenario: s, book: res, ctl: o.ctl}, nil
 }
 
 // besideDocker does the same work on a swarm of Docker Engines and then on Skep. Each has new lab hosts.
-func besideDocker(ctx context.Context, s *environment) error {
-	theirs, err := s.measureEngine(ctx, docker)
+func besideDocker(ctx context.Context, env *environment) error {
+	theirs, err := env.measureEngine(ctx, docker)
 	if err != nil {
 		return fmt.Errorf("%s: %w", docker.name, err)
 	}
-	ours, err := s.measureEngine(ctx, skep)
+	ours, err := env.measureEngine(ctx, skep)
 	if err != nil {
 		return fmt.Errorf("%s: %w", skep.name, err)
 	}
-	s.recordBeside(theirs, ours)
+	env.recordBeside(theirs, ours)
 	return nil
 }
 
 // recordBeside records the figures of both engines and their ratios. None is scaled: the other engine is the reference.
-func (s *environment) recordBeside(theirs, ours map[string]figure) {
+func (env *environment) recordBeside(theirs, ours map[string]figure) {
 	for _, metric := range slices.Sorted(maps.Keys(ours)) {
 		their, both := theirs[metric]
 		if both {
-			s.recordFigure(docker.row(metric), their)
+			env.recordFigure(docker.row(metric), their)
 		}
-		s.recordFigure(skep.row(metric), ours[metric])
+		env.recordFigure(skep.row(metric), ours[metric])
 		if both {
-			s.recordFigure(metric+againstDocker, ratio(ours[metric], their))
+			env.recordFigure(metric+againstDocker, ratio(ours[metric], their))
 		}
 	}
 	for _, path := range []string{throughVIP, throughPort} {
-		s.recordFigure(path+requestCPU+againstDirect, ratio(ours[path+requestCPU], ours[direct+requestCPU]))
+		env.recordFigure(path+requestCPU+againstDirect, ratio(ours[path+requestCPU], ours[direct+requestCPU]))
 	}
 }
 
-func (s *environment) recordFigure(metric string, f figure) {
+func (env *environment) recordFigure(metric string, f figure) {
 	if f.absent != "" {
-		s.book.recordAbsent(s.scenario, metric, f.absent)
+		env.book.recordAbsent(env.scenario, metric, f.absent)
 		return
 	}
-	s.record(metric, f.unit, plain, f.value)
+	env.record(metric, f.unit, plain, f.value)
 }
 
 // ratio divides a figure by another one.
@@ -122,8 +122,8 @@ func ratio(f, by figure) figure {
 }
 
 // measureEngine returns all figures of an engine. The last step cuts the power of a host.
-func (s *environment) measureEngine(ctx context.Context, e *engine) (all map[string]figure, err error) {
-	t, err := newTurn(ctx, s, e)
+func (env *environment) measureEngine(ctx context.Context, e *engine) (all map[string]figure, err error) {
+	t, err := newTurn(ctx, env, e)
 	if err != nil {
 		return nil, err
 	}

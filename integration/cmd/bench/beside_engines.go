@@ -88,12 +88,12 @@ type turn struct {
 }
 
 // newTurn creates three hosts that are off. The caller must call Close.
-func newTurn(ctx context.Context, s *environment, e *engine) (*turn, error) {
-	l, err := lab.New(ctx, lab.Config{Bin: filepath.Dir(s.ctl)})
+func newTurn(ctx context.Context, env *environment, e *engine) (*turn, error) {
+	l, err := lab.New(ctx, lab.Config{Bin: filepath.Dir(env.ctl)})
 	if err != nil {
 		return nil, err
 	}
-	t := &turn{engine: e, Fleet: &fleets.Fleet{Lab: l}, pace: s.pace, replicas: s.replicas, figures: map[string]figure{}}
+	t := &turn{engine: e, Fleet: &fleets.Fleet{Lab: l}, pace: env.pace, replicas: env.replicas, figures: map[string]figure{}}
 	for _, name := range []string{"m1", "m2", "m3"} {
 		h, err := l.Host(name)
 		if err != nil {

@@ -20,15 +20,15 @@ func TestDockerRunsOnlyIfItIsNamedAndBringsTheRestOfItsTable(t *testing.T) {
 }
 
 func TestTheTableBesideDockerHasRatiosAndNamesWhatDockerCannotDo(t *testing.T) {
-	s := &environment{scenario: scenario{name: "docker", rows: besideRows()}, book: &results{}}
-	s.recordBeside(map[string]figure{
+	env := &environment{scenario: scenario{name: "docker", rows: besideRows()}, book: &results{}}
+	env.recordBeside(map[string]figure{
 		direct + requestRate: {value: 200, unit: perSecond}, direct + requestCPU: {value: 50, unit: "µs"}, listServices: {value: 20, unit: "ms"},
 		throughVIP + requestCPU: {absent: noIPVS},
 	}, map[string]figure{
 		direct + requestRate: {value: 160, unit: perSecond}, direct + requestCPU: {value: 100, unit: "µs"}, listServices: {value: 10, unit: "ms"},
 		throughVIP + requestCPU: {value: 120, unit: "µs"},
 	})
-	table := markdown(s.book.lines())
+	table := markdown(env.book.lines())
 	for _, want := range []string{
 		"| between containers: requests, against Docker (× as fast) | 0.8 | 0.8 | 0.8 |  | ≥ 1 | no |",
 		"| service ls, against Docker (×) | 0.5 | 0.5 | 0.5 |  | ≤ 0.9 | yes |",

@@ -23,21 +23,21 @@ import (
 const clients = 64
 
 // api measures the creation of services without tasks by clients that use all managers.
-func api(ctx context.Context, s *environment) error {
-	before, err := s.swarm.mark()
+func api(ctx context.Context, env *environment) error {
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
-	n, took, err := during(ctx, clients, s.pace.ask, func(ctx context.Context, client, i int) error {
-		p := s.swarm.managers[client%len(s.swarm.managers)]
+	n, took, err := during(ctx, clients, env.pace.ask, func(ctx context.Context, client, i int) error {
+		p := env.swarm.managers[client%len(env.swarm.managers)]
 		_, err := createAt(ctx, controlv1.NewControlClient(p.conn), spec(fmt.Sprintf("api-%d-%d", client, i), 0))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	err = s.used(before, n, "service")
-	s.record("services created", perSecond, rate, float64(n)/took.Seconds())
+	err = env.used(before, n, "service")
+	env.record("services created", perSecond, rate, float64(n)/took.Seconds())
 	return err
 }
 
@@ -63,33 +63,33 @@ func during(ctx context.Context, clients int, period time.Duration, call func(ct
 }
 
 // joining measures how agents join and open their sessions.
-func joining(ctx context.Context, s *environment) error {
-	before, err := s.swarm.mark()
+func joining(ctx context.Context, env *environment) error {
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	if err := s.startAgents(ctx); err != nil {
+	if err := env.startAgents(ctx); err != nil {
 		return err
 	}
 	took := time.Since(began)
-	err = s.used(before, s.agents, "join")
-	s.record("all ready", "s", cpu, took.Seconds())
+	err = env.used(before, env.agents, "join")
+	env.record("all ready", "s", cpu, took.Seconds())
 	return err
 }
 
 // joinManagers adds two managers to a swarm of one, one after the other.
-func joinManagers(ctx context.Context, s *environment) error {
+func joinManagers(ctx context.Context, env *environment) error {
 	var all time.Duration
 	for _, which := range []string{"second", "third"} {
-		_, took, err := s.swarm.add(ctx)
+		_, took, err := env.swarm.add(ctx)
 		if err != nil {
 			return err
 		}
 		all += took
-		s.record(which+" manager: join to vote", "s", plain, took.Seconds())
+		env.record(which+" manager: join to vote", "s", plain, took.Seconds())
 	}
-	s.record("three managers", "s", plain, all.Seconds())
+	env.record("three managers", "s", plain, all.Seconds())
 	return nil
 }
 
@@ -100,11 +100,11 @@ type renewer struct {
 }
 
 // renewing measures the renewal of all members' certificates, each once.
-func renewing(ctx context.Context, s *environment) (err error) {
-	if s.fleet, err = joinMembers(ctx, s.swarm, s.agents); err != nil {
+func renewing(ctx context.Context, env *environment) (err error) {
+	if env.fleet, err = joinMembers(ctx, env.swarm, env.agents); err != nil {
 		return err
 	}
-	all := make([]renewer, s.agents)
+	all := make([]renewer, env.agents)
 	defer func() {
 		for _, r := range all {
 			if r.conn != nil {
@@ -114,7 +114,7 @@ func renewing(ctx context.Context, s *environment) (err error) {
 	}()
 	connects, cctx := errgroup.WithContext(ctx)
 	connects.SetLimit(clients)
-	for i, m := range s.fleet.members {
+	for i, m := range env.fleet.members {
 		connects.Go(func() (err error) {
 			all[i], err = m.renewer(cctx)
 			return err
@@ -123,7 +123,7 @@ func renewing(ctx context.Context, s *environment) (err error) {
 	if err := connects.Wait(); err != nil {
 		return err
 	}
-	return s.renew(ctx, all)
+	return env.renew(ctx, all)
 }
 
 // renewer connects a member and prepares its request.
@@ -144,8 +144,8 @@ func (m *member) renewer(ctx context.Context) (r renewer, err error) {
 }
 
 // renew renews the certificates with the given number of concurrent clients.
-func (s *environment) renew(ctx context.Context, all []renewer) error {
-	before, err := s.swarm.mark()
+func (env *environment) renew(ctx context.Context, all []renewer) error {
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
@@ -162,42 +162,42 @@ func (s *environment) renew(ctx context.Context, all []renewer) error {
 		return err
 	}
 	took := time.Since(began)
-	err = s.used(before, len(all), "certificate")
-	s.record("certificates renewed", perSecond, rate, float64(len(all))/took.Seconds())
+	err = env.used(before, len(all), "certificate")
+	env.record("certificates renewed", perSecond, rate, float64(len(all))/took.Seconds())
 	return err
 }
 
 // idle measures a manager whose agents only send heartbeats, at the default interval.
-func idle(ctx context.Context, s *environment) error {
-	s.fleet.end()
-	alone, err := s.swarm.managers[0].heap(ctx)
+func idle(ctx context.Context, env *environment) error {
+	env.fleet.end()
+	alone, err := env.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
 	}
-	bare, err := s.swarm.usages()
+	bare, err := env.swarm.usages()
 	if err != nil {
 		return err
 	}
-	if err := s.fleet.begin(ctx, s.kind, s.dir); err != nil {
+	if err := env.fleet.begin(ctx, env.kind, env.dir); err != nil {
 		return err
 	}
-	if err := ready(ctx, s.swarm, s.agents); err != nil {
+	if err := ready(ctx, env.swarm, env.agents); err != nil {
 		return err
 	}
-	u, err := s.measureIdle(ctx)
+	u, err := env.measureIdle(ctx)
 	if err != nil {
 		return err
 	}
-	with, err := s.swarm.managers[0].heap(ctx)
+	with, err := env.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
 	}
-	s.record("manager's core", "%", cpu, core(u.cpu, s.pace.idle))
-	s.record("RSS an agent", "KiB", plain, (float64(u.rss)-float64(bare[0].rss))/1024/float64(s.agents))
-	s.record("heap and stacks an agent", "KiB", plain,
-		(float64(with.LiveBytes+with.Stacks)-float64(alone.LiveBytes+alone.Stacks))/1024/float64(s.agents))
-	s.record("goroutines an agent", "", plain, float64(with.Routines-alone.Routines)/float64(s.agents))
-	return s.measureBaseline(ctx)
+	env.record("manager's core", "%", cpu, core(u.cpu, env.pace.idle))
+	env.record("RSS an agent", "KiB", plain, (float64(u.rss)-float64(bare[0].rss))/1024/float64(env.agents))
+	env.record("heap and stacks an agent", "KiB", plain,
+		(float64(with.LiveBytes+with.Stacks)-float64(alone.LiveBytes+alone.Stacks))/1024/float64(env.agents))
+	env.record("goroutines an agent", "", plain, float64(with.Routines-alone.Routines)/float64(env.agents))
+	return env.measureBaseline(ctx)
 }
 
 // batchInterval is how long a manager collects heartbeats to send them together at the
@@ -208,19 +208,19 @@ const batchInterval = 100 * time.Millisecond
 func core(used, during time.Duration) float64 { return 100 * used.Seconds() / during.Seconds() }
 
 // measureIdle measures what the managers use without requests.
-func (s *environment) measureIdle(ctx context.Context) (usage, error) {
-	wait.Sleep(ctx, s.pace.settle)
-	before, err := s.swarm.mark()
+func (env *environment) measureIdle(ctx context.Context) (usage, error) {
+	wait.Sleep(ctx, env.pace.settle)
+	before, err := env.swarm.mark()
 	if err != nil {
 		return usage{}, err
 	}
-	wait.Sleep(ctx, s.pace.idle)
-	return s.since(before)
+	wait.Sleep(ctx, env.pace.idle)
+	return env.since(before)
 }
 
 // allAgentsDown reports whether all agents are down.
-func (s *environment) allAgentsDown(ctx context.Context) (bool, error) {
-	resp, err := s.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
+func (env *environment) allAgentsDown(ctx context.Context) (bool, error) {
+	resp, err := env.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
 	return !slices.ContainsFunc(resp.GetNodes(), func(v *controlv1.NodeView) bool {
 		return v.GetManager() == nil && v.GetNode().GetStatus().GetState() != modelv1.NodeState_NODE_STATE_DOWN
 	}), err
@@ -228,19 +228,19 @@ func (s *environment) allAgentsDown(ctx context.Context) (bool, error) {
 
 // measureBaseline measures the components of an idle swarm's figure under the same conditions: a
 // manager without connections, and an exchange of as many bytes as heartbeats need.
-func (s *environment) measureBaseline(ctx context.Context) error {
-	s.fleet.end()
-	if s.pace.settle > 0 { // the short form only checks that this works
-		if err := eventually(ctx, "every agent to be down", s.allAgentsDown); err != nil {
+func (env *environment) measureBaseline(ctx context.Context) error {
+	env.fleet.end()
+	if env.pace.settle > 0 { // the short form only checks that this works
+		if err := eventually(ctx, "every agent to be down", env.allAgentsDown); err != nil {
 			return err
 		}
 	}
-	u, err := s.measureIdle(ctx)
+	u, err := env.measureIdle(ctx)
 	if err != nil {
 		return err
 	}
-	s.record("core of a manager alone", "%", cpu, core(u.cpu, s.pace.idle))
-	bare, err := measureEcho(ctx, s.agents, clusterspec.DefaultHeartbeat, batchInterval, s.pace.idle)
-	s.record("core of a bare TLS echo of as many beats", "%", cpu, core(bare, s.pace.idle))
+	env.record("core of a manager alone", "%", cpu, core(u.cpu, env.pace.idle))
+	bare, err := measureEcho(ctx, env.agents, clusterspec.DefaultHeartbeat, batchInterval, env.pace.idle)
+	env.record("core of a bare TLS echo of as many beats", "%", cpu, core(bare, env.pace.idle))
 	return err
 }

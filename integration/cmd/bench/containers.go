@@ -28,37 +28,37 @@ import (
 
 // containers starts real containers through the swarm. For comparison, it starts the same
 // number directly through containerd, with the same image, hosts and concurrency.
-func containers(ctx context.Context, s *environment) error {
-	cc, err := s.hosts.Members[0].Dial()
+func containers(ctx context.Context, env *environment) error {
+	cc, err := env.hosts.Members[0].Dial()
 	if err != nil {
 		return err
 	}
 	defer cc.Close()
 	c := controlv1.NewControlClient(cc)
 	// The first containers pull the image and warm up the hosts.
-	workers := s.hosts.Others(s.hosts.Members[0])
+	workers := env.hosts.Others(env.hosts.Members[0])
 	if _, _, err := started(ctx, c, "first", len(workers)); err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(4<<10)))
 	}
-	ours, down, err := started(ctx, c, "many", s.replicas)
+	ours, down, err := started(ctx, c, "many", env.replicas)
 	if err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(4<<10)))
 	}
-	s.record("all running", "s", plain, ours.Seconds())
-	s.record("scaled to 0", "s", plain, down.Seconds())
-	theirs, theirOne, err := throughClients(ctx, workers, s.replicas/len(workers))
+	env.record("all running", "s", plain, ours.Seconds())
+	env.record("scaled to 0", "s", plain, down.Seconds())
+	theirs, theirOne, err := throughClients(ctx, workers, env.replicas/len(workers))
 	if err != nil {
 		return err
 	}
-	s.record("containerd's own client", "s", plain, theirs.Seconds())
-	s.record("against containerd's own client", "×", plain, ours.Seconds()/theirs.Seconds())
-	ourOne, err := startAmongMany(ctx, c, s.replicas)
+	env.record("containerd's own client", "s", plain, theirs.Seconds())
+	env.record("against containerd's own client", "×", plain, ours.Seconds()/theirs.Seconds())
+	ourOne, err := startAmongMany(ctx, c, env.replicas)
 	if err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(4<<10)))
 	}
-	s.record(oneAmongMany, "s", plain, ourOne.Seconds())
-	s.record(oneAmongMany+", containerd's own client", "s", plain, theirOne.Seconds())
-	s.record(oneAmongMany+", against containerd's own client", "×", plain, ourOne.Seconds()/theirOne.Seconds())
+	env.record(oneAmongMany, "s", plain, ourOne.Seconds())
+	env.record(oneAmongMany+", containerd's own client", "s", plain, theirOne.Seconds())
+	env.record(oneAmongMany+", against containerd's own client", "×", plain, ourOne.Seconds()/theirOne.Seconds())
 	return nil
 }
 

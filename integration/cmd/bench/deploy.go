@@ -15,12 +15,12 @@ import (
 
 // deploy creates a service with many replicas and waits until the API reports all as
 // running. It then scales the service to 0 and waits until the API shows no task.
-func deploy(ctx context.Context, s *environment) error {
-	idle, err := s.swarm.managers[0].heap(ctx)
+func deploy(ctx context.Context, env *environment) error {
+	idle, err := env.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
 	}
-	before, err := s.swarm.mark()
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
@@ -29,36 +29,36 @@ func deploy(ctx context.Context, s *environment) error {
 		return err
 	}
 	began := time.Now()
-	if _, err := s.create(ctx, "deploy", s.replicas); err != nil {
+	if _, err := env.create(ctx, "deploy", env.replicas); err != nil {
 		return err
 	}
-	took, err := s.until(ctx, "deploy", began, func(v *controlv1.ServiceView) bool {
-		return v.GetRunning() == uint64(s.replicas)
+	took, err := env.until(ctx, "deploy", began, func(v *controlv1.ServiceView) bool {
+		return v.GetRunning() == uint64(env.replicas)
 	})
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.used(before, s.replicas, "task"), s.usedByAgents(agents)); err != nil {
+	if err := errors.Join(env.used(before, env.replicas, "task"), env.usedByAgents(agents)); err != nil {
 		return err
 	}
-	s.record("all running", "s", s.boundOfTasks(), took.Seconds())
-	full, err := s.swarm.managers[0].heap(ctx)
+	env.record("all running", "s", env.boundOfTasks(), took.Seconds())
+	full, err := env.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
 	}
-	s.record("live heap a task", "B", plain, (float64(full.LiveBytes)-float64(idle.LiveBytes))/float64(s.replicas))
-	return s.scaleDown(ctx)
+	env.record("live heap a task", "B", plain, (float64(full.LiveBytes)-float64(idle.LiveBytes))/float64(env.replicas))
+	return env.scaleDown(ctx)
 }
 
 // curve deploys ten times as many tasks at each step, up to the scenario's replicas. It
 // prints the cost per task at each size.
-func curve(ctx context.Context, s *environment) error {
-	idle, err := s.swarm.managers[0].heap(ctx)
+func curve(ctx context.Context, env *environment) error {
+	idle, err := env.swarm.managers[0].heap(ctx)
 	if err != nil {
 		return err
 	}
-	for _, n := range sizes(s.replicas) {
-		if err := s.point(ctx, n, idle); err != nil {
+	for _, n := range sizes(env.replicas) {
+		if err := env.point(ctx, n, idle); err != nil {
 			return fmt.Errorf("%d tasks: %w", n, err)
 		}
 	}
@@ -74,44 +74,44 @@ func sizes(n int) (all []int) {
 }
 
 // point measures one size. The last size is the scenario's figure.
-func (s *environment) point(ctx context.Context, n int, idle heap) error {
-	before, err := s.swarm.mark()
+func (env *environment) point(ctx context.Context, n int, idle heap) error {
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
 	began, services := time.Now(), shares(n)
 	for name, replicas := range services {
-		if _, err := s.create(ctx, name, replicas); err != nil {
+		if _, err := env.create(ctx, name, replicas); err != nil {
 			return err
 		}
 	}
 	for name, replicas := range services {
-		if _, err := s.until(ctx, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(replicas) }); err != nil { //nolint:gosec // not negative
+		if _, err := env.until(ctx, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(replicas) }); err != nil { //nolint:gosec // not negative
 			return err
 		}
 	}
 	took := time.Since(began)
-	u, err := s.since(before)
+	u, err := env.since(before)
 	if err != nil {
 		return err
 	}
-	s.record(fmt.Sprintf("%d tasks running", n), "s", cpu, took.Seconds())
-	s.record(fmt.Sprintf("CPU a task, %d tasks", n), "µs", cpu, float64(u.cpu.Microseconds())/float64(n))
-	if n == s.replicas {
-		h, err := s.swarm.managers[0].heap(ctx)
+	env.record(fmt.Sprintf("%d tasks running", n), "s", cpu, took.Seconds())
+	env.record(fmt.Sprintf("CPU a task, %d tasks", n), "µs", cpu, float64(u.cpu.Microseconds())/float64(n))
+	if n == env.replicas {
+		h, err := env.swarm.managers[0].heap(ctx)
 		if err != nil {
 			return err
 		}
-		s.record("all running", "s", cpu, took.Seconds())
-		s.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
-		s.record("live heap a task", "B", plain, (float64(h.LiveBytes)-float64(idle.LiveBytes))/float64(n))
+		env.record("all running", "s", cpu, took.Seconds())
+		env.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
+		env.record("live heap a task", "B", plain, (float64(h.LiveBytes)-float64(idle.LiveBytes))/float64(n))
 	}
 	for name := range services {
-		if _, err := s.swarm.control().RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name}); err != nil {
+		if _, err := env.swarm.control().RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: name}); err != nil {
 			return err
 		}
 	}
-	return s.gone(ctx)
+	return env.gone(ctx)
 }
 
 // largest is the maximum number of replicas of a service.
@@ -128,10 +128,10 @@ func shares(n int) map[string]int {
 
 // gone waits until all services are removed, so that they do not affect the next
 // measurement.
-func (s *environment) gone(ctx context.Context) error {
+func (env *environment) gone(ctx context.Context) error {
 	for began := time.Now(); ; {
 		asked := time.Now()
-		resp, err := s.swarm.control().ListServices(ctx, &controlv1.ListServicesRequest{})
+		resp, err := env.swarm.control().ListServices(ctx, &controlv1.ListServicesRequest{})
 		if err != nil {
 			return err
 		}
@@ -145,18 +145,18 @@ func (s *environment) gone(ctx context.Context) error {
 }
 
 // scaleDown scales all services to 0.
-func (s *environment) scaleDown(ctx context.Context) error {
+func (env *environment) scaleDown(ctx context.Context) error {
 	began := time.Now()
-	if err := s.update(ctx, "deploy", func(v *controlv1.ServiceView) {
+	if err := env.update(ctx, "deploy", func(v *controlv1.ServiceView) {
 		v.Service.Spec.GetReplicated().Replicas = 0
 	}, false); err != nil {
 		return err
 	}
-	if _, err := s.until(ctx, "deploy", began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == 0 }); err != nil {
+	if _, err := env.until(ctx, "deploy", began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == 0 }); err != nil {
 		return err
 	}
 	for {
-		resp, err := s.swarm.control().ListTasks(ctx, &controlv1.ListTasksRequest{Filter: &controlv1.Filter{
+		resp, err := env.swarm.control().ListTasks(ctx, &controlv1.ListTasksRequest{Filter: &controlv1.Filter{
 			Services: []string{"deploy"}, Desired: []modelv1.TaskState{modelv1.TaskState_TASK_STATE_RUNNING},
 		}})
 		if err != nil {
@@ -166,13 +166,13 @@ func (s *environment) scaleDown(ctx context.Context) error {
 			break
 		}
 	}
-	s.record("scaled to 0", "s", s.boundOfTasks(), time.Since(began).Seconds())
+	env.record("scaled to 0", "s", env.boundOfTasks(), time.Since(began).Seconds())
 	return nil
 }
 
 // update changes a service, including its template if templated is set.
-func (s *environment) update(ctx context.Context, ref string, change func(*controlv1.ServiceView), templated bool) error {
-	return updateAt(ctx, s.swarm.control(), ref, change, templated)
+func (env *environment) update(ctx context.Context, ref string, change func(*controlv1.ServiceView), templated bool) error {
+	return updateAt(ctx, env.swarm.control(), ref, change, templated)
 }
 
 func updateAt(ctx context.Context, c controlv1.ControlClient, ref string, change func(*controlv1.ServiceView), templated bool) error {
@@ -193,53 +193,53 @@ func updateAt(ctx context.Context, c controlv1.ControlClient, ref string, change
 }
 
 // roll changes the template of a running service and waits until all tasks are replaced.
-func roll(ctx context.Context, s *environment) error {
+func roll(ctx context.Context, env *environment) error {
 	began := time.Now()
-	if _, err := s.create(ctx, "roll", s.replicas); err != nil {
+	if _, err := env.create(ctx, "roll", env.replicas); err != nil {
 		return err
 	}
-	runs := func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(s.replicas) }
-	if _, err := s.until(ctx, "roll", began, runs); err != nil {
+	runs := func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(env.replicas) }
+	if _, err := env.until(ctx, "roll", began, runs); err != nil {
 		return err
 	}
-	before, err := s.swarm.mark()
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
 	began = time.Now()
-	if err := s.update(ctx, "roll", func(v *controlv1.ServiceView) { v.Template = template("new") }, true); err != nil {
+	if err := env.update(ctx, "roll", func(v *controlv1.ServiceView) { v.Template = template("new") }, true); err != nil {
 		return err
 	}
-	took, err := s.until(ctx, "roll", began, func(v *controlv1.ServiceView) bool {
+	took, err := env.until(ctx, "roll", began, func(v *controlv1.ServiceView) bool {
 		return v.GetService().GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_COMPLETED && runs(v)
 	})
 	if err != nil {
 		return err
 	}
-	if err := s.used(before, s.replicas, "task"); err != nil {
+	if err := env.used(before, env.replicas, "task"); err != nil {
 		return err
 	}
-	replaced, err := s.lastStart(ctx, "roll")
+	replaced, err := env.lastStart(ctx, "roll")
 	if err != nil {
 		return err
 	}
 	how := cpu
-	if s.defaultUpdate {
+	if env.defaultUpdate {
 		how = plain // nearly all of it is the monitoring time
 	}
-	s.record("rolled", "s", how, replaced.Seconds())
-	s.record("reported completed", "s", plain, took.Seconds())
+	env.record("rolled", "s", how, replaced.Seconds())
+	env.record("reported completed", "s", plain, took.Seconds())
 	return nil
 }
 
 // lastStart returns the time from the start of a service's update until the last of its
 // current tasks ran, from the times in their records.
-func (s *environment) lastStart(ctx context.Context, ref string) (time.Duration, error) {
-	service, err := s.swarm.control().GetService(ctx, &controlv1.GetServiceRequest{Ref: ref})
+func (env *environment) lastStart(ctx context.Context, ref string) (time.Duration, error) {
+	service, err := env.swarm.control().GetService(ctx, &controlv1.GetServiceRequest{Ref: ref})
 	if err != nil {
 		return 0, err
 	}
-	tasks, err := s.swarm.control().ListTasks(ctx, &controlv1.ListTasksRequest{Filter: &controlv1.Filter{
+	tasks, err := env.swarm.control().ListTasks(ctx, &controlv1.ListTasksRequest{Filter: &controlv1.Filter{
 		Services: []string{ref}, Desired: []modelv1.TaskState{modelv1.TaskState_TASK_STATE_RUNNING},
 	}})
 	last := int64(0)
@@ -251,34 +251,34 @@ func (s *environment) lastStart(ctx context.Context, ref string) (time.Duration,
 
 // one creates services with one task, one after another. It does so on an idle swarm, and
 // then while the tasks of another service constantly start and stop.
-func one(ctx context.Context, s *environment) error {
-	before, err := s.swarm.mark()
+func one(ctx context.Context, env *environment) error {
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
-	idle, err := s.singles(ctx)
+	idle, err := env.singles(ctx)
 	if err != nil {
 		return err
 	}
-	if _, err := s.since(before); err != nil {
+	if _, err := env.since(before); err != nil {
 		return err
 	}
 	for _, took := range idle {
-		s.record("created to running", "ms", plain, millis(took))
+		env.record("created to running", "ms", plain, millis(took))
 	}
-	if _, err := s.create(ctx, "busy", 0); err != nil {
+	if _, err := env.create(ctx, "busy", 0); err != nil {
 		return err
 	}
 	load, stop := context.WithCancel(ctx)
 	ended := make(chan error, 1)
-	go func() { ended <- s.busy(load) }()
-	beside, err := s.singles(ctx)
+	go func() { ended <- env.busy(load) }()
+	beside, err := env.singles(ctx)
 	stop()
 	if err := errors.Join(err, <-ended); err != nil {
 		return err
 	}
 	for _, took := range beside {
-		s.record("created to running beside starting tasks", "ms", plain, millis(took))
+		env.record("created to running beside starting tasks", "ms", plain, millis(took))
 	}
 	return nil
 }
@@ -287,12 +287,12 @@ func one(ctx context.Context, s *environment) error {
 const busyTasks = 1000
 
 // busy scales the service "busy" up and down until ctx ends.
-func (s *environment) busy(ctx context.Context) error {
+func (env *environment) busy(ctx context.Context) error {
 	for n := uint64(busyTasks); ; n = busyTasks - n {
 		began := time.Now()
-		err := s.update(ctx, "busy", func(v *controlv1.ServiceView) { v.Service.Spec.GetReplicated().Replicas = n }, false)
+		err := env.update(ctx, "busy", func(v *controlv1.ServiceView) { v.Service.Spec.GetReplicated().Replicas = n }, false)
 		if err == nil {
-			_, err = s.until(ctx, "busy", began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == n })
+			_, err = env.until(ctx, "busy", began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == n })
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -304,9 +304,9 @@ func (s *environment) busy(ctx context.Context) error {
 }
 
 // singles creates the scenario's number of services with one task, one after another.
-func (s *environment) singles(ctx context.Context) (all []time.Duration, err error) {
-	for range s.pace.ones {
-		took, err := s.single(ctx)
+func (env *environment) singles(ctx context.Context) (all []time.Duration, err error) {
+	for range env.pace.ones {
+		took, err := env.single(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -316,15 +316,15 @@ func (s *environment) singles(ctx context.Context) (all []time.Duration, err err
 }
 
 // single creates a service with one task and waits until the task runs.
-func (s *environment) single(ctx context.Context) (time.Duration, error) {
+func (env *environment) single(ctx context.Context) (time.Duration, error) {
 	name := "one-" + time.Now().Format("150405.000000000")[7:]
 	began := time.Now()
-	if _, err := s.create(ctx, name, 1); err != nil {
+	if _, err := env.create(ctx, name, 1); err != nil {
 		return 0, err
 	}
 	ctx, stop := context.WithTimeout(ctx, waitTimeout)
 	defer stop()
-	watch, err := s.swarm.control().WatchService(ctx, &controlv1.WatchServiceRequest{Ref: name})
+	watch, err := env.swarm.control().WatchService(ctx, &controlv1.WatchServiceRequest{Ref: name})
 	if err != nil {
 		return 0, err
 	}
@@ -345,17 +345,17 @@ func (s *environment) single(ctx context.Context) (time.Duration, error) {
 const agentsCPU = "agents' CPU a task"
 
 // usedByAgents records what real agents have used since an earlier usage of this process.
-func (s *environment) usedByAgents(before usage) error {
+func (env *environment) usedByAgents(before usage) error {
 	now, err := usageOf(os.Getpid())
-	if err == nil && s.kind == realAgents {
-		s.record(agentsCPU, "µs", cpu, micros(now.cpu-before.cpu)/float64(s.replicas))
+	if err == nil && env.kind == realAgents {
+		env.record(agentsCPU, "µs", cpu, micros(now.cpu-before.cpu)/float64(env.replicas))
 	}
 	return err
 }
 
 // boundOfTasks returns what limits the time in which many tasks start or stop. Real agents wait for their disks.
-func (s *environment) boundOfTasks() scaling {
-	if s.kind == realAgents {
+func (env *environment) boundOfTasks() scaling {
+	if env.kind == realAgents {
 		return plain
 	}
 	return cpu

@@ -24,40 +24,40 @@ const (
 func (p *process) dockerSocket() string { return filepath.Join(p.dir, "run", "docker.sock") }
 
 // traefik measures what the polls of Traefik cost the managers, without a pause between them.
-func traefik(ctx context.Context, s *environment) error {
+func traefik(ctx context.Context, env *environment) error {
 	began := time.Now()
-	for i := range s.replicas / polledReplicas {
-		if _, err := s.create(ctx, fmt.Sprintf("polled-%d", i+1), polledReplicas); err != nil {
+	for i := range env.replicas / polledReplicas {
+		if _, err := env.create(ctx, fmt.Sprintf("polled-%d", i+1), polledReplicas); err != nil {
 			return err
 		}
 	}
-	for i := range s.replicas / polledReplicas {
-		if _, err := s.until(ctx, fmt.Sprintf("polled-%d", i+1), began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == polledReplicas }); err != nil {
+	for i := range env.replicas / polledReplicas {
+		if _, err := env.until(ctx, fmt.Sprintf("polled-%d", i+1), began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == polledReplicas }); err != nil {
 			return err
 		}
 	}
-	client := newDockerClient(s.swarm.managers[0].dockerSocket())
-	before, err := s.swarm.mark()
+	client := newDockerClient(env.swarm.managers[0].dockerSocket())
+	before, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
 	polls := 0
-	for began = time.Now(); polls == 0 || time.Since(began) < s.pace.ask; polls++ {
+	for began = time.Now(); polls == 0 || time.Since(began) < env.pace.ask; polls++ {
 		tasks, err := client.poll(ctx)
-		if err == nil && tasks != s.replicas {
-			err = fmt.Errorf("a poll found %d running tasks, want %d", tasks, s.replicas)
+		if err == nil && tasks != env.replicas {
+			err = fmt.Errorf("a poll found %d running tasks, want %d", tasks, env.replicas)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	took := time.Since(began)
-	u, err := s.since(before)
+	u, err := env.since(before)
 	if err != nil {
 		return err
 	}
-	s.record("a poll", "ms", cpu, 1000*took.Seconds()/float64(polls))
-	s.record("managers' core with a poll every 15 s", "%", cpu, core(u.cpu/time.Duration(polls), traefikInterval))
+	env.record("a poll", "ms", cpu, 1000*took.Seconds()/float64(polls))
+	env.record("managers' core with a poll every 15 s", "%", cpu, core(u.cpu/time.Duration(polls), traefikInterval))
 	return nil
 }
 

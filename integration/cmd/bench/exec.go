@@ -13,9 +13,9 @@ import (
 
 // execs runs a program in a container through a manager on another host. For comparison, it runs the
 // program with containerd's own client on the host of the container.
-func execs(ctx context.Context, s *environment) error {
-	manager := s.hosts.Members[0]
-	worker := s.hosts.Others(manager)[0]
+func execs(ctx context.Context, env *environment) error {
+	manager := env.hosts.Members[0]
+	worker := env.hosts.Others(manager)[0]
 	cc, err := manager.Dial()
 	if err != nil {
 		return err
@@ -29,10 +29,10 @@ func execs(ctx context.Context, s *environment) error {
 		return err
 	}
 	if _, err := untilAt(ctx, c, "box", time.Now(), func(v *controlv1.ServiceView) bool { return v.GetRunning() == 1 }); err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(4<<10)))
 	}
 	ours, theirs := time.Duration(0), time.Duration(0)
-	for i := range s.pace.ones { // by turns, because other work on the machine then slows both
+	for i := range env.pace.ones { // by turns, because other work on the machine then slows both
 		took, err := timed(ctx, manager, "ctl exec box.1 true")
 		if err != nil {
 			return err
@@ -45,9 +45,9 @@ func execs(ctx context.Context, s *environment) error {
 		}
 		theirs += took
 	}
-	s.record("ctl exec", "ms", plain, float64(ours.Milliseconds())/float64(s.pace.ones))
-	s.record("ctr task exec", "ms", plain, float64(theirs.Milliseconds())/float64(s.pace.ones))
-	s.record("against ctr task exec", "×", plain, ours.Seconds()/theirs.Seconds())
+	env.record("ctl exec", "ms", plain, float64(ours.Milliseconds())/float64(env.pace.ones))
+	env.record("ctr task exec", "ms", plain, float64(theirs.Milliseconds())/float64(env.pace.ones))
+	env.record("against ctr task exec", "×", plain, ours.Seconds()/theirs.Seconds())
 	return nil
 }
 

@@ -12,26 +12,26 @@ import (
 
 // failover repeatedly kills the leader's process, writes through a survivor and restarts
 // the killed manager.
-func failover(ctx context.Context, s *environment) error {
-	for i := range s.pace.trials {
-		took, err := s.killLeader(ctx, i)
+func failover(ctx context.Context, env *environment) error {
+	for i := range env.pace.trials {
+		took, err := env.killLeader(ctx, i)
 		if err != nil {
 			return fmt.Errorf("trial %d: %w", i+1, err)
 		}
-		s.record("next write", "s", plain, took.Seconds())
+		env.record("next write", "s", plain, took.Seconds())
 		progress("  trial %d: first write after %v", i+1, took.Round(time.Millisecond))
 	}
 	return nil
 }
 
 // killLeader kills the leader and returns the time until a survivor committed a write.
-func (s *environment) killLeader(ctx context.Context, trial int) (time.Duration, error) {
-	lead, err := s.leader(ctx)
+func (env *environment) killLeader(ctx context.Context, trial int) (time.Duration, error) {
+	lead, err := env.leader(ctx)
 	if err != nil {
 		return 0, err
 	}
-	killed := s.swarm.managers[lead]
-	through := s.swarm.managers[(lead+1)%len(s.swarm.managers)]
+	killed := env.swarm.managers[lead]
+	through := env.swarm.managers[(lead+1)%len(env.swarm.managers)]
 	began := time.Now()
 	if err := killed.cmd.Process.Signal(syscall.SIGKILL); err != nil {
 		return 0, err
@@ -49,28 +49,28 @@ func (s *environment) killLeader(ctx context.Context, trial int) (time.Duration,
 	if err != nil {
 		return 0, err
 	}
-	if err := ready(ctx, survivor, s.agents); err != nil {
+	if err := ready(ctx, survivor, env.agents); err != nil {
 		return 0, err
 	}
-	s.record("agents ready again", "s", plain, time.Since(began).Seconds())
-	if err := s.fleet.waitAcknowledged(ctx, began.Add(took)); err != nil {
+	env.record("agents ready again", "s", plain, time.Since(began).Seconds())
+	if err := env.fleet.waitAcknowledged(ctx, began.Add(took)); err != nil {
 		return 0, err
 	}
-	s.record("agents counted again", "s", plain, time.Since(began).Seconds())
+	env.record("agents counted again", "s", plain, time.Since(began).Seconds())
 	_ = killed.cmd.Wait() // the error only says that it was killed
-	if err := s.swarm.run(ctx, killed); err != nil {
+	if err := env.swarm.run(ctx, killed); err != nil {
 		return 0, err
 	}
-	return took, s.swarm.waitReady(ctx)
+	return took, env.swarm.waitReady(ctx)
 }
 
 // leader returns the index of the leader.
-func (s *environment) leader(ctx context.Context) (int, error) {
+func (env *environment) leader(ctx context.Context) (int, error) {
 	at := -1
 	err := eventually(ctx, "a leader", func(ctx context.Context) (bool, error) {
-		resp, err := s.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
+		resp, err := env.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
 		for _, n := range resp.GetNodes() {
-			for i, p := range s.swarm.managers {
+			for i, p := range env.swarm.managers {
 				if n.GetManager().GetLeader() && n.GetManager().GetAddress() == p.address {
 					at = i
 				}

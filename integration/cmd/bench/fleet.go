@@ -129,21 +129,21 @@ type recordingStream struct {
 }
 
 // RecvMsg receives a message and records its acknowledgement.
-func (o recordingStream) RecvMsg(msg any) error {
-	err := o.ClientStream.RecvMsg(msg)
+func (s recordingStream) RecvMsg(msg any) error {
+	err := s.ClientStream.RecvMsg(msg)
 	if resp, ok := msg.(*dispatchv1.SessionResponse); ok && err == nil && resp.GetHeartbeat() != 0 {
-		o.member.lastAck.Store(time.Now().UnixNano())
-		o.member.beats.acknowledged(resp.GetHeartbeat())
+		s.member.lastAck.Store(time.Now().UnixNano())
+		s.member.beats.acknowledged(resp.GetHeartbeat())
 	}
 	return err
 }
 
 // SendMsg sends a message and records its heartbeat.
-func (o recordingStream) SendMsg(msg any) error {
+func (s recordingStream) SendMsg(msg any) error {
 	if req, ok := msg.(*dispatchv1.SessionRequest); ok {
-		o.member.beats.sent(req)
+		s.member.beats.sent(req)
 	}
-	return o.ClientStream.SendMsg(msg)
+	return s.ClientStream.SendMsg(msg)
 }
 
 func (m *member) node() id.ID { return m.holder.Get().Identity.Node }

@@ -41,61 +41,61 @@ const (
 // flood sends join requests with an invalid token, and measures their effect on the
 // agents' heartbeats. It compares the time from a heartbeat to its acknowledgement by the
 // leader before and during the flood, for the same agents.
-func flood(ctx context.Context, s *environment) error {
-	wait.Sleep(ctx, s.pace.settle)
-	quiet, err := s.beats(ctx)
+func flood(ctx context.Context, env *environment) error {
+	wait.Sleep(ctx, env.pace.settle)
+	quiet, err := env.beats(ctx)
 	if err != nil {
 		return fmt.Errorf("before the flood: %w", err)
 	}
-	before, err := s.applied(ctx)
+	before, err := env.applied(ctx)
 	if err != nil {
 		return err
 	}
-	used, err := s.swarm.mark()
+	used, err := env.swarm.mark()
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	stop, err := s.attack(ctx)
+	stop, err := env.attack(ctx)
 	if err != nil {
 		return err
 	}
-	flooded, err := s.beats(ctx)
+	flooded, err := env.beats(ctx)
 	asked, aerr := stop()
 	if err := errors.Join(err, aerr); err != nil {
 		return fmt.Errorf("during the flood: %w", err)
 	}
 	took := time.Since(began)
-	u, err := s.since(used)
+	u, err := env.since(used)
 	if err != nil {
 		return err
 	}
-	after, err := s.applied(ctx)
+	after, err := env.applied(ctx)
 	if err != nil {
 		return err
 	}
-	s.record("bad joins", "1/s", plain, float64(asked)/took.Seconds())
-	s.record("managers' core", "%", cpu, 100*u.cpu.Seconds()/took.Seconds())
-	s.record("log entries a 1000 bad joins", "", plain, 1000*float64(after-before)/float64(max(1, asked)))
+	env.record("bad joins", "1/s", plain, float64(asked)/took.Seconds())
+	env.record("managers' core", "%", cpu, 100*u.cpu.Seconds()/took.Seconds())
+	env.record("log entries a 1000 bad joins", "", plain, 1000*float64(after-before)/float64(max(1, asked)))
 	for _, p := range []int{50, 99} {
 		q, f := percentile(quiet, p), percentile(flooded, p)
-		s.record(fmt.Sprintf("beat p%d, quiet", p), "ms", plain, millis(q))
-		s.record(fmt.Sprintf("beat p%d, flooded", p), "ms", plain, millis(f))
-		s.record(fmt.Sprintf("beat p%d, flooded against quiet", p), "×", plain, float64(f)/float64(q))
+		env.record(fmt.Sprintf("beat p%d, quiet", p), "ms", plain, millis(q))
+		env.record(fmt.Sprintf("beat p%d, flooded", p), "ms", plain, millis(f))
+		env.record(fmt.Sprintf("beat p%d, flooded against quiet", p), "×", plain, float64(f)/float64(q))
 	}
 	return nil
 }
 
 // applied returns the index of the first manager's last entry.
-func (s *environment) applied(ctx context.Context) (uint64, error) {
-	info, err := localv1.NewLocalClient(s.swarm.managers[0].conn).Info(ctx, &localv1.InfoRequest{})
+func (env *environment) applied(ctx context.Context) (uint64, error) {
+	info, err := localv1.NewLocalClient(env.swarm.managers[0].conn).Info(ctx, &localv1.InfoRequest{})
 	return info.GetApplied(), err
 }
 
 // attack floods the managers from a separate process. The returned function stops it and
 // returns the number of bad joins that got a response.
-func (s *environment) attack(ctx context.Context) (stop func() (uint64, error), err error) {
-	good, err := s.swarm.joinToken(ctx)
+func (env *environment) attack(ctx context.Context) (stop func() (uint64, error), err error) {
+	good, err := env.swarm.joinToken(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (s *environment) attack(ctx context.Context) (stop func() (uint64, error), 
 		return nil, err
 	}
 	bad := ca.Token{Digest: good.Digest, Secret: ca.NewTokenSecret()}
-	cmd := exec.CommandContext(ctx, self, append([]string{"flood", bad.Reveal()}, s.swarm.addresses()...)...)
+	cmd := exec.CommandContext(ctx, self, append([]string{"flood", bad.Reveal()}, env.swarm.addresses()...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	cmd.Stderr = os.Stderr
 	var out strings.Builder
@@ -196,17 +196,17 @@ func floodFrom(host uint64) func(context.Context, string) (net.Conn, error) {
 
 // beats returns the time from each heartbeat to its acknowledgement, for the heartbeats
 // sent within the scenario's time.
-func (s *environment) beats(ctx context.Context) ([]time.Duration, error) {
-	for _, m := range s.fleet.members {
+func (env *environment) beats(ctx context.Context) ([]time.Duration, error) {
+	for _, m := range env.fleet.members {
 		m.beats.enable(true)
 	}
-	wait.Sleep(ctx, max(s.pace.idle, leastBeats))
+	wait.Sleep(ctx, max(env.pace.idle, leastBeats))
 	var all []time.Duration
-	for _, m := range s.fleet.members {
+	for _, m := range env.fleet.members {
 		all = append(all, m.beats.enable(false)...)
 	}
-	if len(all) < len(s.fleet.members) {
-		return nil, errors.Join(fmt.Errorf("%d agents got only %d heartbeats acknowledged", len(s.fleet.members), len(all)), ctx.Err())
+	if len(all) < len(env.fleet.members) {
+		return nil, errors.Join(fmt.Errorf("%d agents got only %d heartbeats acknowledged", len(env.fleet.members), len(all)), ctx.Err())
 	}
 	slices.Sort(all)
 	return all, ctx.Err()
@@ -228,36 +228,36 @@ type heartbeatTimes struct {
 }
 
 // enable starts the measurement, or ends it and returns the measured times.
-func (b *heartbeatTimes) enable(on bool) []time.Duration {
-	b.on.Store(on)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	took := b.took
-	b.took, b.last = nil, 0
+func (t *heartbeatTimes) enable(on bool) []time.Duration {
+	t.on.Store(on)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	took := t.took
+	t.took, t.last = nil, 0
 	return took
 }
 
 // sent records a heartbeat, unless the previous one is not acknowledged yet. A late one
 // is thus measured to its end.
-func (b *heartbeatTimes) sent(req *dispatchv1.SessionRequest) {
-	if req.GetHeartbeat() == 0 || !b.on.Load() {
+func (t *heartbeatTimes) sent(req *dispatchv1.SessionRequest) {
+	if req.GetHeartbeat() == 0 || !t.on.Load() {
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.last == 0 || req.GetOpen() != nil { // each session counts from the start
-		b.last, b.since = req.GetHeartbeat(), time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.last == 0 || req.GetOpen() != nil { // each session counts from the start
+		t.last, t.since = req.GetHeartbeat(), time.Now()
 	}
 }
 
 // acknowledged records the acknowledgement of all heartbeats up to a number.
-func (b *heartbeatTimes) acknowledged(beat uint64) {
-	if !b.on.Load() {
+func (t *heartbeatTimes) acknowledged(beat uint64) {
+	if !t.on.Load() {
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.last != 0 && beat >= b.last {
-		b.took, b.last = append(b.took, time.Since(b.since)), 0
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.last != 0 && beat >= t.last {
+		t.took, t.last = append(t.took, time.Since(t.since)), 0
 	}
 }

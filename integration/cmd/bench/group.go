@@ -143,12 +143,12 @@ func (c replicaConfig) spawn(file, profile string) (*replica, error) {
 
 // ask sends an order to a replica and returns its answer. If the replica does not
 // respond, closing the group ends the wait.
-func (r *replica) ask(ctx context.Context, o command) (a answer, err error) {
+func (r *replica) ask(ctx context.Context, c command) (a answer, err error) {
 	stop := context.AfterFunc(ctx, func() { _ = r.cmd.Process.Kill() })
 	defer stop()
-	late := time.AfterFunc(waitTimeout+o.For, func() { _ = r.cmd.Process.Kill() })
+	late := time.AfterFunc(waitTimeout+c.For, func() { _ = r.cmd.Process.Kill() })
 	defer late.Stop()
-	if err := r.in.Encode(o); err != nil {
+	if err := r.in.Encode(c); err != nil {
 		return a, fmt.Errorf("send a command to a replica: %w", err)
 	}
 	if err := r.out.Decode(&a); err != nil {

@@ -41,36 +41,36 @@ type identities struct {
 }
 
 // prepareIdentities joins enough workers for all trials, and one more manager.
-func (s *environment) prepareIdentities(ctx context.Context, trials int) (*identities, error) {
-	f, err := joinMembers(ctx, s.swarm, 2*trials)
+func (env *environment) prepareIdentities(ctx context.Context, trials int) (*identities, error) {
+	f, err := joinMembers(ctx, env.swarm, 2*trials)
 	if err != nil {
 		return nil, err
 	}
-	w := &identities{swarm: s.swarm, managers: s.swarm.managers[:s.managers:s.managers], nodes: f.members}
-	w.spare, _, err = s.swarm.add(ctx)
-	return w, err
+	i := &identities{swarm: env.swarm, managers: env.swarm.managers[:env.managers:env.managers], nodes: f.members}
+	i.spare, _, err = env.swarm.add(ctx)
+	return i, err
 }
 
 // through returns the API of the manager that receives a trial's request. Trials
 // alternate between the managers.
-func (w *identities) through(trial int) controlv1.ControlClient {
-	return controlv1.NewControlClient(w.managers[trial%len(w.managers)].conn)
+func (i *identities) through(trial int) controlv1.ControlClient {
+	return controlv1.NewControlClient(i.managers[trial%len(i.managers)].conn)
 }
 
 // nodeToRemove removes a worker.
-func (w *identities) nodeToRemove(_ context.Context, trial int) (*revocation, error) {
-	m := w.nodes[2*trial]
+func (i *identities) nodeToRemove(_ context.Context, trial int) (*revocation, error) {
+	m := i.nodes[2*trial]
 	return m.workerRevocation(nodeRm, func(ctx context.Context) error {
-		_, err := w.through(trial).RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: conn.RequestID(), Ref: m.node().String(), Force: true})
+		_, err := i.through(trial).RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: conn.RequestID(), Ref: m.node().String(), Force: true})
 		return err
 	}), nil
 }
 
 // nodeToRevoke revokes a worker's certificates.
-func (w *identities) nodeToRevoke(_ context.Context, trial int) (*revocation, error) {
-	m := w.nodes[2*trial+1]
+func (i *identities) nodeToRevoke(_ context.Context, trial int) (*revocation, error) {
+	m := i.nodes[2*trial+1]
 	return m.workerRevocation(nodeRevoke, func(ctx context.Context) error {
-		_, err := w.through(trial).UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: m.node().String(), Revoke: true})
+		_, err := i.through(trial).UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: m.node().String(), Revoke: true})
 		return err
 	}), nil
 }
@@ -115,7 +115,7 @@ func (m *member) session(counter uint64) attempt {
 }
 
 // userToRemove removes an admin who follows events and the audit trail.
-func (w *identities) userToRemove(ctx context.Context, trial int) (*revocation, error) {
+func (i *identities) userToRemove(ctx context.Context, trial int) (*revocation, error) {
 	key, err := ca.NewKey()
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func (w *identities) userToRemove(ctx context.Context, trial int) (*revocation, 
 		return nil, err
 	}
 	name := fmt.Sprintf("leaver%d", trial)
-	resp, err := w.through(trial).CreateUser(ctx, &controlv1.CreateUserRequest{
+	resp, err := i.through(trial).CreateUser(ctx, &controlv1.CreateUserRequest{
 		RequestId: conn.RequestID(), Name: name, Role: modelv1.UserRole_USER_ROLE_ADMIN, Csr: csr,
 	})
 	if err != nil {
@@ -143,7 +143,7 @@ func (w *identities) userToRemove(ctx context.Context, trial int) (*revocation, 
 		streams:  []attempt{watchEvents, followAudit},
 		requests: []request{{callsRefused, listNodes}, {callsRefused, watchEvents}},
 		revoke: func(ctx context.Context) error {
-			_, err := w.through(trial).RemoveUser(ctx, &controlv1.RemoveUserRequest{RequestId: conn.RequestID(), Ref: name})
+			_, err := i.through(trial).RemoveUser(ctx, &controlv1.RemoveUserRequest{RequestId: conn.RequestID(), Ref: name})
 			return err
 		},
 	}, nil
@@ -175,21 +175,21 @@ func listNodes(ctx context.Context, at *grpc.ClientConn, _ *process) (func() err
 
 // managerToDemote demotes the additional manager after copying its keys. Its process
 // continues as a worker. The measurement uses the copy.
-func (w *identities) managerToDemote(ctx context.Context, trial int) (*revocation, error) {
-	if err := w.swarm.setRole(ctx, w.spare, modelv1.Role_ROLE_MANAGER); err != nil {
+func (i *identities) managerToDemote(ctx context.Context, trial int) (*revocation, error) {
+	if err := i.swarm.setRole(ctx, i.spare, modelv1.Role_ROLE_MANAGER); err != nil {
 		return nil, err
 	}
-	if err := w.swarm.waitReady(ctx); err != nil {
+	if err := i.swarm.waitReady(ctx); err != nil {
 		return nil, err
 	}
-	holder, err := w.swarm.copyKeys(w.spare, fmt.Sprintf("copy%d", trial))
+	holder, err := i.swarm.copyKeys(i.spare, fmt.Sprintf("copy%d", trial))
 	if err != nil {
 		return nil, err
 	}
 	dial := func(address string) (*grpc.ClientConn, error) {
 		return rpc.Dial(address, rpc.ClientTLS(holder, rpc.Peer{}))
 	}
-	raft, err := w.raft(ctx, dial)
+	raft, err := i.raft(ctx, dial)
 	if err != nil {
 		return nil, err
 	}
@@ -198,8 +198,8 @@ func (w *identities) managerToDemote(ctx context.Context, trial int) (*revocatio
 		streams:  []attempt{raft},
 		requests: []request{{callsRefused, witness}, {readsRefused, dataKeys}, {raftRefused, raft}},
 		revoke: func(ctx context.Context) error {
-			_, err := w.through(trial).UpdateNode(ctx, &controlv1.UpdateNodeRequest{
-				RequestId: conn.RequestID(), Ref: filepath.Base(w.spare.dir), Role: modelv1.Role_ROLE_WORKER.Enum(),
+			_, err := i.through(trial).UpdateNode(ctx, &controlv1.UpdateNodeRequest{
+				RequestId: conn.RequestID(), Ref: filepath.Base(i.spare.dir), Role: modelv1.Role_ROLE_WORKER.Enum(),
 			})
 			return err
 		},
@@ -243,8 +243,8 @@ func (s *swarm) copyKeys(p *process, name string) (*ca.Holder, error) {
 }
 
 // raft opens a raft stream as the additional manager. Votes and entries use such streams.
-func (w *identities) raft(ctx context.Context, dial func(address string) (*grpc.ClientConn, error)) (attempt, error) {
-	nodes, err := w.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
+func (i *identities) raft(ctx context.Context, dial func(address string) (*grpc.ClientConn, error)) (attempt, error) {
+	nodes, err := i.swarm.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func (w *identities) raft(ctx context.Context, dial func(address string) (*grpc.
 	for _, n := range nodes.GetNodes() {
 		members[n.GetManager().GetAddress()] = n.GetManager().GetRaftId()
 	}
-	cc, err := dial(w.managers[0].address)
+	cc, err := dial(i.managers[0].address)
 	if err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func (w *identities) raft(ctx context.Context, dial func(address string) (*grpc.
 		if err != nil {
 			return nil, err
 		}
-		err = stream.Send(&raftv1.StreamRequest{Hello: hello, From: members[w.spare.address], To: members[to.address]})
+		err = stream.Send(&raftv1.StreamRequest{Hello: hello, From: members[i.spare.address], To: members[to.address]})
 		if err != nil && !errors.Is(err, io.EOF) { // otherwise the next read returns the reason
 			return nil, err
 		}

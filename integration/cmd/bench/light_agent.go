@@ -63,13 +63,13 @@ func (l *light) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Durat
 		l.onNetworks(a.GetNetworks(), a.GetIndex())
 	}
 	now := time.Now().UnixNano()
-	for _, p := range a.GetPut() {
-		task, err := id.FromBytes(p.GetTask())
+	for _, assignment := range a.GetPut() {
+		task, err := id.FromBytes(assignment.GetTask())
 		if err != nil {
 			return err
 		}
 		state := taskstate.Running
-		if p.GetDesired() > taskstate.Running {
+		if assignment.GetDesired() > taskstate.Running {
 			state = taskstate.Shutdown
 		}
 		if l.known[task] < state {

@@ -39,31 +39,31 @@ var outputChunk = bytes.Repeat([]byte("GET /index.html 200 1234 bytes, Mozilla/5
 
 // containerLogs measures the log writer. For comparison, it measures a program that writes as Docker's
 // json-file does, and a program that writes the same text to a file without a pipe.
-func containerLogs(ctx context.Context, s *environment) error {
-	ours, err := measureOutput(ctx, s, logWriter, 1)
+func containerLogs(ctx context.Context, env *environment) error {
+	ours, err := measureOutput(ctx, env, logWriter, 1)
 	if err != nil {
 		return err
 	}
-	theirs, err := measureOutput(ctx, s, jsonFile, 1)
+	theirs, err := measureOutput(ctx, env, jsonFile, 1)
 	if err != nil {
 		return err
 	}
-	many, err := measureOutput(ctx, s, logWriter, s.replicas)
+	many, err := measureOutput(ctx, env, logWriter, env.replicas)
 	if err != nil {
 		return err
 	}
-	direct, err := writeDirectly(filepath.Join(s.dir, "file"), ours.written)
+	direct, err := writeDirectly(filepath.Join(env.dir, "file"), ours.written)
 	if err != nil {
 		return err
 	}
-	s.record("written", "MB/s", plain, float64(ours.written)/1e6/s.pace.ask.Seconds())
-	s.record(logWriter+outputCPU, "%", plain, 100*ours.core())
-	s.record(jsonFile+outputCPU, "%", plain, 100*theirs.core())
-	s.record("a file"+outputCPU, "%", plain, 100*direct.core())
-	s.record(logWriter+" against "+jsonFile, "×", plain, ours.core()/theirs.core())
-	s.record(logWriter+" against a file", "×", plain, ours.core()/direct.core())
-	s.record("memory of the log writer", "MB", plain, float64(many.memory)/1e6)
-	s.record("memory of the log writer, quiet containers", "MB", plain, float64(many.quiet)/1e6)
+	env.record("written", "MB/s", plain, float64(ours.written)/1e6/env.pace.ask.Seconds())
+	env.record(logWriter+outputCPU, "%", plain, 100*ours.core())
+	env.record(jsonFile+outputCPU, "%", plain, 100*theirs.core())
+	env.record("a file"+outputCPU, "%", plain, 100*direct.core())
+	env.record(logWriter+" against "+jsonFile, "×", plain, ours.core()/theirs.core())
+	env.record(logWriter+" against a file", "×", plain, ours.core()/direct.core())
+	env.record("memory of the log writer", "MB", plain, float64(many.memory)/1e6)
+	env.record("memory of the log writer, quiet containers", "MB", plain, float64(many.quiet)/1e6)
 	return nil
 }
 
@@ -79,14 +79,14 @@ type outputCost struct {
 func (c outputCost) core() float64 { return c.cpu.Seconds() * outputRate / float64(c.written) }
 
 // measureOutput runs a program that stores the output of n containers.
-func measureOutput(ctx context.Context, s *environment, program string, n int) (cost outputCost, err error) {
+func measureOutput(ctx context.Context, env *environment, program string, n int) (cost outputCost, err error) {
 	// The pipes are in memory, as on a node.
 	run, err := os.MkdirTemp("/dev/shm", "bench")
 	if err != nil {
 		return cost, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(run), os.RemoveAll(filepath.Join(s.dir, "logs"))) }()
-	if err := errors.Join(os.Symlink(s.dir, filepath.Join(run, "disk")), os.Mkdir(filepath.Join(s.dir, "logs"), 0o755)); err != nil {
+	defer func() { err = errors.Join(err, os.RemoveAll(run), os.RemoveAll(filepath.Join(env.dir, "logs"))) }()
+	if err := errors.Join(os.Symlink(env.dir, filepath.Join(run, "disk")), os.Mkdir(filepath.Join(env.dir, "logs"), 0o755)); err != nil {
 		return cost, err
 	}
 	ends, err := openOutputs(run, n)
@@ -99,7 +99,7 @@ func measureOutput(ctx context.Context, s *environment, program string, n int) (
 		return cost, err
 	}
 	cost.quiet, err = privateMemory(p.cmd.Process.Pid)
-	err = errors.Join(err, cost.print(ctx, p.cmd.Process.Pid, ends, s.pace.ask), closeFiles(ends))
+	err = errors.Join(err, cost.print(ctx, p.cmd.Process.Pid, ends, env.pace.ask), closeFiles(ends))
 	ends = nil
 	if err == nil {
 		err = awaitOutputs(ctx, run)

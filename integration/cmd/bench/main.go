@@ -145,24 +145,24 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	b := &results{}
+	res := &results{}
 	var errs []error
 	for n := range o.runs {
-		errs = append(errs, b.run(ctx, o, n, todo, files))
+		errs = append(errs, res.run(ctx, o, n, todo, files))
 	}
-	errs = append(errs, b.finish(todo), print(os.Stdout, o.format, b.lines()))
+	errs = append(errs, res.finish(todo), print(os.Stdout, o.format, res.lines()))
 	return errors.Join(errs...)
 }
 
 // run probes the machine and then runs each scenario once. A failed scenario does not
 // prevent the others.
-func (b *results) run(ctx context.Context, o options, n int, todo []scenario, files uint64) error {
+func (res *results) run(ctx context.Context, o options, n int, todo []scenario, files uint64) error {
 	m, err := probe(o.dir)
 	if err != nil {
 		return err
 	}
 	progress("run %d of %d: %v", n+1, o.runs, m)
-	b.startRun(m)
+	res.startRun(m)
 	var errs []error
 	for i, s := range todo {
 		if ctx.Err() != nil {
@@ -174,7 +174,7 @@ func (b *results) run(ctx context.Context, o options, n int, todo []scenario, fi
 		}
 		began := time.Now()
 		progress("run %d of %d, scenario %d of %d: %s, load %v", n+1, o.runs, i+1, len(todo), s, load())
-		if err := s.once(ctx, o, b); err != nil {
+		if err := s.once(ctx, o, res); err != nil {
 			progress("  failed: %v", err)
 			errs = append(errs, fmt.Errorf("%s: %w", s, err))
 			continue

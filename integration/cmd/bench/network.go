@@ -37,71 +37,71 @@ const effectEverywhere = "commit to effect on all nodes"
 
 // networks measures the networks of lab hosts: one TCP stream on each path between two of them, and
 // the time until a published port works at all of them.
-func networks(ctx context.Context, s *environment) error {
-	receiver, err := s.measurePaths(ctx)
+func networks(ctx context.Context, env *environment) error {
+	receiver, err := env.measurePaths(ctx)
 	if err == nil {
-		err = s.measureHostPorts(ctx, receiver)
+		err = env.measureHostPorts(ctx, receiver)
 	}
 	if err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(4<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(4<<10)))
 	}
 	return nil
 }
 
 // measurePaths returns the name of a service that receives streams.
-func (s *environment) measurePaths(ctx context.Context) (receiver string, err error) {
-	for _, m := range s.hosts.Members {
+func (env *environment) measurePaths(ctx context.Context) (receiver string, err error) {
+	for _, m := range env.hosts.Members {
 		if err := errors.Join(m.SplitPackets(ctx), m.LimitRate(ctx, wireRate)); err != nil {
 			return "", err
 		}
 	}
-	from, to := s.hosts.Members[1], s.hosts.Members[2]
+	from, to := env.hosts.Members[1], env.hosts.Members[2]
 	const ofHost = "/proc/1/ns/net"
-	wire, err := s.measureStream(ctx, bareWire, stream{from.MachinePath(ofHost), to.MachinePath(ofHost), to.Address().String()})
+	wire, err := env.measureStream(ctx, bareWire, stream{from.MachinePath(ofHost), to.MachinePath(ofHost), to.Address().String()})
 	if err != nil {
 		return "", err
 	}
-	if _, err := s.hosts.Members[0].Run(ctx, "ctl network create bench"); err != nil {
+	if _, err := env.hosts.Members[0].Run(ctx, "ctl network create bench"); err != nil {
 		return "", err
 	}
-	off, err := s.startPair(ctx, "off", from, to)
+	off, err := env.startPair(ctx, "off", from, to)
 	if err != nil {
 		return "", err
 	}
-	vxlan, err := s.measureStream(ctx, plainVXLAN, off.direct)
+	vxlan, err := env.measureStream(ctx, plainVXLAN, off.direct)
 	if err != nil {
 		return "", err
 	}
-	balanced, err := s.measureStream(ctx, virtualAddress, off.virtual)
+	balanced, err := env.measureStream(ctx, virtualAddress, off.virtual)
 	if err != nil {
 		return "", err
 	}
-	on, err := s.startPair(ctx, "on", from, to)
+	on, err := env.startPair(ctx, "on", from, to)
 	if err != nil {
 		return "", err
 	}
-	encrypted, err := s.measureEncryption(ctx, on.direct, from)
+	encrypted, err := env.measureEncryption(ctx, on.direct, from)
 	if err == nil {
-		err = s.measureRestart(ctx, on.direct, from)
+		err = env.measureRestart(ctx, on.direct, from)
 	}
 	if err != nil {
 		return "", err
 	}
-	s.record(plainVXLAN+slowerThan+bareWire, "×", plain, wire/vxlan)
-	s.record(virtualAddress+slowerThan+plainVXLAN, "×", plain, vxlan/balanced)
-	s.record(encryptedVXLAN+slowerThan+plainVXLAN, "×", plain, vxlan/encrypted)
+	env.record(plainVXLAN+slowerThan+bareWire, "×", plain, wire/vxlan)
+	env.record(virtualAddress+slowerThan+plainVXLAN, "×", plain, vxlan/balanced)
+	env.record(encryptedVXLAN+slowerThan+plainVXLAN, "×", plain, vxlan/encrypted)
 	return on.receiver, nil
 }
 
 // measureStream returns the throughput of a stream in Gbit/s.
-func (s *environment) measureStream(ctx context.Context, path string, x stream) (float64, error) {
-	received, took, used, err := x.run(ctx, s.pace.ask)
+func (env *environment) measureStream(ctx context.Context, path string, x stream) (float64, error) {
+	received, took, used, err := x.run(ctx, env.pace.ask)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", path, err)
 	}
 	bytes := float64(received)
-	s.record(path+streamRate, gigabits, plain, 8*bytes/1e9/took.Seconds())
-	s.record(path+streamCPU, "s", plain, used.Seconds()*1e9/bytes)
+	env.record(path+streamRate, gigabits, plain, 8*bytes/1e9/took.Seconds())
+	env.record(path+streamCPU, "s", plain, used.Seconds()*1e9/bytes)
 	return 8 * bytes / 1e9 / took.Seconds(), nil
 }
 
@@ -113,23 +113,23 @@ type pair struct {
 
 // startPair sets the encryption of the swarm and then starts containers: they keep the packet size
 // that fits the setting at their start.
-func (s *environment) startPair(ctx context.Context, encryption string, from, to *fleets.Member) (p pair, err error) {
-	if _, err := s.hosts.Members[0].Run(ctx, "ctl swarm update --data-path-encryption "+encryption); err != nil {
+func (env *environment) startPair(ctx context.Context, encryption string, from, to *fleets.Member) (p pair, err error) {
+	if _, err := env.hosts.Members[0].Run(ctx, "ctl swarm update --data-path-encryption "+encryption); err != nil {
 		return p, err
 	}
-	if p.direct.from, _, _, err = s.startContainer(ctx, "sender-"+encryption, from); err != nil {
+	if p.direct.from, _, _, err = env.startContainer(ctx, "sender-"+encryption, from); err != nil {
 		return p, err
 	}
 	p.receiver = "receiver-" + encryption
 	p.virtual.from = p.direct.from
-	p.direct.to, p.direct.address, p.virtual.address, err = s.startContainer(ctx, p.receiver, to)
+	p.direct.to, p.direct.address, p.virtual.address, err = env.startContainer(ctx, p.receiver, to)
 	p.virtual.to = p.direct.to
 	return p, err
 }
 
 // startContainer creates a service with one container on a host. It returns the file of the
 // container's namespace, and the addresses of container and service.
-func (s *environment) startContainer(ctx context.Context, service string, on *fleets.Member) (namespace, address, virtual string, err error) {
+func (env *environment) startContainer(ctx context.Context, service string, on *fleets.Member) (namespace, address, virtual string, err error) {
 	var answers []string
 	for _, line := range []string{
 		"ctl service create -q --no-resolve-image --update-monitor 1s --stop-grace-period 1s --network bench --constraint node.hostname==" +
@@ -137,7 +137,7 @@ func (s *environment) startContainer(ctx context.Context, service string, on *fl
 		"ctl service ps -q --no-trunc " + service,
 		`ctl network inspect -f '{{with index .Services "` + service + `"}}{{range .Tasks}}{{.EndpointIP}}{{end}} {{.VIP}}{{end}}' bench`,
 	} {
-		text, err := s.hosts.Members[0].Run(ctx, line)
+		text, err := env.hosts.Members[0].Run(ctx, line)
 		if err != nil {
 			return "", "", "", err
 		}
@@ -149,30 +149,30 @@ func (s *environment) startContainer(ctx context.Context, service string, on *fl
 
 // manyNodes measures the same with many hosts. The container of the published port runs on the manager, and the
 // other nodes send connections there.
-func manyNodes(ctx context.Context, s *environment) error {
-	manager := s.hosts.Members[0]
+func manyNodes(ctx context.Context, env *environment) error {
+	manager := env.hosts.Members[0]
 	_, err := manager.Run(ctx, "ctl network create bench")
 	if err == nil {
-		_, _, _, err = s.startContainer(ctx, "receiver", manager)
+		_, _, _, err = env.startContainer(ctx, "receiver", manager)
 	}
 	if err == nil {
-		err = s.measureHostPorts(ctx, "receiver")
+		err = env.measureHostPorts(ctx, "receiver")
 	}
 	if err != nil {
-		return errors.Join(err, errors.New(s.hosts.Logs(1<<10)))
+		return errors.Join(err, errors.New(env.hosts.Logs(1<<10)))
 	}
 	return nil
 }
 
 // measureHostPorts changes the published port of a service several times, and checks that it works at every
 // host.
-func (s *environment) measureHostPorts(ctx context.Context, service string) error {
-	cc, err := s.hosts.Members[0].Dial()
+func (env *environment) measureHostPorts(ctx context.Context, service string) error {
+	cc, err := env.hosts.Members[0].Dial()
 	if err != nil {
 		return err
 	}
 	defer cc.Close()
-	before, err := readUpdates(ctx, s.hosts.Members)
+	before, err := readUpdates(ctx, env.hosts.Members)
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (s *environment) measureHostPorts(ctx context.Context, service string) erro
 		return err
 	}
 	var slowest, atNode []time.Duration
-	for i := range s.pace.ones + 1 {
+	for i := range env.pace.ones + 1 {
 		port := uint16(firstPort + i) //nolint:gosec // there are few
 		err := updateAt(ctx, controlv1.NewControlClient(cc), service, func(v *controlv1.ServiceView) { v.GetService().GetSpec().Ports = publish(port) }, false)
 		if err != nil {
@@ -190,10 +190,10 @@ func (s *environment) measureHostPorts(ctx context.Context, service string) erro
 		if !wait.Sleep(ctx, updateTime) { // the test would take processor time from the nodes
 			return context.Cause(ctx)
 		}
-		if err := s.awaitPort(ctx, port); err != nil {
+		if err := env.awaitPort(ctx, port); err != nil {
 			return err
 		}
-		after, err := awaitUpdates(ctx, s.hosts.Members, before)
+		after, err := awaitUpdates(ctx, env.hosts.Members, before)
 		if err != nil {
 			return err
 		}
@@ -207,19 +207,19 @@ func (s *environment) measureHostPorts(ctx context.Context, service string) erro
 	if err != nil {
 		return err
 	}
-	s.book.system = float64(systemAfter-system) / float64(busyAfter-busy)
+	env.book.system = float64(systemAfter-system) / float64(busyAfter-busy)
 	for i := range slowest {
-		s.record(effectEverywhere, "ms", cpu, millis(slowest[i]))
-		s.record(nodeUpdate, "ms", cpu, millis(atNode[i]))
+		env.record(effectEverywhere, "ms", cpu, millis(slowest[i]))
+		env.record(nodeUpdate, "ms", cpu, millis(atNode[i]))
 	}
 	return nil
 }
 
 // awaitPort waits until a published port works at every host. It asks seldom, because the hosts share the
 // processors with it.
-func (s *environment) awaitPort(ctx context.Context, port uint16) error {
+func (env *environment) awaitPort(ctx context.Context, port uint16) error {
 	g, ctx := errgroup.WithContext(ctx)
-	for _, m := range s.hosts.Members {
+	for _, m := range env.hosts.Members {
 		address := netip.AddrPortFrom(m.Address(), port).String()
 		g.Go(func() error {
 			return fleets.Until(ctx, waitTimeout, func(context.Context) error {

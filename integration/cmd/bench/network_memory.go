@@ -21,21 +21,21 @@ const (
 )
 
 // measureEncryption measures a stream between two hosts that encrypt, and the memory of the processes on one of them.
-func (s *environment) measureEncryption(ctx context.Context, x stream, host *fleets.Member) (rate float64, err error) {
+func (env *environment) measureEncryption(ctx context.Context, x stream, host *fleets.Member) (rate float64, err error) {
 	dns, dnsErr := commandMemory(host, "dns-server")
 	idle, idleErr := commandMemory(host, "tunnel")
 	if err := errors.Join(dnsErr, idleErr); err != nil {
 		return 0, err
 	}
 	busy, err := peakMemory(host, "tunnel", func() error {
-		rate, err = s.measureStream(ctx, encryptedVXLAN, x)
+		rate, err = env.measureStream(ctx, encryptedVXLAN, x)
 		return err
 	})
 	if err != nil {
 		return 0, err
 	}
 	for name, bytes := range map[string]uint64{dnsMemory: dns, tunnelMemory: idle, busyTunnelMemory: busy} {
-		s.record(name, "MB", plain, float64(bytes)/1e6)
+		env.record(name, "MB", plain, float64(bytes)/1e6)
 	}
 	return rate, nil
 }

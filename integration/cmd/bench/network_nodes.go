@@ -31,16 +31,16 @@ type routedNode struct {
 
 // nodes measures how fast changes of a network take effect on many nodes. They need no published port: the managers
 // would publish it on this machine.
-func nodes(ctx context.Context, s *environment) error {
-	routers, stop, err := s.startRouters(ctx)
+func nodes(ctx context.Context, env *environment) error {
+	routers, stop, err := env.startRouters(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.measureNodes(ctx, routers), stop())
+	return errors.Join(env.measureNodes(ctx, routers), stop())
 }
 
 // startRouters gives each agent a router. The caller must call stop, which removes them.
-func (s *environment) startRouters(ctx context.Context) (all []routedNode, stop func() error, err error) {
+func (env *environment) startRouters(ctx context.Context) (all []routedNode, stop func() error, err error) {
 	run, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	stop = func() error {
@@ -52,14 +52,14 @@ func (s *environment) startRouters(ctx context.Context) (all []routedNode, stop 
 		}
 		return errors.Join(errs...)
 	}
-	for i, m := range s.fleet.members {
+	for i, m := range env.fleet.members {
 		address := netip.AddrFrom4([4]byte{10, 99, byte(i >> 8), byte(i)})
 		host, err := newHost()
 		if err != nil {
 			return nil, nil, errors.Join(err, stop())
 		}
 		r, err := network.New(network.Config{
-			RunDir: filepath.Join(s.dir, fmt.Sprint("router", i)), Address: address, HostNamespace: fmt.Sprintf("/proc/self/fd/%d", host.Fd()),
+			RunDir: filepath.Join(env.dir, fmt.Sprint("router", i)), Address: address, HostNamespace: fmt.Sprintf("/proc/self/fd/%d", host.Fd()),
 			Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		})
 		if err != nil {
@@ -96,32 +96,32 @@ func newHost() (host *os.File, err error) {
 
 // measureNodes adds tasks to a service with a virtual address, one after the other. Each one changes the routes of all
 // nodes when it gets its address, and their load balancers when it runs.
-func (s *environment) measureNodes(ctx context.Context, routers []routedNode) error {
-	if err := s.turnOffEncryption(ctx); err != nil {
+func (env *environment) measureNodes(ctx context.Context, routers []routedNode) error {
+	if err := env.turnOffEncryption(ctx); err != nil {
 		return err
 	}
-	created, err := s.swarm.control().CreateNetwork(ctx, &controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: &modelv1.NetworkSpec{Name: "bench"}})
+	created, err := env.swarm.control().CreateNetwork(ctx, &controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: &modelv1.NetworkSpec{Name: "bench"}})
 	if err != nil {
 		return err
 	}
 	everywhere := spec("everywhere", 0)
 	everywhere.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 	began := time.Now()
-	if err := s.createIn(ctx, created.GetId(), everywhere); err != nil {
+	if err := env.createIn(ctx, created.GetId(), everywhere); err != nil {
 		return err
 	}
-	if _, err := s.until(ctx, everywhere.GetName(), began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(s.agents) }); err != nil { //nolint:gosec // not negative
+	if _, err := env.until(ctx, everywhere.GetName(), began, func(v *controlv1.ServiceView) bool { return v.GetRunning() == uint64(env.agents) }); err != nil { //nolint:gosec // not negative
 		return err
 	}
-	if err := s.createIn(ctx, created.GetId(), spec("growing", 1)); err != nil {
+	if err := env.createIn(ctx, created.GetId(), spec("growing", 1)); err != nil {
 		return err
 	}
 	if !wait.Sleep(ctx, firstRules) {
 		return context.Cause(ctx)
 	}
-	for i := range s.pace.ones {
+	for i := range env.pace.ones {
 		before := readRouters(routers)
-		err := updateAt(ctx, s.swarm.control(), "growing", func(v *controlv1.ServiceView) { v.GetService().Spec = spec("growing", i+2) }, false)
+		err := updateAt(ctx, env.swarm.control(), "growing", func(v *controlv1.ServiceView) { v.GetService().Spec = spec("growing", i+2) }, false)
 		if err != nil {
 			return err
 		}
@@ -132,7 +132,7 @@ func (s *environment) measureNodes(ctx context.Context, routers []routedNode) er
 		if err != nil {
 			return err
 		}
-		s.record(effectEverywhere, "ms", cpu, millis(took))
+		env.record(effectEverywhere, "ms", cpu, millis(took))
 	}
 	return checkRouters(ctx, routers)
 }
@@ -155,22 +155,22 @@ func checkRouters(ctx context.Context, routers []routedNode) error {
 const firstRules = 10 * time.Second
 
 // turnOffEncryption lets the nodes exchange packets without WireGuard, for which the agents have no private keys.
-func (s *environment) turnOffEncryption(ctx context.Context) error {
-	resp, err := s.swarm.control().GetCluster(ctx, &controlv1.GetClusterRequest{})
+func (env *environment) turnOffEncryption(ctx context.Context) error {
+	resp, err := env.swarm.control().GetCluster(ctx, &controlv1.GetClusterRequest{})
 	if err != nil {
 		return err
 	}
 	c := resp.GetCluster()
 	c.Spec.Networks = &modelv1.NetworkSettings{Encryption: modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF}
-	_, err = s.swarm.control().UpdateCluster(ctx, &controlv1.UpdateClusterRequest{RequestId: conn.RequestID(), Version: c.GetMeta().GetVersion(), Spec: c.GetSpec()})
+	_, err = env.swarm.control().UpdateCluster(ctx, &controlv1.UpdateClusterRequest{RequestId: conn.RequestID(), Version: c.GetMeta().GetVersion(), Spec: c.GetSpec()})
 	return err
 }
 
 // createIn creates a service in a network.
-func (s *environment) createIn(ctx context.Context, network []byte, v *modelv1.ServiceSpec) error {
+func (env *environment) createIn(ctx context.Context, network []byte, v *modelv1.ServiceSpec) error {
 	t := template("")
 	t.Networks = []*modelv1.NetworkMembership{{Network: network}}
-	_, err := s.swarm.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: v, Template: t})
+	_, err := env.swarm.control().CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: v, Template: t})
 	return err
 }
 

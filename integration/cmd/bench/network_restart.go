@@ -20,12 +20,12 @@ import (
 const tunnelRestart = "no packets while the tunnel starts again"
 
 // measureRestart kills the tunnel process of the sender's host once. After each further time, its restart would take longer.
-func (s *environment) measureRestart(ctx context.Context, x stream, host *fleets.Member) error {
+func (env *environment) measureRestart(ctx context.Context, x stream, host *fleets.Member) error {
 	silence, err := longestSilence(ctx, x, func() error { return killTunnel(ctx, host) })
 	if err != nil {
 		return fmt.Errorf("%s: %w", tunnelRestart, err)
 	}
-	s.record(tunnelRestart, "ms", plain, millis(silence))
+	env.record(tunnelRestart, "ms", plain, millis(silence))
 	return nil
 }
 

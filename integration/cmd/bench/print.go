@@ -29,8 +29,8 @@ type line struct {
 
 // lines summarizes the rows. A CPU-bound row has a second line with the values converted
 // to the reference machine.
-func (b *results) lines() (all []line) {
-	for _, r := range b.rows {
+func (res *results) lines() (all []line) {
+	for _, r := range res.rows {
 		l := r.line("", r.values)
 		scaled := r.line(scaledTo, r.scaled)
 		if t := r.scenario.rows[r.metric]; t != none && l.Absent == "" {

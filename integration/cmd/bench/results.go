@@ -55,8 +55,8 @@ const (
 )
 
 // scale converts a figure to the reference machine.
-func (b scaling) scale(v, slower float64) float64 {
-	switch b {
+func (s scaling) scale(v, slower float64) float64 {
+	switch s {
 	case cpu:
 		return v / slower
 	case rate:
@@ -77,39 +77,39 @@ type results struct {
 var probed = scenario{name: "machine"}
 
 // startRun begins a run, whose figures are scaled with the probe m.
-func (b *results) startRun(m machine) {
-	b.machine, b.system = m, 0
-	b.record(probed, "fdatasync of 4 KiB", "µs", plain, micros(m.sync))
-	b.record(probed, "P-256 signature", "µs", plain, micros(m.sign))
-	b.record(probed, "loopback stream message", "µs", plain, micros(m.stream))
-	b.record(probed, "load of the last minute", "", plain, m.load)
+func (res *results) startRun(m machine) {
+	res.machine, res.system = m, 0
+	res.record(probed, "fdatasync of 4 KiB", "µs", plain, micros(m.sync))
+	res.record(probed, "P-256 signature", "µs", plain, micros(m.sign))
+	res.record(probed, "loopback stream message", "µs", plain, micros(m.stream))
+	res.record(probed, "load of the last minute", "", plain, m.load)
 }
 
 func micros(d time.Duration) float64 { return float64(d.Nanoseconds()) / 1000 }
 
 // find returns the row of a scenario and metric, or nil.
-func (b *results) find(scenario, metric string) *row {
-	i := slices.IndexFunc(b.rows, func(r *row) bool { return r.scenario.String() == scenario && r.metric == metric })
+func (res *results) find(scenario, metric string) *row {
+	i := slices.IndexFunc(res.rows, func(r *row) bool { return r.scenario.String() == scenario && r.metric == metric })
 	if i < 0 {
 		return nil
 	}
-	return b.rows[i]
+	return res.rows[i]
 }
 
 // record adds the value of one run.
-func (b *results) record(s scenario, metric, unit string, how scaling, v float64) {
-	r := b.find(s.String(), metric)
+func (res *results) record(s scenario, metric, unit string, how scaling, v float64) {
+	r := res.find(s.String(), metric)
 	if r == nil {
 		r = &row{scenario: s, metric: metric, unit: unit, bound: how}
-		b.rows = append(b.rows, r)
+		res.rows = append(res.rows, r)
 	}
-	r.values, r.scaled = append(r.values, v), append(r.scaled, how.scale(v, b.machine.slower(b.system)))
+	r.values, r.scaled = append(r.values, v), append(r.scaled, how.scale(v, res.machine.slower(res.system)))
 }
 
 // recordAbsent adds a row that has no values, with the reason.
-func (b *results) recordAbsent(s scenario, metric, why string) {
-	if b.find(s.String(), metric) == nil {
-		b.rows = append(b.rows, &row{scenario: s, metric: metric, absent: why})
+func (res *results) recordAbsent(s scenario, metric, why string) {
+	if res.find(s.String(), metric) == nil {
+		res.rows = append(res.rows, &row{scenario: s, metric: metric, absent: why})
 	}
 }
 
@@ -121,28 +121,28 @@ const (
 
 // finish computes these rows for the scenarios that ran. It returns an error for
 // missing or invalid figures.
-func (b *results) finish(played []scenario) error {
+func (res *results) finish(played []scenario) error {
 	var owed []error
 	for _, s := range played {
 		for _, metric := range slices.Sorted(maps.Keys(s.rows)) {
 			if of, ok := strings.CutSuffix(metric, againstBase); ok {
-				b.compare(s, metric, of)
+				res.compare(s, metric, of)
 			} else if of, ok := strings.CutPrefix(metric, worstOf); ok {
-				if r := b.find(s.String(), of); r != nil {
-					b.record(s, metric, r.unit, plain, slices.Max(r.values))
+				if r := res.find(s.String(), of); r != nil {
+					res.record(s, metric, r.unit, plain, slices.Max(r.values))
 				}
 			}
-			if b.find(s.String(), metric) == nil {
+			if res.find(s.String(), metric) == nil {
 				owed = append(owed, fmt.Errorf("%s: no figure %q", s, metric))
 			}
 		}
 	}
-	for _, r := range b.rows {
+	for _, r := range res.rows {
 		if !r.sound() {
 			owed = append(owed, fmt.Errorf("%s: %s cannot be %v", r.scenario, r.metric, r.values))
 		}
 	}
-	slices.SortStableFunc(b.rows, func(x, y *row) int { return cmp.Compare(place(played, x), place(played, y)) })
+	slices.SortStableFunc(res.rows, func(x, y *row) int { return cmp.Compare(place(played, x), place(played, y)) })
 	return errors.Join(owed...)
 }
 
@@ -161,14 +161,14 @@ func place(played []scenario, r *row) int {
 
 // compare divides the scenario's value of each run by its base scenario's value of the
 // same run, because the machine's speed may differ between runs.
-func (b *results) compare(s scenario, metric, of string) {
-	own, base := b.find(s.String(), of), b.find(s.base, of)
+func (res *results) compare(s scenario, metric, of string) {
+	own, base := res.find(s.String(), of), res.find(s.base, of)
 	if own == nil || base == nil {
 		return
 	}
 	for i := range min(len(own.values), len(base.values)) {
 		if base.values[i] > 0 {
-			b.record(s, metric, "×", plain, own.values[i]/base.values[i])
+			res.record(s, metric, "×", plain, own.values[i]/base.values[i])
 		}
 	}
 }

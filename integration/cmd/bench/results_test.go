@@ -16,9 +16,9 @@ import (
 var twiceAsSlow = machine{sign: 2 * reference.sign, stream: reference.stream}
 
 // lineOf returns the line of a metric. It fails the test if there is none.
-func lineOf(t *testing.T, b *results, metric string) line {
+func lineOf(t *testing.T, res *results, metric string) line {
 	t.Helper()
-	all := b.lines()
+	all := res.lines()
 	i := slices.IndexFunc(all, func(l line) bool { return l.Metric == metric })
 	if i < 0 {
 		t.Fatalf("no line %q", metric)
@@ -30,27 +30,27 @@ func lineOf(t *testing.T, b *results, metric string) line {
 // after scaling, with the probe and the kernel's share of its own run, and is printed unscaled.
 func TestTargetsApplyToScaledFigures(t *testing.T) {
 	s := scenario{name: "s", rows: map[string]target{"took": atMost(1), "rate": atLeast(100), "bytes": atMost(10)}}
-	b := &results{}
-	b.startRun(twiceAsSlow)
-	b.system = 0.5 // the kernel is as fast as the reference's, so 1.5 times as slow in all
-	b.record(s, "took", "s", cpu, 1.125)
-	b.record(s, "rate", perSecond, rate, 80)
-	b.record(s, "bytes", "B", plain, 11)
+	res := &results{}
+	res.startRun(twiceAsSlow)
+	res.system = 0.5 // the kernel is as fast as the reference's, so 1.5 times as slow in all
+	res.record(s, "took", "s", cpu, 1.125)
+	res.record(s, "rate", perSecond, rate, 80)
+	res.record(s, "bytes", "B", plain, 11)
 	for metric, want := range map[string]struct {
 		shown, scaled float64
 		ok            bool
 	}{"took": {1.125, 0.75, true}, "rate": {80, 120, true}, "bytes": {11, 0, false}} {
-		l := lineOf(t, b, metric)
+		l := lineOf(t, res, metric)
 		if l.Median != want.shown || *l.OK != want.ok {
 			t.Errorf("%s: %v, ok %v; want %+v", metric, l.Median, *l.OK, want)
 		}
-		if want.scaled != 0 && lineOf(t, b, metric+scaledTo).Median != want.scaled {
-			t.Errorf("%s is scaled to %v, want %v", metric, lineOf(t, b, metric+scaledTo).Median, want.scaled)
+		if want.scaled != 0 && lineOf(t, res, metric+scaledTo).Median != want.scaled {
+			t.Errorf("%s is scaled to %v, want %v", metric, lineOf(t, res, metric+scaledTo).Median, want.scaled)
 		}
 	}
-	b.startRun(reference)
-	b.record(s, "took", "s", cpu, 1.2)
-	if l := lineOf(t, b, "took"+scaledTo); l.Min != 0.75 || l.Max != 1.2 {
+	res.startRun(reference)
+	res.record(s, "took", "s", cpu, 1.2)
+	if l := lineOf(t, res, "took"+scaledTo); l.Min != 0.75 || l.Max != 1.2 {
 		t.Errorf("the second run is scaled with the probe of the first one: %+v", l)
 	}
 }
@@ -70,11 +70,11 @@ func TestScaleByCPUAndKernelShare(t *testing.T) {
 // hours, so the process's own CPU time does not matter.
 func TestTimedPartSetsKernelShare(t *testing.T) {
 	self := &process{cmd: &exec.Cmd{Process: &os.Process{Pid: os.Getpid()}}}
-	s := &environment{swarm: &swarm{managers: []*process{self}}, book: &results{}}
-	if _, err := s.since([]usage{{cpu: -4 * time.Hour, system: -time.Hour}}); err != nil {
+	env := &environment{swarm: &swarm{managers: []*process{self}}, book: &results{}}
+	if _, err := env.since([]usage{{cpu: -4 * time.Hour, system: -time.Hour}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.book.system; got < 0.24 || got > 0.26 {
+	if got := env.book.system; got < 0.24 || got > 0.26 {
 		t.Errorf("the kernel's share is %v, want 0.25", got)
 	}
 }
@@ -100,21 +100,21 @@ func TestFinishComputesRows(t *testing.T) {
 	base := scenario{name: "base", rows: map[string]target{"took": none}}
 	s := scenario{name: "s", base: base.String(), rows: map[string]target{
 		"took": none, "took" + againstBase: atMost(2), worstOf + "took": atMost(5), "never": none}}
-	b := &results{}
-	b.startRun(reference)
+	res := &results{}
+	res.startRun(reference)
 	for _, v := range [][2]float64{{1, 3}, {4, 4}, {2, 2}} {
-		b.record(base, "took", "s", cpu, v[0])
-		b.record(s, "took", "s", cpu, v[1])
+		res.record(base, "took", "s", cpu, v[0])
+		res.record(s, "took", "s", cpu, v[1])
 	}
-	b.record(s, "calls", perSecond, rate, 0)
-	err := b.finish([]scenario{base, s})
+	res.record(s, "calls", perSecond, rate, 0)
+	err := res.finish([]scenario{base, s})
 	if err == nil || !strings.Contains(err.Error(), `no figure "never"`) || !strings.Contains(err.Error(), "calls cannot be [0]") {
 		t.Errorf("conclude returned %v, want errors for never and calls", err)
 	}
-	if l := lineOf(t, b, "took"+againstBase); l.Min != 1 || l.Median != 1 || l.Max != 3 || !*l.OK {
+	if l := lineOf(t, res, "took"+againstBase); l.Min != 1 || l.Median != 1 || l.Max != 3 || !*l.OK {
 		t.Errorf("against base: %+v", l)
 	}
-	if l := lineOf(t, b, worstOf+"took"); l.Median != 4 || !*l.OK {
+	if l := lineOf(t, res, worstOf+"took"); l.Median != 4 || !*l.OK {
 		t.Errorf("worst: %+v", l)
 	}
 }
@@ -123,11 +123,11 @@ func TestFinishComputesRows(t *testing.T) {
 // can fill a document repeatedly.
 func TestJSONOutputFillsADocument(t *testing.T) {
 	s := scenario{name: "deploy", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, rows: map[string]target{"all running": atMost(0.5)}}
-	b := &results{}
-	b.startRun(twiceAsSlow)
-	b.record(s, "all running", "s", cpu, 1.5)
+	res := &results{}
+	res.startRun(twiceAsSlow)
+	res.record(s, "all running", "s", cpu, 1.5)
 	var out bytes.Buffer
-	if err := print(&out, "json", b.lines()); err != nil {
+	if err := print(&out, "json", res.lines()); err != nil {
 		t.Fatal(err)
 	}
 	first, _, _ := strings.Cut(out.String(), "\n")

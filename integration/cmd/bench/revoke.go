@@ -36,20 +36,20 @@ type request struct {
 // revoke revokes identities in every possible way. It measures how long each manager
 // takes to close open streams and refuse requests. Managers are demoted less often than
 // others are revoked, because removing a vote takes seconds.
-func revoke(ctx context.Context, s *environment) error {
-	trials := max(1, min(s.pace.trials, s.agents/2))
-	w, err := s.prepareIdentities(ctx, trials)
+func revoke(ctx context.Context, env *environment) error {
+	trials := max(1, min(env.pace.trials, env.agents/2))
+	ide, err := env.prepareIdentities(ctx, trials)
 	if err != nil {
 		return err
 	}
 	for _, way := range []struct {
 		next  func(context.Context, int) (*revocation, error)
 		times int
-	}{{w.nodeToRemove, trials}, {w.nodeToRevoke, trials}, {w.userToRemove, trials}, {w.managerToDemote, s.pace.hosts}} {
+	}{{ide.nodeToRemove, trials}, {ide.nodeToRevoke, trials}, {ide.userToRemove, trials}, {ide.managerToDemote, env.pace.hosts}} {
 		for i := range way.times {
-			a, err := way.next(ctx, i)
+			rev, err := way.next(ctx, i)
 			if err == nil {
-				err = s.measureRevocation(ctx, a, w.managers)
+				err = env.measureRevocation(ctx, rev, ide.managers)
 			}
 			if err != nil {
 				return fmt.Errorf("trial %d: %w", i+1, err)
@@ -60,17 +60,17 @@ func revoke(ctx context.Context, s *environment) error {
 }
 
 // measureRevocation revokes an identity and records when each manager enforced that.
-func (s *environment) measureRevocation(ctx context.Context, a *revocation, managers []*process) error {
-	late := fmt.Errorf("%s: not enforced on every manager after %v", a.name, waitTimeout)
+func (env *environment) measureRevocation(ctx context.Context, rev *revocation, managers []*process) error {
+	late := fmt.Errorf("%s: not enforced on every manager after %v", rev.name, waitTimeout)
 	ctx, stop := context.WithTimeoutCause(ctx, waitTimeout, late)
 	defer stop()
 	g, watching := errgroup.WithContext(ctx)
 	var all []*end
 	for _, m := range managers {
-		ends, hangUp, err := a.open(watching, m)
+		ends, hangUp, err := rev.open(watching, m)
 		defer hangUp()
 		if err != nil {
-			return fmt.Errorf("%s: open the streams at %s: %w", a.name, m.address, err)
+			return fmt.Errorf("%s: open the streams at %s: %w", rev.name, m.address, err)
 		}
 		all = append(all, ends...)
 	}
@@ -82,19 +82,19 @@ func (s *environment) measureRevocation(ctx context.Context, a *revocation, mana
 		})
 	}
 	asked := time.Now()
-	err := a.revoke(ctx)
+	err := rev.revoke(ctx)
 	answered := time.Now()
 	if err != nil {
 		stop() // ends the waiting goroutines
-		return errors.Join(fmt.Errorf("%s: %w", a.name, err), g.Wait())
+		return errors.Join(fmt.Errorf("%s: %w", rev.name, err), g.Wait())
 	}
 	if err := g.Wait(); err != nil {
-		return errors.Join(fmt.Errorf("%s: %w", a.name, err), context.Cause(ctx))
+		return errors.Join(fmt.Errorf("%s: %w", rev.name, err), context.Cause(ctx))
 	}
-	s.record(a.name+answeredIn, "ms", plain, millis(answered.Sub(asked)))
+	env.record(rev.name+answeredIn, "ms", plain, millis(answered.Sub(asked)))
 	for _, e := range all {
-		s.record(a.name+": "+e.what+afterRequest, "ms", plain, millis(e.at.Sub(asked)))
-		s.record(a.name+": "+e.what+afterAnswer, "ms", plain, millis(max(0, e.at.Sub(answered))))
+		env.record(rev.name+": "+e.what+afterRequest, "ms", plain, millis(e.at.Sub(asked)))
+		env.record(rev.name+": "+e.what+afterAnswer, "ms", plain, millis(max(0, e.at.Sub(answered))))
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ type end struct {
 // open opens the streams at a manager and returns the ends to wait for. Each stream has
 // its own connection, because closing one stream must not hide that another is still
 // accepted.
-func (a *revocation) open(ctx context.Context, m *process) (ends []*end, hangUp func(), err error) {
+func (rev *revocation) open(ctx context.Context, m *process) (ends []*end, hangUp func(), err error) {
 	var all []*grpc.ClientConn
 	hangUp = func() {
 		for _, cc := range all {
@@ -117,13 +117,13 @@ func (a *revocation) open(ctx context.Context, m *process) (ends []*end, hangUp 
 		}
 	}
 	dial := func() (*grpc.ClientConn, error) {
-		cc, err := a.dial(m.address)
+		cc, err := rev.dial(m.address)
 		if err == nil {
 			all = append(all, cc)
 		}
 		return cc, err
 	}
-	for _, open := range a.streams {
+	for _, open := range rev.streams {
 		cc, err := dial()
 		if err != nil {
 			return nil, hangUp, err
@@ -134,7 +134,7 @@ func (a *revocation) open(ctx context.Context, m *process) (ends []*end, hangUp 
 		}
 		ends = append(ends, &end{what: streamsCut, await: func(context.Context) error { return untilCut(next) }})
 	}
-	for _, r := range a.requests {
+	for _, r := range rev.requests {
 		cc, err := dial()
 		if err != nil {
 			return nil, hangUp, err

@@ -46,32 +46,32 @@ type routerTimes struct {
 const containerAttached = "a container connected"
 
 // directory prepares only a directory.
-func directory(_ context.Context, s scenario, o options, b *results) (*environment, error) {
+func directory(_ context.Context, s scenario, o options, res *results) (*environment, error) {
 	dir, err := os.MkdirTemp(o.dir, "bench")
 	if err != nil {
 		return nil, err
 	}
-	return &environment{scenario: s, book: b, dir: dir, cleanups: []func() error{func() error { return os.RemoveAll(dir) }}}, nil
+	return &environment{scenario: s, book: res, dir: dir, cleanups: []func() error{func() error { return os.RemoveAll(dir) }}}, nil
 }
 
 // rules measures the router of one node in a large swarm.
-func rules(ctx context.Context, s *environment) error {
-	one, err := measureRouter(ctx, routerLoad{Dir: s.dir, Services: 1, Tasks: 1000, Changes: s.pace.ones})
+func rules(ctx context.Context, env *environment) error {
+	one, err := measureRouter(ctx, routerLoad{Dir: env.dir, Services: 1, Tasks: 1000, Changes: env.pace.ones})
 	if err != nil {
 		return err
 	}
-	all, err := measureRouter(ctx, routerLoad{Dir: s.dir, Services: s.replicas / 10, Tasks: s.replicas, Changes: s.pace.ones})
+	all, err := measureRouter(ctx, routerLoad{Dir: env.dir, Services: env.replicas / 10, Tasks: env.replicas, Changes: env.pace.ones})
 	if err != nil {
 		return err
 	}
-	for i := range s.pace.ones {
-		s.book.system = one.System
-		s.record(containerAttached, "ms", cpu, millis(one.Attached[i]))
-		s.record("one of 1000 backends changed", "ms", cpu, millis(one.Changes[i]))
-		s.book.system = all.System
-		s.record("one backend of all services changed", "ms", cpu, millis(all.Changes[i]))
+	for i := range env.pace.ones {
+		env.book.system = one.System
+		env.record(containerAttached, "ms", cpu, millis(one.Attached[i]))
+		env.record("one of 1000 backends changed", "ms", cpu, millis(one.Changes[i]))
+		env.book.system = all.System
+		env.record("one backend of all services changed", "ms", cpu, millis(all.Changes[i]))
 	}
-	s.record("first rules of all services", "ms", cpu, millis(all.First))
+	env.record("first rules of all services", "ms", cpu, millis(all.First))
 	return nil
 }
 

@@ -103,9 +103,9 @@ type environment struct {
 }
 
 // once runs the scenario in a new environment.
-func (s scenario) once(ctx context.Context, o options, b *results) (err error) {
-	b.system = 0
-	st, err := s.setup(ctx, s, o, b)
+func (s scenario) once(ctx context.Context, o options, res *results) (err error) {
+	res.system = 0
+	st, err := s.setup(ctx, s, o, res)
 	if err != nil {
 		return err
 	}
@@ -122,12 +122,12 @@ func (s scenario) once(ctx context.Context, o options, b *results) (err error) {
 
 // managers prepares the environment of most scenarios: managers as processes, and agents
 // that are ready.
-func managers(ctx context.Context, s scenario, o options, b *results) (*environment, error) {
+func managers(ctx context.Context, s scenario, o options, res *results) (*environment, error) {
 	sw, err := raise(ctx, o, s)
 	if err != nil {
 		return nil, err
 	}
-	st := &environment{scenario: s, swarm: sw, fleet: &fleet{}, book: b, dir: sw.dir}
+	st := &environment{scenario: s, swarm: sw, fleet: &fleet{}, book: res, dir: sw.dir}
 	st.cleanups = []func() error{sw.close, func() error { st.fleet.end(); return nil }}
 	if s.agents > 0 && !s.joinLate {
 		if err := st.startAgents(ctx); err != nil {
@@ -139,38 +139,38 @@ func managers(ctx context.Context, s scenario, o options, b *results) (*environm
 }
 
 // startAgents joins the scenario's agents and waits until they are ready.
-func (s *environment) startAgents(ctx context.Context) (err error) {
-	if s.fleet, err = joinMembers(ctx, s.swarm, s.agents); err != nil {
+func (env *environment) startAgents(ctx context.Context) (err error) {
+	if env.fleet, err = joinMembers(ctx, env.swarm, env.agents); err != nil {
 		return err
 	}
-	if err := s.fleet.begin(ctx, s.kind, s.dir); err != nil {
+	if err := env.fleet.begin(ctx, env.kind, env.dir); err != nil {
 		return err
 	}
-	return ready(ctx, s.swarm, s.agents)
+	return ready(ctx, env.swarm, env.agents)
 }
 
 // record adds a figure of this run to the book.
-func (s *environment) record(metric, unit string, how scaling, v float64) {
-	s.book.record(s.scenario, metric, unit, how, v)
+func (env *environment) record(metric, unit string, how scaling, v float64) {
+	env.book.record(env.scenario, metric, unit, how, v)
 }
 
 // since ends a timed part and returns what the managers used in it. Later figures are
 // scaled with the kernel's share of that.
-func (s *environment) since(before []usage) (usage, error) {
-	u, err := s.swarm.since(before)
+func (env *environment) since(before []usage) (usage, error) {
+	u, err := env.swarm.since(before)
 	if u.cpu > 0 {
-		s.book.system = float64(u.system) / float64(u.cpu)
+		env.book.system = float64(u.system) / float64(u.cpu)
 	}
 	return u, err
 }
 
 // create creates a service of n replicas.
-func (s *environment) create(ctx context.Context, name string, n int) ([]byte, error) {
+func (env *environment) create(ctx context.Context, name string, n int) ([]byte, error) {
 	service := spec(name, n)
-	if s.defaultUpdate {
+	if env.defaultUpdate {
 		service.Update = nil
 	}
-	return createAt(ctx, s.swarm.control(), service)
+	return createAt(ctx, env.swarm.control(), service)
 }
 
 func createAt(ctx context.Context, c controlv1.ControlClient, service *modelv1.ServiceSpec) ([]byte, error) {
@@ -213,8 +213,8 @@ func rest(began, asked time.Time) time.Duration {
 
 // until polls a service until it is in the expected state. It returns the time since
 // began.
-func (s *environment) until(ctx context.Context, ref string, began time.Time, is func(*controlv1.ServiceView) bool) (time.Duration, error) {
-	return untilAt(ctx, s.swarm.control(), ref, began, is)
+func (env *environment) until(ctx context.Context, ref string, began time.Time, is func(*controlv1.ServiceView) bool) (time.Duration, error) {
+	return untilAt(ctx, env.swarm.control(), ref, began, is)
 }
 
 // serviceTime limits the wait for a service. A million tasks take minutes.
@@ -248,13 +248,13 @@ func untilAt(ctx context.Context, c controlv1.ControlClient, ref string, began t
 }
 
 // used records what the managers have used since a mark, divided by n.
-func (s *environment) used(before []usage, n int, thing string) error {
-	u, err := s.since(before)
+func (env *environment) used(before []usage, n int, thing string) error {
+	u, err := env.since(before)
 	if err != nil {
 		return err
 	}
-	s.record("manager CPU a "+thing, "µs", cpu, float64(u.cpu.Microseconds())/float64(n))
-	s.record("written a "+thing, "B", plain, float64(u.written)/float64(n))
-	s.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
+	env.record("manager CPU a "+thing, "µs", cpu, float64(u.cpu.Microseconds())/float64(n))
+	env.record("written a "+thing, "B", plain, float64(u.written)/float64(n))
+	env.record("manager's peak RSS", "MiB", plain, float64(u.peak)/(1<<20))
 	return nil
 }

@@ -19,17 +19,17 @@ import (
 )
 
 // transactions measures writes to a replica's store, by one writer and by many.
-func transactions(ctx context.Context, s *environment) error {
+func transactions(ctx context.Context, env *environment) error {
 	for _, writers := range []int{1, clients} {
-		before, err := s.group.used()
+		before, err := env.group.used()
 		if err != nil {
 			return err
 		}
-		a, err := s.group.replicas[0].ask(ctx, command{Writers: writers, For: s.pace.ask})
+		a, err := env.group.replicas[0].ask(ctx, command{Writers: writers, For: env.pace.ask})
 		if err != nil {
 			return err
 		}
-		after, err := s.group.used()
+		after, err := env.group.used()
 		if err != nil {
 			return err
 		}
@@ -38,11 +38,11 @@ func transactions(ctx context.Context, s *environment) error {
 		if writers == 1 {
 			often, long = plain, plain // limited by the disk
 		}
-		s.record("transactions"+of, perSecond, often, float64(a.Count)/a.Took.Seconds())
-		s.record("p50"+of, "ms", long, micros(a.P50)/1000)
-		s.record("p99"+of, "ms", long, micros(a.P99)/1000)
+		env.record("transactions"+of, perSecond, often, float64(a.Count)/a.Took.Seconds())
+		env.record("p50"+of, "ms", long, micros(a.P50)/1000)
+		env.record("p99"+of, "ms", long, micros(a.P99)/1000)
 		if writers > 1 {
-			s.record("CPU a transaction"+of, "µs", cpu, float64((after-before).Microseconds())/float64(a.Count))
+			env.record("CPU a transaction"+of, "µs", cpu, float64((after-before).Microseconds())/float64(a.Count))
 		}
 	}
 	return nil
@@ -53,11 +53,11 @@ func (c replicaConfig) handleCommands(ctx context.Context, stop func(), r *conse
 	defer stop()
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
-		var o command
-		if err := in.Decode(&o); err != nil {
+		var com command
+		if err := in.Decode(&com); err != nil {
 			return
 		}
-		a, err := o.do(ctx, c.Founder, r, db)
+		a, err := com.do(ctx, c.Founder, r, db)
 		if err != nil {
 			a.Err = err.Error()
 		}
@@ -67,31 +67,31 @@ func (c replicaConfig) handleCommands(ctx context.Context, stop func(), r *conse
 	}
 }
 
-func (o command) do(ctx context.Context, founder bool, r *consensus.Runner, db *store.DB) (answer, error) {
+func (c command) do(ctx context.Context, founder bool, r *consensus.Runner, db *store.DB) (answer, error) {
 	if founder {
 		if err := eventually(ctx, "the first replica to lead", func(context.Context) (bool, error) { return r.Status().LeaderReady, nil }); err != nil {
 			return answer{}, err
 		}
 	}
 	switch {
-	case o.Add != 0:
-		return answer{}, o.add(ctx, r)
-	case o.Writers > 0:
-		return o.write(ctx, db)
+	case c.Add != 0:
+		return answer{}, c.add(ctx, r)
+	case c.Writers > 0:
+		return c.write(ctx, db)
 	}
 	return answer{}, nil
 }
 
 // add makes another replica a voter once it has caught up.
-func (o command) add(ctx context.Context, r *consensus.Runner) error {
+func (c command) add(ctx context.Context, r *consensus.Runner) error {
 	ctx, stop := context.WithTimeout(ctx, waitTimeout)
 	defer stop()
-	if err := r.ChangeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: o.Add, Address: o.Address}, nil); err != nil {
+	if err := r.ChangeMembership(ctx, consensus.Change{Kind: consensus.AddLearner, RaftID: c.Add, Address: c.Address}, nil); err != nil {
 		return err
 	}
 	var last error
 	err := eventually(ctx, "a learner to catch up", func(ctx context.Context) (bool, error) {
-		last = r.ChangeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: o.Add}, nil)
+		last = r.ChangeMembership(ctx, consensus.Change{Kind: consensus.Promote, RaftID: c.Add}, nil)
 		return last == nil, nil
 	})
 	if err != nil {
@@ -102,8 +102,8 @@ func (o command) add(ctx context.Context, r *consensus.Runner) error {
 
 // write runs writers without pauses. Each writes a label of 1 KiB to its own node, so
 // that no writes conflict.
-func (o command) write(ctx context.Context, db *store.DB) (answer, error) {
-	nodes := make([]id.ID, o.Writers)
+func (c command) write(ctx context.Context, db *store.DB) (answer, error) {
+	nodes := make([]id.ID, c.Writers)
 	for w := range nodes {
 		nodes[w] = id.New()
 		if _, err := db.Update(ctx, nil, func(tx *store.Tx) error {
@@ -112,8 +112,8 @@ func (o command) write(ctx context.Context, db *store.DB) (answer, error) {
 			return answer{}, err
 		}
 	}
-	waits := make([][]time.Duration, o.Writers)
-	n, took, err := during(ctx, o.Writers, o.For, func(ctx context.Context, w, i int) error {
+	waits := make([][]time.Duration, c.Writers)
+	n, took, err := during(ctx, c.Writers, c.For, func(ctx context.Context, w, i int) error {
 		began := time.Now()
 		_, err := db.Update(ctx, nil, label(nodes[w], i))
 		waits[w] = append(waits[w], time.Since(began))

@@ -36,38 +36,38 @@ func newLabCommand(t *testing.T) labCommand {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := labCommand{t, at}
+	c := labCommand{t, at}
 	t.Cleanup(func() {
-		d.lab("ctl", "down")
+		c.lab("ctl", "down")
 		_ = os.RemoveAll(at)
 	})
-	return d
+	return c
 }
 
 // lab runs a command of this program, or after the word "ctl" one of "ctl lab". It returns the output and the exit code.
-func (d labCommand) lab(args ...string) (string, int) {
-	d.Helper()
+func (c labCommand) lab(args ...string) (string, int) {
+	c.Helper()
 	cmd := exec.Command("/proc/self/exe", args...)
 	if args[0] == "ctl" {
-		cmd = exec.Command(filepath.Join(bin(d.T), "ctl"), append([]string{"lab"}, args[1:]...)...)
+		cmd = exec.Command(filepath.Join(bin(c.T), "ctl"), append([]string{"lab"}, args[1:]...)...)
 	}
-	cmd.Dir, cmd.Env = d.at, append(os.Environ(), asMain+"=1", "XDG_CONFIG_HOME="+d.at, "CTL_LAB_DIR=lab") // a relative path
+	cmd.Dir, cmd.Env = c.at, append(os.Environ(), asMain+"=1", "XDG_CONFIG_HOME="+c.at, "CTL_LAB_DIR=lab") // a relative path
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
-		d.Fatal(err)
+		c.Fatal(err)
 	}
-	d.Logf("lab %s   [%d]\n%s", strings.Join(args, " "), cmd.ProcessState.ExitCode(), out.String())
+	c.Logf("lab %s   [%d]\n%s", strings.Join(args, " "), cmd.ProcessState.ExitCode(), out.String())
 	return out.String(), cmd.ProcessState.ExitCode()
 }
 
 // expect runs a command and checks its exit code and output.
-func (d labCommand) expect(code int, want string, args ...string) {
-	d.Helper()
-	out, got := d.lab(args...)
+func (c labCommand) expect(code int, want string, args ...string) {
+	c.Helper()
+	out, got := c.lab(args...)
 	if got != code || !strings.Contains(out, want) {
-		d.Fatalf("lab %s: %d %q, want %d and %q", strings.Join(args, " "), got, out, code, want)
+		c.Fatalf("lab %s: %d %q, want %d and %q", strings.Join(args, " "), got, out, code, want)
 	}
 }
 
@@ -84,30 +84,30 @@ func bin(t *testing.T) string {
 }
 
 func TestLabCommands(t *testing.T) {
-	d := newLabCommand(t)
-	d.expect(0, "active, worker", "up", "-hosts", "2", "-swarm", "1", "-bin", bin(t))
-	d.expect(1, "a lab is already running", "up", "-hosts", "1", "-bin", bin(t))
+	c := newLabCommand(t)
+	c.expect(0, "active, worker", "up", "-hosts", "2", "-swarm", "1", "-bin", bin(t))
+	c.expect(1, "a lab is already running", "up", "-hosts", "1", "-bin", bin(t))
 
-	d.expect(0, "dev02 receives no packets from dev01", "partition", "dev01", "dev02", "to")
-	d.expect(0, "dev02 receives no packets from dev01", "ctl", "ls")
-	d.expect(0, "dev02 is off", "ctl", "kill", "dev02")
-	d.expect(0, "its daemon runs", "ctl", "start", "dev02")
-	d.expect(0, "drop", "ctl", "sh", "dev02", "nft", "list", "table", "ip", "skep_lab")
-	d.expect(0, "is paused", "ctl", "pause", "dev02")
-	d.expect(1, "ctl lab resume dev02", "heal")
-	d.expect(0, "continues", "ctl", "resume", "dev02")
-	d.expect(0, "all partitions and packet losses have ended", "heal")
-	if out, _ := d.lab("ctl", "ls"); strings.Contains(out, "packets") {
-		d.Errorf("a partition is still listed after heal: %s", out)
+	c.expect(0, "dev02 receives no packets from dev01", "partition", "dev01", "dev02", "to")
+	c.expect(0, "dev02 receives no packets from dev01", "ctl", "ls")
+	c.expect(0, "dev02 is off", "ctl", "kill", "dev02")
+	c.expect(0, "its daemon runs", "ctl", "start", "dev02")
+	c.expect(0, "drop", "ctl", "sh", "dev02", "nft", "list", "table", "ip", "skep_lab")
+	c.expect(0, "is paused", "ctl", "pause", "dev02")
+	c.expect(1, "ctl lab resume dev02", "heal")
+	c.expect(0, "continues", "ctl", "resume", "dev02")
+	c.expect(0, "all partitions and packet losses have ended", "heal")
+	if out, _ := c.lab("ctl", "ls"); strings.Contains(out, "packets") {
+		c.Errorf("a partition is still listed after heal: %s", out)
 	}
-	d.expect(0, "is killed", "daemon", "dev01", "kill")
-	d.expect(0, "stopped", "ctl", "ls")
-	d.expect(0, "its daemon runs", "ctl", "start", "dev01")
-	d.expect(0, "daemon is ready", "log", "dev01")
+	c.expect(0, "is killed", "daemon", "dev01", "kill")
+	c.expect(0, "stopped", "ctl", "ls")
+	c.expect(0, "its daemon runs", "ctl", "start", "dev01")
+	c.expect(0, "daemon is ready", "log", "dev01")
 
-	d.expect(1, "the lab has dev01, dev02", "isolate", "dev03")
-	d.expect(1, "two different hosts", "partition", "dev01", "dev01")
+	c.expect(1, "the lab has dev01, dev02", "isolate", "dev03")
+	c.expect(1, "two different hosts", "partition", "dev01", "dev01")
 
-	d.expect(0, "the lab is removed", "ctl", "down")
-	d.expect(1, "there is no lab", "heal")
+	c.expect(0, "the lab is removed", "ctl", "down")
+	c.expect(1, "there is no lab", "heal")
 }

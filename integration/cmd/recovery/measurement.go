@@ -21,8 +21,8 @@ func median(took []time.Duration) time.Duration {
 }
 
 // verdict compares a figure with its limits.
-func (f measurement) verdict() string {
-	if m := median(f.took); m > f.Typical || slices.Max(f.took) > f.Worst {
+func (ms measurement) verdict() string {
+	if m := median(ms.took); m > ms.Typical || slices.Max(ms.took) > ms.Worst {
 		return "missed"
 	}
 	return "met"
@@ -30,12 +30,12 @@ func (f measurement) verdict() string {
 
 func print(figures []measurement) {
 	fmt.Printf("\n%-46s %6s %8s %8s %8s   %s\n", "", "trials", "min", "median", "max", "target (median, worst)")
-	for _, f := range figures {
-		if len(f.took) == 0 {
+	for _, ms := range figures {
+		if len(ms.took) == 0 {
 			continue
 		}
-		fmt.Printf("%-46s %6d %8s %8s %8s   %v, %v: %s\n", f.Name, len(f.took), seconds(slices.Min(f.took)),
-			seconds(median(f.took)), seconds(slices.Max(f.took)), f.Typical, f.Worst, f.verdict())
+		fmt.Printf("%-46s %6d %8s %8s %8s   %v, %v: %s\n", ms.Name, len(ms.took), seconds(slices.Min(ms.took)),
+			seconds(median(ms.took)), seconds(slices.Max(ms.took)), ms.Typical, ms.Worst, ms.verdict())
 	}
 }
 

@@ -30,10 +30,10 @@ type diskLoad struct {
 }
 
 // write writes to one file until ctx ends.
-func (s *diskLoad) write(ctx context.Context, n int) {
-	f, err := os.Create(filepath.Join(s.dir, fmt.Sprintf("storm%d", n)))
+func (l *diskLoad) write(ctx context.Context, n int) {
+	f, err := os.Create(filepath.Join(l.dir, fmt.Sprintf("storm%d", n)))
 	if err != nil {
-		s.fail(err)
+		l.fail(err)
 		return
 	}
 	defer f.Close()
@@ -48,37 +48,37 @@ func (s *diskLoad) write(ctx context.Context, n int) {
 			at = 0
 		}
 		if _, err := f.WriteAt(gust[:size], at); err != nil {
-			s.fail(err)
+			l.fail(err)
 			return
 		}
 		at += size
 		began := time.Now()
 		if err := f.Sync(); err != nil {
-			s.fail(err)
+			l.fail(err)
 			return
 		}
-		s.mu.Lock()
-		s.syncs.add(time.Since(began))
-		s.mu.Unlock()
+		l.mu.Lock()
+		l.syncs.add(time.Since(began))
+		l.mu.Unlock()
 	}
 }
 
-func (s *diskLoad) fail(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.err = err
+func (l *diskLoad) fail(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.err = err
 }
 
-func (s *diskLoad) failed() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.err
+func (l *diskLoad) failed() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.err
 }
 
-func (s *diskLoad) summary() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return "fsync " + s.syncs.reset()
+func (l *diskLoad) summary() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return "fsync " + l.syncs.reset()
 }
 
 // A sample contains the durations since the last reset.

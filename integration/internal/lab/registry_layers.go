@@ -51,25 +51,25 @@ type heldLayer struct {
 }
 
 // Write implements [http.ResponseWriter].
-func (w *heldLayer) Write(p []byte) (int, error) {
+func (l *heldLayer) Write(p []byte) (int, error) {
 	first := len(p)
-	if size, err := strconv.Atoi(w.Header().Get("Content-Length")); err == nil && size >= heldLayerBytes {
-		first = min(first, max(0, size/2-w.sent))
+	if size, err := strconv.Atoi(l.Header().Get("Content-Length")); err == nil && size >= heldLayerBytes {
+		first = min(first, max(0, size/2-l.sent))
 	}
-	n, err := w.ResponseWriter.Write(p[:first])
-	w.sent += n
+	n, err := l.ResponseWriter.Write(p[:first])
+	l.sent += n
 	if err != nil || n == len(p) {
 		return n, err
 	}
-	if err := http.NewResponseController(w.ResponseWriter).Flush(); err != nil {
+	if err := http.NewResponseController(l.ResponseWriter).Flush(); err != nil {
 		return n, err
 	}
 	select {
-	case <-w.released:
-	case <-w.gone:
+	case <-l.released:
+	case <-l.gone:
 		return n, io.ErrClosedPipe
 	}
-	rest, err := w.ResponseWriter.Write(p[n:])
-	w.sent += rest
+	rest, err := l.ResponseWriter.Write(p[n:])
+	l.sent += rest
 	return n + rest, err
 }

@@ -32,71 +32,71 @@ func openPage(t *testing.T) *tab {
 	d := newDesk(t)
 	_, link := d.startUI(d.host, asAnna+"ctl ui")
 	d.login(link)
-	b := d.openTab()
-	b.calm()
-	return b
+	tb := d.openTab()
+	tb.calm()
+	return tb
 }
 
 // cut cuts the power of a host, and waits until the head of the page matches a pattern.
-func (b *tab) cut(m *cluster.Member, pattern string) {
-	b.Helper()
+func (tb *tab) cut(m *cluster.Member, pattern string) {
+	tb.Helper()
 	began := time.Now()
-	b.must(m.PowerOff())
-	head, _ := b.await("head", pattern)
+	tb.must(m.PowerOff())
+	head, _ := tb.await("head", pattern)
 	took := head.at.Sub(began).Round(10 * time.Millisecond)
-	b.Logf("%v after the power cut of %s: %s", took, m.Name(), text(head.html))
+	tb.Logf("%v after the power cut of %s: %s", took, m.Name(), text(head.html))
 	if took > promise && !testing.Short() {
-		b.Errorf("the page has reported the power cut of %s after %v, want at most %v", m.Name(), took, promise)
+		tb.Errorf("the page has reported the power cut of %s after %v, want at most %v", m.Name(), took, promise)
 	}
 }
 
 // cutSource cuts the power of the manager that the page reads from, and waits until its tasks are replaced.
-func (b *tab) cutSource() *cluster.Member {
-	m := b.source()
-	b.expect(false, m)
-	b.cut(m, "^"+m.Name()+" (does not answer|is down)")
-	b.await("head", "^"+m.Name()+` is down\. (Its task runs|All its \d+ tasks run|No task has)`)
+func (tb *tab) cutSource() *cluster.Member {
+	m := tb.source()
+	tb.expect(false, m)
+	tb.cut(m, "^"+m.Name()+" (does not answer|is down)")
+	tb.await("head", "^"+m.Name()+` is down\. (Its task runs|All its \d+ tasks run|No task has)`)
 	return m
 }
 
 // sameAsExplain checks that "ctl explain" prints the first two lines of the tab.
-func (b *tab) sameAsExplain() {
-	b.Helper()
-	got := b.run(b.host, asAnna+"ctl explain")
-	head, _ := b.await("head", "")
+func (tb *tab) sameAsExplain() {
+	tb.Helper()
+	got := tb.run(tb.host, asAnna+"ctl explain")
+	head, _ := tb.await("head", "")
 	lines := firstLine.FindStringSubmatch(head.html)
 	if want := text(lines[1]) + "\n" + text(lines[2]) + "\n"; got != want {
-		b.Errorf("ctl explain prints\n%sand the page shows\n%s", got, want)
+		tb.Errorf("ctl explain prints\n%sand the page shows\n%s", got, want)
 	}
 }
 
 func TestThePageShowsTheLossOfItsManagerAndThenOfTheQuorum(t *testing.T) {
-	b := openPage(t)
-	b.sameAsExplain()
-	b.until("/logs?in=shop&q=TIMEOUT", "All 4 matches come from shop_web.")
-	b.until("/services/shop_web", "&lt;b&gt;error&lt;/b&gt;: timeout")
-	b.until("/", " % of the memory") // the nodes have reported usage
-	b.until("/network?from=shop_web&to=shop_web", "Yes. Its node")
-	b.until("/nodes/w1", "Links to other nodes")
-	b.submitTwice("/services/shop_web/scale", "5")
-	b.until("/events", "<b>shop_web</b> scaled from 4 to 5 <small>by anna</small>")
-	b.until("/services/shop_web", "All 5 tasks run")
+	tb := openPage(t)
+	tb.sameAsExplain()
+	tb.until("/logs?in=shop&q=TIMEOUT", "All 4 matches come from shop_web.")
+	tb.until("/services/shop_web", "&lt;b&gt;error&lt;/b&gt;: timeout")
+	tb.until("/", " % of the memory") // the nodes have reported usage
+	tb.until("/network?from=shop_web&to=shop_web", "Yes. Its node")
+	tb.until("/nodes/w1", "Links to other nodes")
+	tb.submitTwice("/services/shop_web/scale", "5")
+	tb.until("/events", "<b>shop_web</b> scaled from 4 to 5 <small>by anna</small>")
+	tb.until("/services/shop_web", "All 5 tasks run")
 
-	first := b.cutSource()
-	b.await("incident", `Tasks that ran on `+first.Name()+`.* down at \d+ s .*shop_web\.\d .* runs after \d+\.\d s`)
-	b.sameAsExplain()
+	first := tb.cutSource()
+	tb.await("incident", `Tasks that ran on `+first.Name()+`.* down at \d+ s .*shop_web\.\d .* runs after \d+\.\d s`)
+	tb.sameAsExplain()
 
-	second := b.source()
-	b.expect(true, first, second)
-	b.cut(second, `^The swarm has no leader\.`)
-	b.await("stale", "What follows is the last state that m")
-	b.until("/", `id="s-shop_web"`)
-	b.sameAsExplain()
+	second := tb.source()
+	tb.expect(true, first, second)
+	tb.cut(second, `^The swarm has no leader\.`)
+	tb.await("stale", "What follows is the last state that m")
+	tb.until("/", `id="s-shop_web"`)
+	tb.sameAsExplain()
 
-	b.expect(true, b.fleet.Members...) // no agent has had a session without a leader
-	b.must(first.Start(t.Context()))
-	b.must(second.Start(t.Context()))
-	b.calm()
+	tb.expect(true, tb.fleet.Members...) // no agent has had a session without a leader
+	tb.must(first.Start(t.Context()))
+	tb.must(second.Start(t.Context()))
+	tb.calm()
 }
 
 // submitTwice sends the form of an action as a double click does, with a number if one is typed. Both requests must succeed.
@@ -113,28 +113,28 @@ func (d *desk) submitTwice(path, typed string) {
 
 func TestThePageChangesServicesAndNodes(t *testing.T) {
 	skipIfShort(t)
-	b := openPage(t)
-	b.submitTwice("/services/shop_web/restart", "")
-	b.until("/events", "finished its update")
-	b.until("/services/shop_web", "<p>All 4 tasks run")
-	b.submitTwice("/services/shop_web/rollback", "")
-	b.until("/events", "finished its rollback")
-	b.submitTwice("/nodes/w1/drain", "")
-	b.until("/nodes/w1", "It is drained")
-	b.until("/services/shop_web", "All 4 tasks run, on 3 nodes.")
-	b.submitTwice("/nodes/w1/activate", "")
-	b.until("/balance", "Move 1 task to a better place?")
-	b.submitTwice("/balance", "")
-	b.until("/services/shop_web", "All 4 tasks run, on 4 nodes.")
+	tb := openPage(t)
+	tb.submitTwice("/services/shop_web/restart", "")
+	tb.until("/events", "finished its update")
+	tb.until("/services/shop_web", "<p>All 4 tasks run")
+	tb.submitTwice("/services/shop_web/rollback", "")
+	tb.until("/events", "finished its rollback")
+	tb.submitTwice("/nodes/w1/drain", "")
+	tb.until("/nodes/w1", "It is drained")
+	tb.until("/services/shop_web", "All 4 tasks run, on 3 nodes.")
+	tb.submitTwice("/nodes/w1/activate", "")
+	tb.until("/balance", "Move 1 task to a better place?")
+	tb.submitTwice("/balance", "")
+	tb.until("/services/shop_web", "All 4 tasks run, on 4 nodes.")
 
-	b.run(b.host, asAnna+"ctl service create -d --name faulty --restart-delay 1h alpine sh -c 'echo last words; exit 3'")
-	b.await("head", `^faulty fails on \w+\. faulty\.1: task: non-zero exit \(3\)`)
-	b.sameAsExplain()
-	b.until("/services/faulty", "<pre>last words</pre>")
-	b.run(b.host, asAnna+"ctl service update -d --constraint-add node.labels.zone==a faulty")
-	b.await("head", `^faulty waits for a node\. faulty\.1: no suitable node`)
-	b.run(b.host, asAnna+"ctl service rm faulty")
-	b.calm()
+	tb.run(tb.host, asAnna+"ctl service create -d --name faulty --restart-delay 1h alpine sh -c 'echo last words; exit 3'")
+	tb.await("head", `^faulty fails on \w+\. faulty\.1: task: non-zero exit \(3\)`)
+	tb.sameAsExplain()
+	tb.until("/services/faulty", "<pre>last words</pre>")
+	tb.run(tb.host, asAnna+"ctl service update -d --constraint-add node.labels.zone==a faulty")
+	tb.await("head", `^faulty waits for a node\. faulty\.1: no suitable node`)
+	tb.run(tb.host, asAnna+"ctl service rm faulty")
+	tb.calm()
 }
 
 func skipIfShort(t *testing.T) {
@@ -145,29 +145,29 @@ func skipIfShort(t *testing.T) {
 
 func TestPowerCutsCauseNoFalseAlarm(t *testing.T) {
 	skipIfShort(t)
-	b := openPage(t)
+	tb := openPage(t)
 	for range rounds {
-		b.must(b.cutSource().Start(t.Context()))
-		b.calm()
+		tb.must(tb.cutSource().Start(t.Context()))
+		tb.calm()
 	}
 }
 
 func TestChangesOfTheLeaderCauseNoFalseAlarm(t *testing.T) {
 	skipIfShort(t)
-	b := openPage(t)
+	tb := openPage(t)
 	for round := range rounds {
-		leader, err := b.fleet.Leader(t.Context())
-		b.must(err)
-		b.expect(false, leader)
+		leader, err := tb.fleet.Leader(t.Context())
+		tb.must(err)
+		tb.expect(false, leader)
 		if round%2 == 0 {
-			b.must(leader.StopDaemon(t.Context()))
+			tb.must(leader.StopDaemon(t.Context()))
 		} else {
-			b.must(leader.KillDaemon(t.Context()))
+			tb.must(leader.KillDaemon(t.Context()))
 		}
-		b.must(b.fleet.AwaitOtherLeader(t.Context(), leader, waitLimit))
-		b.await("head", "^"+leader.Name()+" does not answer")
-		b.must(leader.Start(t.Context()))
-		b.calm()
+		tb.must(tb.fleet.AwaitOtherLeader(t.Context(), leader, waitLimit))
+		tb.await("head", "^"+leader.Name()+" does not answer")
+		tb.must(leader.Start(t.Context()))
+		tb.calm()
 	}
 }
 

@@ -16,17 +16,17 @@ func TestPicture(t *testing.T) {
 	if file == "" {
 		t.Skip("make picture runs it")
 	}
-	b := openPage(t)
+	tb := openPage(t)
 	for _, service := range []string{"shop_api --replicas 8", "shop_cache --replicas 3", "shop_proxy --replicas 2 --publish 80:80", "shop_agent --mode global"} {
-		b.run(b.host, asAnna+"ctl service create -q --update-monitor 1s --label com.docker.stack.namespace=shop --network shop --name "+service+" alpine sleep 1d")
+		tb.run(tb.host, asAnna+"ctl service create -q --update-monitor 1s --label com.docker.stack.namespace=shop --network shop --name "+service+" alpine sleep 1d")
 	}
-	b.cutSource()
-	b.await("facts", `(\d+) of (\d+) running None fails`)
-	b.run(b.host, "curl -s --noproxy '*' "+b.origin) // without the cookie, so that the command prints a new link
-	_, link := b.nextLink()
-	picture, err := base64.StdEncoding.DecodeString(b.run(b.host, fmt.Sprintf("cd /run && HOME=/run TMPDIR=/run chromium --headless --no-sandbox --disable-gpu "+
+	tb.cutSource()
+	tb.await("facts", `(\d+) of (\d+) running None fails`)
+	tb.run(tb.host, "curl -s --noproxy '*' "+tb.origin) // without the cookie, so that the command prints a new link
+	_, link := tb.nextLink()
+	picture, err := base64.StdEncoding.DecodeString(tb.run(tb.host, fmt.Sprintf("cd /run && HOME=/run TMPDIR=/run chromium --headless --no-sandbox --disable-gpu "+
 		"--disable-dev-shm-usage --disable-background-networking --no-proxy-server --hide-scrollbars --force-prefers-reduced-motion --force-dark-mode "+
 		"--window-size=1280,860 --timeout=8000 --screenshot=page.png '%s' >&2 && base64 page.png", link)))
-	b.must(err)
-	b.must(os.WriteFile(file, picture, 0o644))
+	tb.must(err)
+	tb.must(os.WriteFile(file, picture, 0o644))
 }

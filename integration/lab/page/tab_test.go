@@ -150,7 +150,7 @@ type element struct {
 }
 
 func (d *desk) openTab() *tab {
-	b := &tab{desk: d, elements: map[string]element{}, lost: map[string]bool{}}
+	tb := &tab{desk: d, elements: map[string]element{}, lost: map[string]bool{}}
 	stream := bufio.NewScanner(d.spawn(d.host, curl+"-N '"+d.origin+"/live/'"))
 	stream.Buffer(nil, 1<<20)
 	go func() { // it ends when spawn closes the pipe
@@ -162,12 +162,12 @@ func (d *desk) openTab() *tab {
 			case "data":
 				data += value + "\n"
 			case "":
-				b.receive(event, data)
+				tb.receive(event, data)
 				event = ""
 			}
 		}
 	}()
-	return b
+	return tb
 }
 
 var (
@@ -183,10 +183,10 @@ func text(markup string) string {
 	return strings.Join(strings.Fields(html.UnescapeString(tags.ReplaceAllString(markup, " "))), " ")
 }
 
-func (b *tab) receive(event, data string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	fault := func(what string) { b.faults = append(b.faults, time.Now().Format("15:04:05.000 ")+what) }
+func (tb *tab) receive(event, data string) {
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	fault := func(what string) { tb.faults = append(tb.faults, time.Now().Format("15:04:05.000 ")+what) }
 	if event == "reload" {
 		fault("the page was reloaded")
 	}
@@ -194,34 +194,34 @@ func (b *tab) receive(event, data string) {
 		return
 	}
 	id := firstID.FindStringSubmatch(data)[1]
-	b.elements[id] = element{data, time.Now()}
+	tb.elements[id] = element{data, time.Now()}
 	for _, m := range alarms.FindAllStringSubmatch(data, -1) {
-		if !b.lost[m[1]] {
-			fault("false alarm for " + m[1] + "; the head says: " + text(b.elements["head"].html))
+		if !tb.lost[m[1]] {
+			fault("false alarm for " + m[1] + "; the head says: " + text(tb.elements["head"].html))
 		}
 	}
-	if id == "stale" && text(data) != "" && !b.noLeader {
-		fault("false alarm: " + text(b.elements["head"].html))
+	if id == "stale" && text(data) != "" && !tb.noLeader {
+		fault("false alarm: " + text(tb.elements["head"].html))
 	}
 }
 
 // expect sets what the page may report from now on.
-func (b *tab) expect(noLeader bool, lost ...*cluster.Member) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.noLeader, b.lost = noLeader, map[string]bool{}
+func (tb *tab) expect(noLeader bool, lost ...*cluster.Member) {
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	tb.noLeader, tb.lost = noLeader, map[string]bool{}
 	for _, m := range lost {
-		b.lost[m.Name()] = true
+		tb.lost[m.Name()] = true
 	}
 }
 
 // await waits until the text of an element matches a pattern. It returns the element and the submatches.
-func (b *tab) await(id, pattern string) (e element, match []string) {
-	b.Helper()
-	b.must(cluster.Until(b.Context(), waitLimit, func(context.Context) error {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		e = b.elements[id]
+func (tb *tab) await(id, pattern string) (e element, match []string) {
+	tb.Helper()
+	tb.must(cluster.Until(tb.Context(), waitLimit, func(context.Context) error {
+		tb.mu.Lock()
+		defer tb.mu.Unlock()
+		e = tb.elements[id]
 		if match = regexp.MustCompile(pattern).FindStringSubmatch(text(e.html)); match == nil {
 			return fmt.Errorf("#%s is %q, want %q", id, text(e.html), pattern)
 		}
@@ -231,23 +231,23 @@ func (b *tab) await(id, pattern string) (e element, match []string) {
 }
 
 // source returns the manager that the page reads from.
-func (b *tab) source() *cluster.Member {
-	_, match := b.await("read", `Read from m(\d)`)
-	return b.fleet.Members[match[1][0]-'1']
+func (tb *tab) source() *cluster.Member {
+	_, match := tb.await("read", `Read from m(\d)`)
+	return tb.fleet.Members[match[1][0]-'1']
 }
 
 // calm waits until the swarm and the page are well, and fails if there was a false alarm or a reload.
-func (b *tab) calm() {
-	b.Helper()
-	b.must(b.fleet.AwaitReady(b.Context(), waitLimit))
+func (tb *tab) calm() {
+	tb.Helper()
+	tb.must(tb.fleet.AwaitReady(tb.Context(), waitLimit))
 	// If a host returns before its tasks are replaced, they have failed.
-	b.await("head", `^All services are running\. (Nothing is being changed|.* again after .* UTC\.$)`)
-	b.await("facts", `3 of 3 reachable.*4 of 4 ready`)
-	b.expect(false)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, fault := range b.faults {
-		b.Error(fault)
+	tb.await("head", `^All services are running\. (Nothing is being changed|.* again after .* UTC\.$)`)
+	tb.await("facts", `3 of 3 reachable.*4 of 4 ready`)
+	tb.expect(false)
+	tb.mu.Lock()
+	defer tb.mu.Unlock()
+	for _, fault := range tb.faults {
+		tb.Error(fault)
 	}
-	b.faults = nil
+	tb.faults = nil
 }

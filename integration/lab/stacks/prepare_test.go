@@ -47,8 +47,8 @@ func (s *stack) prepare(path string) {
 		ReadData:    func(path string) ([]byte, error) { return []byte(need(path)), nil },
 	})
 	s.createExternal(objects)
-	for _, v := range objects.Services {
-		s.prepareHosts(v.Template)
+	for _, svc := range objects.Services {
+		s.prepareHosts(svc.Template)
 	}
 }
 

@@ -31,13 +31,13 @@ func binaries(t *testing.T) string {
 // testReporter writes the progress to a test's log.
 type testReporter struct{ t *testing.T }
 
-func (l testReporter) Step(s Step)       { l.t.Logf("== %s", s.Name) }
-func (l testReporter) Event(text string) { l.t.Logf("   %s", text) }
-func (l testReporter) Timed(what string, took, limit time.Duration) {
-	l.t.Logf("   %s: %v (limit %v)", what, took.Round(time.Millisecond), limit)
+func (tr testReporter) Step(s Step)       { tr.t.Logf("== %s", s.Name) }
+func (tr testReporter) Event(text string) { tr.t.Logf("   %s", text) }
+func (tr testReporter) Timed(what string, took, limit time.Duration) {
+	tr.t.Logf("   %s: %v (limit %v)", what, took.Round(time.Millisecond), limit)
 }
-func (l testReporter) Command(host, line string, r lab.Result) {
-	l.t.Logf("%s$ %s   [%d, %v]\n%s%s", host, line, r.Code, r.Took.Round(time.Millisecond), r.Stdout, r.Stderr)
+func (tr testReporter) Command(host, line string, r lab.Result) {
+	tr.t.Logf("%s$ %s   [%d, %v]\n%s%s", host, line, r.Code, r.Took.Round(time.Millisecond), r.Stdout, r.Stderr)
 }
 
 // open creates a stage that is closed at the end of the test. If the test fails, open

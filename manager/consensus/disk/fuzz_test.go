@@ -52,16 +52,16 @@ type savedLog struct {
 func newSavedLog(t testing.TB) *savedLog {
 	t.Helper()
 	dir, l := create(t)
-	p := &savedLog{files: map[string][]byte{}, states: []*raftpb.HardState{{}}, marked: 5}
+	s := &savedLog{files: map[string][]byte{}, states: []*raftpb.HardState{{}}, marked: 5}
 	save := func(hs *raftpb.HardState, es []*raftpb.Entry) {
 		mustSave(t, l, hs, es)
-		p.entries, p.states = append(p.entries, es...), append(p.states, hs)
+		s.entries, s.states = append(s.entries, es...), append(s.states, hs)
 	}
 	save(hard(1, 0), entries(1, 1, 4))
 	save(hard(1, 4), entries(1, 5, 7))
-	p.snapshot = snapshotAt(t, l, 1, 4, 300)
+	s.snapshot = snapshotAt(t, l, 1, 4, 300)
 	save(hard(2, 5), entries(2, 6, 9)) // overwrites 6 and 7
-	if err := l.SetMark(&logv1.HighWaterMark{RaftId: meta().GetRaftId(), Term: 2, Committed: p.marked, Last: 9}); err != nil {
+	if err := l.SetMark(&logv1.HighWaterMark{RaftId: meta().GetRaftId(), Term: 2, Committed: s.marked, Last: 9}); err != nil {
 		t.Fatal(err)
 	}
 	save(hard(2, 8), nil)
@@ -76,27 +76,27 @@ func newSavedLog(t testing.TB) *savedLog {
 		if strings.HasSuffix(name, ".wal") { // segments are preallocated
 			data = append(bytes.TrimRight(data, "\x00"), make([]byte, 512)...)
 		}
-		p.names, p.files[name] = append(p.names, name), data
+		s.names, s.files[name] = append(s.names, name), data
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	slices.Sort(p.names)
-	return p
+	slices.Sort(s.names)
+	return s
 }
 
 // segment returns the index in names of the file that contains the log.
-func (p *savedLog) segment() int {
-	return slices.IndexFunc(p.names, func(n string) bool { return strings.HasSuffix(n, ".wal") })
+func (l *savedLog) segment() int {
+	return slices.IndexFunc(l.names, func(n string) bool { return strings.HasSuffix(n, ".wal") })
 }
 
 // write creates the directory again, with data as the content of file.
-func (p *savedLog) write(t testing.TB, file string, data []byte) (dir string) {
+func (l *savedLog) write(t testing.TB, file string, data []byte) (dir string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "raft")
-	for _, name := range p.names {
-		text := p.files[name]
+	for _, name := range l.names {
+		text := l.files[name]
 		if name == file {
 			text = data
 		}
@@ -110,22 +110,22 @@ func (p *savedLog) write(t testing.TB, file string, data []byte) (dir string) {
 
 // findUnsaved describes the first part of a state that was never saved. It returns "" if
 // there is none.
-func (p *savedLog) findUnsaved(st State) string {
+func (l *savedLog) findUnsaved(st State) string {
 	at := st.Snapshot.GetMetadata().GetIndex()
-	if st.Snapshot != nil && !proto.Equal(st.Snapshot, p.snapshot) {
+	if st.Snapshot != nil && !proto.Equal(st.Snapshot, l.snapshot) {
 		return fmt.Sprintf("snapshot %v", st.Snapshot)
 	}
 	for _, e := range st.Entries {
 		if at++; e.GetIndex() != at {
 			return fmt.Sprintf("entry %d, want entry %d", e.GetIndex(), at)
 		}
-		if !slices.ContainsFunc(p.entries, func(x *raftpb.Entry) bool {
+		if !slices.ContainsFunc(l.entries, func(x *raftpb.Entry) bool {
 			return x.GetIndex() == e.GetIndex() && x.GetTerm() == e.GetTerm() && x.GetType() == e.GetType() && bytes.Equal(x.GetData(), e.GetData())
 		}) {
 			return fmt.Sprintf("entry %v", e)
 		}
 	}
-	if !slices.ContainsFunc(p.states, func(x *raftpb.HardState) bool {
+	if !slices.ContainsFunc(l.states, func(x *raftpb.HardState) bool {
 		return x.GetTerm() == st.HardState.GetTerm() && x.GetVote() == st.HardState.GetVote() && x.GetCommit() == st.HardState.GetCommit()
 	}) {
 		return fmt.Sprintf("hard state %v", st.HardState)
@@ -152,27 +152,27 @@ func changed(data []byte, at uint32, patch []byte, cut bool) []byte {
 // FuzzDirectory changes one file of a directory: a segment, snapshot, state or mark. Open
 // must then fail, or return only data that was saved.
 func FuzzDirectory(f *testing.F) {
-	p := newSavedLog(f)
-	for i, name := range p.names {
-		size := uint32(len(p.files[name]))
+	s := newSavedLog(f)
+	for i, name := range s.names {
+		size := uint32(len(s.files[name]))
 		f.Add(uint8(i), uint32(0), []byte{}, true)
 		f.Add(uint8(i), size/2, []byte{}, true)
 		f.Add(uint8(i), size/2, []byte{0xff}, false)
 		f.Add(uint8(i), size+1, []byte("noise"), false)
 	}
-	for _, at := range framesOf(p.files[p.names[p.segment()]]) {
-		f.Add(uint8(p.segment()), uint32(at), []byte{0xff, 0xff}, false)
-		f.Add(uint8(p.segment()), uint32(at+frameBytes+1), []byte{2}, false)
-		f.Add(uint8(p.segment()), uint32(at+frameBytes+1), []byte{3, 16, 0}, false)
+	for _, at := range framesOf(s.files[s.names[s.segment()]]) {
+		f.Add(uint8(s.segment()), uint32(at), []byte{0xff, 0xff}, false)
+		f.Add(uint8(s.segment()), uint32(at+frameBytes+1), []byte{2}, false)
+		f.Add(uint8(s.segment()), uint32(at+frameBytes+1), []byte{3, 16, 0}, false)
 	}
 	f.Fuzz(func(t *testing.T, file uint8, at uint32, patch []byte, cut bool) {
-		name := p.names[int(file)%len(p.names)]
-		l, st, err := Open(p.write(t, name, changed(p.files[name], at, patch, cut)), quiet)
+		name := s.names[int(file)%len(s.names)]
+		l, st, err := Open(s.write(t, name, changed(s.files[name], at, patch, cut)), quiet)
 		if err != nil {
 			return
 		}
 		defer mustClose(t, l)
-		if what := p.findUnsaved(st); what != "" {
+		if what := s.findUnsaved(st); what != "" {
 			t.Errorf("%s, byte %d: %q (cut: %v): read %s, which was never saved", name, at, patch, cut, what)
 		}
 	})
@@ -182,19 +182,19 @@ func FuzzDirectory(f *testing.F) {
 // does not cover. Open must then fail, or return only data that was saved.
 func TestARecordWithAWrongTypeIsDetected(t *testing.T) {
 	t.Parallel()
-	p := newSavedLog(t)
-	name := p.names[p.segment()]
-	all := framesOf(p.files[name])
+	s := newSavedLog(t)
+	name := s.names[s.segment()]
+	all := framesOf(s.files[name])
 	for i, at := range all[:len(all)-1] {
-		if p.files[name][at+frameBytes] != 8 { // the type's field
+		if s.files[name][at+frameBytes] != 8 { // the type's field
 			t.Fatalf("record %d does not start with its type", i)
 		}
 		for kind := range byte(7) {
-			l, st, err := Open(p.write(t, name, changed(p.files[name], uint32(at+frameBytes+1), []byte{kind}, false)), quiet)
+			l, st, err := Open(s.write(t, name, changed(s.files[name], uint32(at+frameBytes+1), []byte{kind}, false)), quiet)
 			if err != nil {
 				continue
 			}
-			if what := p.findUnsaved(st); what != "" {
+			if what := s.findUnsaved(st); what != "" {
 				t.Errorf("record %d with type %d: read %s, which was never saved", i, kind, what)
 			}
 			mustClose(t, l)

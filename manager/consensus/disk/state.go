@@ -104,16 +104,16 @@ type hashWriter struct {
 	n uint64
 }
 
-func (c *hashWriter) Write(p []byte) (int, error) {
-	n, err := c.w.Write(p)
-	c.n += uint64(n)
-	_, _ = c.sum.Write(p[:n]) // a hash never returns an error
+func (w *hashWriter) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	w.n += uint64(n)
+	_, _ = w.sum.Write(p[:n]) // a hash never returns an error
 	return n, err
 }
 
-func (c *hashWriter) check(m *logv1.Manifest) error {
-	if c.n != m.GetSize() || !bytes.Equal(c.sum.Sum(nil), m.GetSha256()) {
-		return fmt.Errorf("state %s: %d bytes (manifest: %d), or its hash differs from the manifest: %w", m.GetFile(), c.n, m.GetSize(), errdefs.ErrDataLoss)
+func (w *hashWriter) check(m *logv1.Manifest) error {
+	if w.n != m.GetSize() || !bytes.Equal(w.sum.Sum(nil), m.GetSha256()) {
+		return fmt.Errorf("state %s: %d bytes (manifest: %d), or its hash differs from the manifest: %w", m.GetFile(), w.n, m.GetSize(), errdefs.ErrDataLoss)
 	}
 	return nil
 }

@@ -12,16 +12,16 @@ type loggedErrors map[string]bool
 
 // isNew reports whether to log a failure: once for each type. Errors that differ only in
 // digits, such as ports and times, are of the same type.
-func (n loggedErrors) isNew(err error) bool {
+func (e loggedErrors) isNew(err error) bool {
 	kind := strings.Map(func(r rune) rune {
 		if r >= '0' && r <= '9' {
 			return -1
 		}
 		return r
 	}, err.Error())
-	if n[kind] || len(n) >= maxLoggedErrors {
+	if e[kind] || len(e) >= maxLoggedErrors {
 		return false
 	}
-	n[kind] = true
+	e[kind] = true
 	return true
 }

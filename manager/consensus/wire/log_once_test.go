@@ -8,13 +8,13 @@ import (
 
 func TestRepeatedStreamErrorsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
-	n, logged := loggedErrors{}, 0
+	e, logged := loggedErrors{}, 0
 	for port := range 100 {
 		for _, err := range []error{
 			fmt.Errorf("write tcp 10.0.0.1:%d->10.0.0.2:2377: broken pipe", 40000+port),
 			fmt.Errorf("the local clock shows 12:46:%02d", port%60),
 		} {
-			if n.isNew(err) {
+			if e.isNew(err) {
 				logged++
 			}
 		}
@@ -23,7 +23,7 @@ func TestRepeatedStreamErrorsAreLoggedOnce(t *testing.T) {
 		t.Errorf("two repeated errors were logged %d times, want 2", logged)
 	}
 	for c := range rune(26) {
-		if n.isNew(errors.New(string('a' + c))) {
+		if e.isNew(errors.New(string('a' + c))) {
 			logged++
 		}
 	}

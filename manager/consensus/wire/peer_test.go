@@ -30,30 +30,30 @@ type testHandler struct {
 	snapFailed  int
 }
 
-func (s *testHandler) Step(_ context.Context, m *raftpb.Message) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.steps = append(s.steps, m)
+func (h *testHandler) Step(_ context.Context, m *raftpb.Message) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.steps = append(h.steps, m)
 	return nil
 }
-func (s *testHandler) ReceiveSnapshot(context.Context, *raftpb.Message, io.Reader) error { return nil }
-func (s *testHandler) OpenSnapshot(*raftpb.Message) (io.ReadCloser, error)               { return nil, io.EOF }
-func (s *testHandler) NewestSnapshot(uint64) (*raftpb.Snapshot, io.ReadCloser, error) {
+func (h *testHandler) ReceiveSnapshot(context.Context, *raftpb.Message, io.Reader) error { return nil }
+func (h *testHandler) OpenSnapshot(*raftpb.Message) (io.ReadCloser, error)               { return nil, io.EOF }
+func (h *testHandler) NewestSnapshot(uint64) (*raftpb.Snapshot, io.ReadCloser, error) {
 	return nil, nil, io.EOF
 }
-func (s *testHandler) ReportUnreachable(uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.unreachable++
+func (h *testHandler) ReportUnreachable(uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.unreachable++
 }
-func (s *testHandler) ReportSnapshot(_ uint64, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (h *testHandler) ReportSnapshot(_ uint64, ok bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	if !ok {
-		s.snapFailed++
+		h.snapFailed++
 	}
 }
-func (s *testHandler) PeerGone(uint64) {}
+func (h *testHandler) PeerGone(uint64) {}
 
 // serve runs a transport of member 2 and returns a client for it.
 func serve(t *testing.T, hello *rpcv1.Hello, h *testHandler) raftv1.RaftClient {

@@ -29,31 +29,31 @@ type testMachine struct {
 	Lines []string
 }
 
-func (l *testMachine) Apply(_ uint64, _ int64, txs [][]byte) []error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (m *testMachine) Apply(_ uint64, _ int64, txs [][]byte) []error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for _, tx := range txs {
-		l.Lines = append(l.Lines, string(tx))
+		m.Lines = append(m.Lines, string(tx))
 	}
 	return nil
 }
 
-func (l *testMachine) Encode() func(io.Writer) error {
-	lines := l.lines()
+func (m *testMachine) Encode() func(io.Writer) error {
+	lines := m.lines()
 	return func(w io.Writer) error { return json.NewEncoder(w).Encode(lines) }
 }
 
-func (l *testMachine) Restore(r io.Reader) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.Lines = nil
-	return json.NewDecoder(r).Decode(&l.Lines)
+func (m *testMachine) Restore(r io.Reader) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Lines = nil
+	return json.NewDecoder(r).Decode(&m.Lines)
 }
 
-func (l *testMachine) lines() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.Lines)
+func (m *testMachine) lines() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.Lines)
 }
 
 // member is one manager on the loopback interface.

@@ -40,24 +40,24 @@ type bufferedEvent struct {
 	task  taskEvent
 }
 
-// toEntry returns the entry of m.
-func (m *bufferedEvent) toEntry() Entry {
+// toEntry returns the entry of b.
+func (b *bufferedEvent) toEntry() Entry {
 	e := Entry{}
-	if m.entry != nil {
-		e = *m.entry
+	if b.entry != nil {
+		e = *b.entry
 	} else {
-		e = m.task.toEntry()
+		e = b.task.toEntry()
 	}
-	e.Index, e.At = m.index, m.at
+	e.Index, e.At = b.index, b.at
 	return e
 }
 
-// size returns the approximate memory use of m in bytes.
-func (m *bufferedEvent) size() int {
-	if m.entry == nil {
-		return m.task.size()
+// size returns the approximate memory use of b in bytes.
+func (b *bufferedEvent) size() int {
+	if b.entry == nil {
+		return b.task.size()
 	}
-	return m.entry.size()
+	return b.entry.size()
 }
 
 // A Buffer is a buffer of the recent events. It observes a store from before the first
@@ -75,46 +75,46 @@ type Buffer struct {
 }
 
 // Published implements store.Observer. It adds the events of one index.
-func (c *Buffer) Published(before, after *store.Snapshot, changes []store.Change) {
+func (b *Buffer) Published(before, after *store.Snapshot, changes []store.Change) {
 	if memos := derive(before, after, changes); len(memos) > 0 {
-		c.append(memos)
+		b.append(memos)
 	}
 }
 
 // Restored implements store.Observer. It drops all events, because the changes between
 // the old state and the restored one are unknown.
-func (c *Buffer) Restored(now *store.Snapshot) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.buffered, c.bytes = nil, 0
-	c.floor, c.at = now.Index(), now.LogTime().UnixNano()
-	c.wake()
+func (b *Buffer) Restored(now *store.Snapshot) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.buffered, b.bytes = nil, 0
+	b.floor, b.at = now.Index(), now.LogTime().UnixNano()
+	b.wake()
 }
 
 // append adds the events of one index and drops the oldest ones if necessary.
-func (c *Buffer) append(memos []bufferedEvent) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.buffered = append(c.buffered, memos...)
+func (b *Buffer) append(memos []bufferedEvent) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.buffered = append(b.buffered, memos...)
 	for i := range memos {
-		c.bytes += memos[i].size()
+		b.bytes += memos[i].size()
 	}
 	n := 0
-	for n < len(c.buffered) && (len(c.buffered)-n > maxEvents || c.bytes > maxBytes || c.buffered[n].index == c.floor) {
-		c.floor, c.at = c.buffered[n].index, c.buffered[n].at
-		c.bytes -= c.buffered[n].size()
-		c.buffered[n] = bufferedEvent{}
+	for n < len(b.buffered) && (len(b.buffered)-n > maxEvents || b.bytes > maxBytes || b.buffered[n].index == b.floor) {
+		b.floor, b.at = b.buffered[n].index, b.buffered[n].at
+		b.bytes -= b.buffered[n].size()
+		b.buffered[n] = bufferedEvent{}
 		n++
 	}
-	c.buffered = c.buffered[n:] // the next growth of the slice frees the dropped part
-	c.wake()
+	b.buffered = b.buffered[n:] // the next growth of the slice frees the dropped part
+	b.wake()
 }
 
 // wake notifies the waiting readers. The caller must hold the lock.
-func (c *Buffer) wake() {
-	if c.changed != nil {
-		close(c.changed)
-		c.changed = nil
+func (b *Buffer) wake() {
+	if b.changed != nil {
+		close(b.changed)
+		b.changed = nil
 	}
 }
 
@@ -140,8 +140,8 @@ type Page struct {
 }
 
 // After returns the next page of events after index.
-func (c *Buffer) After(index uint64) Page {
-	p, memos := c.page(index)
+func (b *Buffer) After(index uint64) Page {
+	p, memos := b.page(index)
 	for i := range memos { // without the lock, so that apply does not wait for it
 		p.Entries = append(p.Entries, memos[i].toEntry())
 	}
@@ -149,23 +149,23 @@ func (c *Buffer) After(index uint64) Page {
 }
 
 // page returns the page after index without its entries, and the buffered events for the entries.
-func (c *Buffer) page(index uint64) (Page, []bufferedEvent) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.changed == nil {
-		c.changed = make(chan struct{})
+func (b *Buffer) page(index uint64) (Page, []bufferedEvent) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.changed == nil {
+		b.changed = make(chan struct{})
 	}
-	p := Page{Changed: c.changed}
-	if index < c.floor {
-		p.Floor = c.floor
+	p := Page{Changed: b.changed}
+	if index < b.floor {
+		p.Floor = b.floor
 		return p, nil
 	}
-	from := c.find(func(m *bufferedEvent) bool { return m.index > index })
-	to := min(from+pageEvents, len(c.buffered))
-	for to < len(c.buffered) && c.buffered[to].index == c.buffered[to-1].index {
+	from := b.find(func(e *bufferedEvent) bool { return e.index > index })
+	to := min(from+pageEvents, len(b.buffered))
+	for to < len(b.buffered) && b.buffered[to].index == b.buffered[to-1].index {
 		to++
 	}
-	return p, slices.Clone(c.buffered[from:to])
+	return p, slices.Clone(b.buffered[from:to])
 }
 
 // pageEvents is the approximate number of events in a page.
@@ -174,23 +174,23 @@ const pageEvents = 1000
 // Since returns the index after which the events since at begin; at is Unix nanoseconds
 // of log time. If there are no such events, it returns head. whole is false if some of
 // them may be missing.
-func (c *Buffer) Since(at int64, head uint64) (after uint64, whole bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	after = max(head, c.floor)
-	if i := c.find(func(m *bufferedEvent) bool { return m.at >= at }); i < len(c.buffered) {
-		after = c.buffered[i].index - 1
+func (b *Buffer) Since(at int64, head uint64) (after uint64, whole bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	after = max(head, b.floor)
+	if i := b.find(func(e *bufferedEvent) bool { return e.at >= at }); i < len(b.buffered) {
+		after = b.buffered[i].index - 1
 	}
-	return after, c.floor == 0 || c.at < at
+	return after, b.floor == 0 || b.at < at
 }
 
 // Last returns the action of the newest event of the node that has one of the actions, or
 // "" if the buffer has none.
-func (c *Buffer) Last(node id.ID, actions ...string) string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for i := range slices.Backward(c.buffered) {
-		if e := c.buffered[i].entry; e != nil && e.Node == node && e.Event.GetType() == TypeNode && slices.Contains(actions, e.Event.GetAction()) {
+func (b *Buffer) Last(node id.ID, actions ...string) string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for i := range slices.Backward(b.buffered) {
+		if e := b.buffered[i].entry; e != nil && e.Node == node && e.Event.GetType() == TypeNode && slices.Contains(actions, e.Event.GetAction()) {
 			return e.Event.GetAction()
 		}
 	}
@@ -199,6 +199,6 @@ func (c *Buffer) Last(node id.ID, actions ...string) string {
 
 // find returns the index of the first buffered event for which ok is true. ok must also be true for
 // all later ones.
-func (c *Buffer) find(ok func(*bufferedEvent) bool) int {
-	return sort.Search(len(c.buffered), func(i int) bool { return ok(&c.buffered[i]) })
+func (b *Buffer) find(ok func(*bufferedEvent) bool) int {
+	return sort.Search(len(b.buffered), func(i int) bool { return ok(&b.buffered[i]) })
 }

@@ -58,16 +58,16 @@ type eventBuilder struct {
 
 // derive returns the events of one index, in the order of its changes.
 func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEvent {
-	s := &eventBuilder{before: before, after: after, index: after.Index(), at: after.LogTime().UnixNano()}
+	eb := &eventBuilder{before: before, after: after, index: after.Index(), at: after.LogTime().UnixNano()}
 	seen := make(map[id.ID]bool, len(changes)) // an object that changed twice gets one event for both changes
 	for _, c := range changes {
-		s.by = userOf(c.Initiator)
+		eb.by = userOf(c.Initiator)
 		switch c.Kind {
 		case store.KindNote:
-			s.note(c.Note)
+			eb.note(c.Note)
 			continue
 		case store.KindMember:
-			s.member(c)
+			eb.member(c)
 			continue
 		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume:
 		default:
@@ -80,28 +80,28 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 		seen[x] = true
 		switch c.Kind {
 		case store.KindCluster:
-			s.swarm(before.Cluster(), after.Cluster())
+			eb.swarm(before.Cluster(), after.Cluster())
 		case store.KindNode:
-			s.node(x, before.Node(x), after.Node(x))
+			eb.node(x, before.Node(x), after.Node(x))
 		case store.KindService:
-			s.service(x, before.Service(x), after.Service(x))
+			eb.service(x, before.Service(x), after.Service(x))
 		case store.KindTask:
-			s.task(c.Was, after.Task(x))
+			eb.task(c.Was, after.Task(x))
 		case store.KindUser:
-			s.user(x, before.User(x), after.User(x))
+			eb.user(x, before.User(x), after.User(x))
 		case store.KindToken:
-			s.token(x, before.Token(x), after.Token(x))
+			eb.token(x, before.Token(x), after.Token(x))
 		case store.KindNetwork:
-			s.network(x, before.Network(x), after.Network(x))
+			eb.network(x, before.Network(x), after.Network(x))
 		case store.KindSecret:
-			s.file(TypeSecret, x, before.File(x), after.File(x))
+			eb.file(TypeSecret, x, before.File(x), after.File(x))
 		case store.KindConfig:
-			s.file(TypeConfig, x, before.File(x), after.File(x))
+			eb.file(TypeConfig, x, before.File(x), after.File(x))
 		case store.KindVolume:
-			s.volume(x, before.Volume(x), after.Volume(x))
+			eb.volume(x, before.Volume(x), after.Volume(x))
 		}
 	}
-	return s.out
+	return eb.out
 }
 
 // userOf returns the name of an initiator, or "" if it is a node or the swarm.
@@ -113,12 +113,12 @@ func userOf(i *logv1.Initiator) string {
 }
 
 // add completes and appends an event for the object in e.
-func (s *eventBuilder) add(e Entry, action, reason string, attributes map[string]string) {
+func (eb *eventBuilder) add(e Entry, action, reason string, attributes map[string]string) {
 	for k, v := range attributes {
 		attributes[k] = cut(v, maxAttribute)
 	}
-	e.Event.Action, e.Event.Reason, e.Event.Attributes, e.Event.By = action, oneLine(reason), attributes, s.by
-	s.out = append(s.out, bufferedEvent{index: s.index, at: s.at, entry: &e})
+	e.Event.Action, e.Event.Reason, e.Event.Attributes, e.Event.By = action, oneLine(reason), attributes, eb.by
+	eb.out = append(eb.out, bufferedEvent{index: eb.index, at: eb.at, entry: &e})
 }
 
 // oneLine replaces all white space in reason with single spaces and limits its length.
@@ -162,16 +162,16 @@ func enumText(value, prefix string) string {
 }
 
 // nodeAt returns the current record of the node, or the last one if the node was removed.
-func (s *eventBuilder) nodeAt(x id.ID) *modelv1.Node {
-	if n := s.after.Node(x); n != nil {
+func (eb *eventBuilder) nodeAt(x id.ID) *modelv1.Node {
+	if n := eb.after.Node(x); n != nil {
 		return n
 	}
-	return s.before.Node(x)
+	return eb.before.Node(x)
 }
 
 // nodeEntry returns an entry for a node.
-func (s *eventBuilder) nodeEntry(x id.ID) Entry {
-	n := s.nodeAt(x)
+func (eb *eventBuilder) nodeEntry(x id.ID) Entry {
+	n := eb.nodeAt(x)
 	return Entry{
 		Event:  &controlv1.Event{Type: TypeNode, Id: x.Bytes(), Name: nodeName(n)},
 		Labels: n.GetSpec().GetLabels(), Node: x,
@@ -187,15 +187,15 @@ func nodeName(n *modelv1.Node) string {
 }
 
 // note adds the event that a leader wrote to the log.
-func (s *eventBuilder) note(n *logv1.Event) {
-	attributes := make(map[string]string, len(n.GetAttributes()))
-	for k, v := range n.GetAttributes() {
+func (eb *eventBuilder) note(event *logv1.Event) {
+	attributes := make(map[string]string, len(event.GetAttributes()))
+	for k, v := range event.GetAttributes() {
 		attributes[cut(k, maxAttribute)] = v
 	}
-	e := s.swarmEntry()
-	if x, err := id.FromBytes(n.GetNode()); err == nil && !x.IsZero() {
-		e = s.nodeEntry(x)
+	e := eb.swarmEntry()
+	if x, err := id.FromBytes(event.GetNode()); err == nil && !x.IsZero() {
+		e = eb.nodeEntry(x)
 	}
-	e.Event.Type = cut(n.GetType(), maxAttribute)
-	s.add(e, cut(n.GetAction(), maxAttribute), n.GetReason(), attributes)
+	e.Event.Type = cut(event.GetType(), maxAttribute)
+	eb.add(e, cut(event.GetAction(), maxAttribute), event.GetReason(), attributes)
 }

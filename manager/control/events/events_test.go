@@ -122,10 +122,10 @@ func member(raftID uint64, x id.ID, voter bool, address string) *logv1.Operation
 }
 
 func putService(change func(*modelv1.Service)) *logv1.Operation {
-	v := &modelv1.Service{Id: web.Bytes(), Target: 1, Spec: &modelv1.ServiceSpec{Name: "web",
+	svc := &modelv1.Service{Id: web.Bytes(), Target: 1, Spec: &modelv1.ServiceSpec{Name: "web",
 		Mode: &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 2}}}}
-	change(v)
-	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: v}}
+	change(svc)
+	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: svc}}
 }
 
 func revision(number uint64, image string) *logv1.Operation {
@@ -156,16 +156,16 @@ func remove(kind logv1.Kind, key []byte) *logv1.Operation {
 }
 
 func putToken(change func(*modelv1.JoinToken)) *logv1.Operation {
-	v := &modelv1.JoinToken{Id: num(40).Bytes(), SecretHash: []byte("hush-hush"), Role: modelv1.Role_ROLE_WORKER, Uses: 2,
+	token := &modelv1.JoinToken{Id: num(40).Bytes(), SecretHash: []byte("hush-hush"), Role: modelv1.Role_ROLE_WORKER, Uses: 2,
 		Description: "rack 7", ExpiresAt: 60e9, CreatedBy: "user:uid:0"}
-	change(v)
-	return &logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: v}}
+	change(token)
+	return &logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: token}}
 }
 
 // usedBy returns an option that records the use of a token by node dev02 with a verdict.
 func usedBy(verdict modelv1.TokenVerdict, by string) func(*modelv1.JoinToken) {
-	return func(v *modelv1.JoinToken) {
-		v.Used = []*modelv1.TokenUse{{Node: dev02.Bytes(), Hostname: "dev02", From: "192.0.2.9", Verdict: verdict, DecidedBy: by}}
+	return func(token *modelv1.JoinToken) {
+		token.Used = []*modelv1.TokenUse{{Node: dev02.Bytes(), Hostname: "dev02", From: "192.0.2.9", Verdict: verdict, DecidedBy: by}}
 	}
 }
 
@@ -186,9 +186,9 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	updating := func(state modelv1.UpdateState, message string) func(*modelv1.Service) {
-		return func(v *modelv1.Service) {
-			v.Target, v.Previous = 2, 1
-			v.Update = &modelv1.UpdateStatus{State: state, Message: message}
+		return func(svc *modelv1.Service) {
+			svc.Target, svc.Previous = 2, 1
+			svc.Update = &modelv1.UpdateStatus{State: state, Message: message}
 		}
 	}
 	for _, tt := range []struct {
@@ -230,7 +230,7 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 		{"the task is placed", []*logv1.Operation{decide(&logv1.Decide{Node: dev01.Bytes(), Reason: new(string)})}, []string{"task assigned web.1 node=dev01 service=web"}},
 		{"it runs", []*logv1.Operation{report(taskstate.Preparing, "", 0), report(taskstate.Running, "", 0)}, []string{"task running web.1 node=dev01 service=web"}},
 		{"it fails", []*logv1.Operation{report(taskstate.Failed, "it\nbroke", 3)}, []string{"task failed web.1 exitcode=3 node=dev01 service=web: it broke"}},
-		{"scaled", []*logv1.Operation{putService(func(v *modelv1.Service) { v.Spec.GetReplicated().Replicas = 3 })},
+		{"scaled", []*logv1.Operation{putService(func(svc *modelv1.Service) { svc.Spec.GetReplicated().Replicas = 3 })},
 			[]string{"service update web replicas.new=3 replicas.old=2"}},
 		{"updated", []*logv1.Operation{revision(2, "nginx:2"), putService(updating(modelv1.UpdateState_UPDATE_STATE_UPDATING, ""))},
 			[]string{"service update web image.new=nginx:2 image.old=nginx:1 replicas.new=2 replicas.old=3 revision.new=2 revision.old=1 updatestate.new=updating updatestate.old="}},
@@ -240,7 +240,7 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 			[]string{"service update web updatestate.new=updating updatestate.old=paused"}},
 		{"completed", []*logv1.Operation{putService(updating(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed"))},
 			[]string{"service update-completed web updatestate.new=completed updatestate.old=updating: update completed"}},
-		{"to be removed", []*logv1.Operation{putService(func(v *modelv1.Service) { v.Target, v.Removing = 2, true })}, []string{"service remove web"}},
+		{"to be removed", []*logv1.Operation{putService(func(svc *modelv1.Service) { svc.Target, svc.Removing = 2, true })}, []string{"service remove web"}},
 		{"deleted", []*logv1.Operation{remove(store.KindTask, web1.Bytes()), remove(store.KindService, web.Bytes())},
 			[]string{"task destroy web.1 node=dev01 service=web", "service destroy web"}},
 		{"a rotated default join token", []*logv1.Operation{putCluster(func(c *modelv1.Cluster) { c.WorkerToken = []byte("another") })}, []string{"swarm token-rotated default role=worker"}},
@@ -282,9 +282,9 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 			[]string{"token accept rack 7 address=192.0.2.9 by=user:alice hostname=dev02 node=" + dev02.String()}},
 		{"the node is rejected", []*logv1.Operation{putToken(usedBy(modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED, "user:alice"))},
 			[]string{"token reject rack 7 address=192.0.2.9 by=user:alice hostname=dev02 node=" + dev02.String()}},
-		{"the token is revoked", []*logv1.Operation{putToken(func(v *modelv1.JoinToken) {
-			usedBy(modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED, "user:alice")(v)
-			v.End, v.EndReason = modelv1.TokenEnd_TOKEN_END_REVOKED, "revoked by user:alice"
+		{"the token is revoked", []*logv1.Operation{putToken(func(token *modelv1.JoinToken) {
+			usedBy(modelv1.TokenVerdict_TOKEN_VERDICT_REJECTED, "user:alice")(token)
+			token.End, token.EndReason = modelv1.TokenEnd_TOKEN_END_REVOKED, "revoked by user:alice"
 		})}, []string{"token revoke rack 7: revoked by user:alice"}},
 		{"the ended token is deleted", []*logv1.Operation{remove(store.KindToken, num(40).Bytes())}, nil},
 		{"a network", []*logv1.Operation{putNetwork(false)}, []string{"network create front subnets=10.0.1.0/24 type=overlay"}},

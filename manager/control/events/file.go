@@ -15,30 +15,30 @@ func fileEntry(kind string, x id.ID, f *modelv1.File) Entry {
 // file adds the events of a changed secret or config, which never contain its data. The deletion
 // of data that was kept after the removal causes no event. A version that a rotation replaces causes
 // none either, and the next version gets its event together with the name.
-func (s *eventBuilder) file(kind string, x id.ID, old, f *modelv1.File) {
+func (eb *eventBuilder) file(kind string, x id.ID, old, f *modelv1.File) {
 	switch {
 	case len(f.GetReplaces()) > 0, f == nil && len(old.GetReplaces()) > 0:
 	case old == nil && f == nil: // created and deleted at the same index
 	case old == nil:
-		s.add(fileEntry(kind, x, f), "create", "", nil)
+		eb.add(fileEntry(kind, x, f), "create", "", nil)
 	case len(old.GetReplaces()) > 0:
-		s.add(fileEntry(kind, x, f), "rotate", "", map[string]string{"version": strconv.FormatUint(f.GetNumber(), 10)})
+		eb.add(fileEntry(kind, x, f), "rotate", "", map[string]string{"version": strconv.FormatUint(f.GetNumber(), 10)})
 	case old.GetRemoving():
 	case f == nil || f.GetRemoving():
 		if state := old.GetRotation().GetState(); state != modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING {
-			s.add(fileEntry(kind, x, old), "remove", "", nil)
+			eb.add(fileEntry(kind, x, old), "remove", "", nil)
 		}
 	default:
-		s.updatedFile(kind, x, old, f)
+		eb.updatedFile(kind, x, old, f)
 	}
 }
 
-func (s *eventBuilder) updatedFile(kind string, x id.ID, old, f *modelv1.File) {
+func (eb *eventBuilder) updatedFile(kind string, x id.ID, old, f *modelv1.File) {
 	attributes, reason := make(map[string]string), ""
 	addLabelChanges(attributes, old.GetSpec().GetLabels(), f.GetSpec().GetLabels())
 	if state := f.GetRotation().GetState(); state != old.GetRotation().GetState() {
 		reason = f.GetRotation().GetMessage()
 		attributes["rotation"] = enumText(state.String(), "FILE_ROTATION_STATE_")
 	}
-	s.add(fileEntry(kind, x, f), "update", reason, attributes)
+	eb.add(fileEntry(kind, x, f), "update", reason, attributes)
 }

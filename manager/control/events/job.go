@@ -9,12 +9,12 @@ import (
 )
 
 // runs adds the starts and the ends of a job's runs, and skipped times.
-func (s *eventBuilder) runs(x id.ID, old, v *modelv1.Service) {
+func (eb *eventBuilder) runs(x id.ID, old, svc *modelv1.Service) {
 	before := make(map[uint64]modelv1.JobRunState)
 	for _, r := range old.GetJob().GetRuns() {
 		before[r.GetNumber()] = r.GetState()
 	}
-	for _, r := range v.GetJob().GetRuns() {
+	for _, r := range svc.GetJob().GetRuns() {
 		was, known := before[r.GetNumber()]
 		if known && was == r.GetState() {
 			continue
@@ -23,10 +23,10 @@ func (s *eventBuilder) runs(x id.ID, old, v *modelv1.Service) {
 		if r.GetLate() {
 			attributes["late"] = strconv.FormatBool(true)
 		}
-		s.add(serviceEntry(x, v), runAction(r.GetState()), r.GetMessage(), attributes)
+		eb.add(serviceEntry(x, svc), runAction(r.GetState()), r.GetMessage(), attributes)
 	}
-	if job := v.GetJob(); job.GetSkippedAt() > old.GetJob().GetSkippedAt() {
-		s.add(serviceEntry(x, v), "run-skipped", job.GetSkippedReason(), nil)
+	if job := svc.GetJob(); job.GetSkippedAt() > old.GetJob().GetSkippedAt() {
+		eb.add(serviceEntry(x, svc), "run-skipped", job.GetSkippedReason(), nil)
 	}
 }
 

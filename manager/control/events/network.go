@@ -14,18 +14,18 @@ func networkEntry(x id.ID, n *modelv1.Network) Entry {
 }
 
 // network adds the events of a changed network.
-func (s *eventBuilder) network(x id.ID, old, n *modelv1.Network) {
+func (eb *eventBuilder) network(x id.ID, old, n *modelv1.Network) {
 	switch {
 	case old == nil && n == nil: // created and deleted at the same index
 	case old == nil:
-		s.add(networkEntry(x, n), "create", "", map[string]string{"type": "overlay", "subnets": strings.Join(n.GetSubnets(), " ")})
+		eb.add(networkEntry(x, n), "create", "", map[string]string{"type": "overlay", "subnets": strings.Join(n.GetSubnets(), " ")})
 	case n == nil:
-		s.add(networkEntry(x, old), "destroy", "", nil)
+		eb.add(networkEntry(x, old), "destroy", "", nil)
 	case n.GetRemoving() && !old.GetRemoving():
-		s.add(networkEntry(x, n), "remove", "", nil)
+		eb.add(networkEntry(x, n), "remove", "", nil)
 	case !slices.Equal(n.GetSubnets(), old.GetSubnets()):
 		changes := map[string]string{}
 		addChange(changes, "subnets", strings.Join(old.GetSubnets(), " "), strings.Join(n.GetSubnets(), " "))
-		s.add(networkEntry(x, n), "update", "", changes)
+		eb.add(networkEntry(x, n), "update", "", changes)
 	}
 }

@@ -17,7 +17,7 @@ const (
 )
 
 // node adds the events of a changed node record.
-func (s *eventBuilder) node(x id.ID, old, n *modelv1.Node) {
+func (eb *eventBuilder) node(x id.ID, old, n *modelv1.Node) {
 	switch {
 	case old == nil && n == nil:
 		return
@@ -26,61 +26,61 @@ func (s *eventBuilder) node(x id.ID, old, n *modelv1.Node) {
 		if from := n.GetJoinedFrom(); from != "" {
 			attributes["address"] = from
 		}
-		s.add(s.nodeEntry(x), "create", "", attributes)
+		eb.add(eb.nodeEntry(x), "create", "", attributes)
 	case n == nil:
-		s.add(s.nodeEntry(x), "remove", "", map[string]string{"state": nodeState(old)})
+		eb.add(eb.nodeEntry(x), "remove", "", map[string]string{"state": nodeState(old)})
 		return
 	}
 	if old != nil {
-		s.nodeEdit(x, old, n)
+		eb.nodeEdit(x, old, n)
 	}
-	s.nodeStatus(x, old, n)
-	s.nodeCertificate(x, old, n)
+	eb.nodeStatus(x, old, n)
+	eb.nodeCertificate(x, old, n)
 }
 
 // nodeCertificate adds events for revoked certificates and for a node that waits for approval
 // of its next certificate.
-func (s *eventBuilder) nodeCertificate(x id.ID, old, n *modelv1.Node) {
+func (eb *eventBuilder) nodeCertificate(x id.ID, old, n *modelv1.Node) {
 	if n.GetRevoked() > old.GetRevoked() {
-		s.add(s.nodeEntry(x), "revoke", "", map[string]string{"generation": decimal(n.GetRevoked())})
+		eb.add(eb.nodeEntry(x), "revoke", "", map[string]string{"generation": decimal(n.GetRevoked())})
 	}
 	is, was := n.GetWait(), old.GetWait()
 	switch {
 	case is == nil || is.GetVerdict() == was.GetVerdict() && string(is.GetKey()) == string(was.GetKey()):
 	case is.GetVerdict() == modelv1.RenewalWait_VERDICT_UNSPECIFIED:
-		s.add(s.nodeEntry(x), "pending", is.GetReason(), map[string]string{"address": is.GetFrom()})
+		eb.add(eb.nodeEntry(x), "pending", is.GetReason(), map[string]string{"address": is.GetFrom()})
 	case is.GetVerdict() == modelv1.RenewalWait_VERDICT_ACCEPTED:
-		s.add(s.nodeEntry(x), "accept", is.GetReason(), nil)
+		eb.add(eb.nodeEntry(x), "accept", is.GetReason(), nil)
 	case is.GetVerdict() == modelv1.RenewalWait_VERDICT_REJECTED:
-		s.add(s.nodeEntry(x), "reject", is.GetReason(), nil)
+		eb.add(eb.nodeEntry(x), "reject", is.GetReason(), nil)
 	}
 }
 
 // nodeStatus adds events for the state, the clock and the detection of a clone.
-func (s *eventBuilder) nodeStatus(x id.ID, old, n *modelv1.Node) {
+func (eb *eventBuilder) nodeStatus(x id.ID, old, n *modelv1.Node) {
 	was, is := old.GetStatus(), n.GetStatus()
 	attributes := make(map[string]string)
 	addChange(attributes, "state", nodeState(old), nodeState(n))
 	if len(attributes) > 0 && is != nil {
-		s.add(s.nodeEntry(x), nodeState(n), is.GetMessage(), attributes)
+		eb.add(eb.nodeEntry(x), nodeState(n), is.GetMessage(), attributes)
 	}
-	s.nodeClock(x, was, is)
+	eb.nodeClock(x, was, is)
 	switch twin, before := len(is.GetTwinBoot()) > 0, len(was.GetTwinBoot()) > 0; {
 	case twin && !before:
-		s.add(s.nodeEntry(x), "clone", is.GetMessage(), map[string]string{"address": is.GetObservedAddress(), "other": is.GetTwinAddress()})
+		eb.add(eb.nodeEntry(x), "clone", is.GetMessage(), map[string]string{"address": is.GetObservedAddress(), "other": is.GetTwinAddress()})
 	case before && !twin && is != nil:
-		s.add(s.nodeEntry(x), "clone", "only one machine has connected recently", nil)
+		eb.add(eb.nodeEntry(x), "clone", "only one machine has connected recently", nil)
 	}
 }
 
 // nodeClock adds an event if the recorded clock difference between the node and the swarm
 // changes.
-func (s *eventBuilder) nodeClock(x id.ID, was, is *modelv1.NodeStatus) {
+func (eb *eventBuilder) nodeClock(x id.ID, was, is *modelv1.NodeStatus) {
 	switch off := is.GetClockAhead(); {
 	case off != 0 && off != was.GetClockAhead():
-		s.add(s.nodeEntry(x), "clock", ClockMessage(is), map[string]string{"ahead": time.Duration(off).String()})
+		eb.add(eb.nodeEntry(x), "clock", ClockMessage(is), map[string]string{"ahead": time.Duration(off).String()})
 	case off == 0 && was.GetClockAhead() != 0 && is != nil:
-		s.add(s.nodeEntry(x), "clock", "its clock agrees with the swarm's clock again", map[string]string{"ahead": "0s"})
+		eb.add(eb.nodeEntry(x), "clock", "its clock agrees with the swarm's clock again", map[string]string{"ahead": "0s"})
 	}
 }
 
@@ -95,7 +95,7 @@ func ClockMessage(s *modelv1.NodeStatus) string {
 
 // nodeEdit adds an event for changes by an operator, or for a new version, address or
 // host name.
-func (s *eventBuilder) nodeEdit(x id.ID, old, n *modelv1.Node) {
+func (eb *eventBuilder) nodeEdit(x id.ID, old, n *modelv1.Node) {
 	attributes := make(map[string]string)
 	was, is := old.GetSpec(), n.GetSpec()
 	addChange(attributes, "name", was.GetName(), is.GetName())
@@ -112,33 +112,33 @@ func (s *eventBuilder) nodeEdit(x id.ID, old, n *modelv1.Node) {
 		if n.GetRoleReason() != old.GetRoleReason() {
 			reason = n.GetRoleReason()
 		}
-		s.add(s.nodeEntry(x), "update", reason, attributes)
+		eb.add(eb.nodeEntry(x), "update", reason, attributes)
 	}
 }
 
 // member adds events for new and removed managers and for changed addresses. The reason
 // is set if the swarm demoted the manager itself. The first manager of a swarm causes no
 // event.
-func (s *eventBuilder) member(c store.Change) {
-	old, m := memberOf(s.before, c), memberOf(s.after, c)
+func (eb *eventBuilder) member(c store.Change) {
+	old, m := memberOf(eb.before, c), memberOf(eb.after, c)
 	attributes := map[string]string{"address": m.GetAddress()}
 	switch {
 	case store.IsWitness(m), store.IsWitness(old):
 		attributes = make(map[string]string)
 		addChange(attributes, "witness", witnessState(old), witnessState(m))
 		if len(attributes) > 0 {
-			s.add(s.nodeEntry(c.Node), "update", "", attributes)
+			eb.add(eb.nodeEntry(c.Node), "update", "", attributes)
 		}
 	case m.GetVoter() && !old.GetVoter():
-		if s.before.Node(c.Node) != nil {
-			s.add(s.nodeEntry(c.Node), "promote", "", attributes)
+		if eb.before.Node(c.Node) != nil {
+			eb.add(eb.nodeEntry(c.Node), "promote", "", attributes)
 		}
 	case m == nil && old != nil:
-		s.add(s.nodeEntry(c.Node), "demote", s.after.Node(c.Node).GetRoleReason(), map[string]string{"address": old.GetAddress()})
+		eb.add(eb.nodeEntry(c.Node), "demote", eb.after.Node(c.Node).GetRoleReason(), map[string]string{"address": old.GetAddress()})
 	case old != nil && old.GetAddress() != m.GetAddress():
 		delete(attributes, "address")
 		addChange(attributes, "manager.address", old.GetAddress(), m.GetAddress())
-		s.add(s.nodeEntry(c.Node), "update", "", attributes)
+		eb.add(eb.nodeEntry(c.Node), "update", "", attributes)
 	}
 }
 

@@ -10,33 +10,33 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func serviceEntry(x id.ID, v *modelv1.Service) Entry {
+func serviceEntry(x id.ID, svc *modelv1.Service) Entry {
 	return Entry{
-		Event:  &controlv1.Event{Type: TypeService, Id: x.Bytes(), Name: v.GetSpec().GetName()},
-		Labels: v.GetSpec().GetLabels(), Service: x,
+		Event:  &controlv1.Event{Type: TypeService, Id: x.Bytes(), Name: svc.GetSpec().GetName()},
+		Labels: svc.GetSpec().GetLabels(), Service: x,
 	}
 }
 
 // service adds the events of a changed service.
-func (s *eventBuilder) service(x id.ID, old, v *modelv1.Service) {
+func (eb *eventBuilder) service(x id.ID, old, svc *modelv1.Service) {
 	switch {
-	case old == nil && v == nil:
+	case old == nil && svc == nil:
 	case old == nil:
-		attributes := map[string]string{"image": image(s.after, v), "mode": mode(v)}
-		if r := v.GetSpec().GetReplicated(); r != nil {
+		attributes := map[string]string{"image": image(eb.after, svc), "mode": mode(svc)}
+		if r := svc.GetSpec().GetReplicated(); r != nil {
 			attributes["replicas"] = decimal(r.GetReplicas())
 		}
-		s.add(serviceEntry(x, v), "create", "", attributes)
-		s.runs(x, nil, v)
-	case v == nil:
+		eb.add(serviceEntry(x, svc), "create", "", attributes)
+		eb.runs(x, nil, svc)
+	case svc == nil:
 		if !old.GetRemoving() {
-			s.add(serviceEntry(x, old), "remove", "", nil)
+			eb.add(serviceEntry(x, old), "remove", "", nil)
 		}
-		s.add(serviceEntry(x, old), "destroy", "", nil)
-	case v.GetRemoving() && !old.GetRemoving():
-		s.add(serviceEntry(x, v), "remove", "", nil)
+		eb.add(serviceEntry(x, old), "destroy", "", nil)
+	case svc.GetRemoving() && !old.GetRemoving():
+		eb.add(serviceEntry(x, svc), "remove", "", nil)
 	default:
-		s.serviceEdit(x, old, v)
+		eb.serviceEdit(x, old, svc)
 	}
 }
 
@@ -51,37 +51,37 @@ var updateActions = map[modelv1.UpdateState]string{
 
 // serviceEdit adds one event for a change by an operator and one for the progress of the
 // update.
-func (s *eventBuilder) serviceEdit(x id.ID, old, v *modelv1.Service) {
+func (eb *eventBuilder) serviceEdit(x id.ID, old, svc *modelv1.Service) {
 	attributes := make(map[string]string)
-	was, is := old.GetUpdate().GetState(), v.GetUpdate().GetState()
+	was, is := old.GetUpdate().GetState(), svc.GetUpdate().GetState()
 	addChange(attributes, "updatestate", updateState(was), updateState(is))
 	turn := updateActions[is]
 	if was == is {
 		turn = ""
 	}
-	if s.edited(old, v, attributes) || was != is && turn == "" {
-		s.add(serviceEntry(x, v), "update", "", attributes)
+	if eb.edited(old, svc, attributes) || was != is && turn == "" {
+		eb.add(serviceEntry(x, svc), "update", "", attributes)
 	}
 	if turn != "" {
 		attributes := make(map[string]string)
 		addChange(attributes, "updatestate", updateState(was), updateState(is))
-		s.add(serviceEntry(x, v), turn, v.GetUpdate().GetMessage(), attributes)
+		eb.add(serviceEntry(x, svc), turn, svc.GetUpdate().GetMessage(), attributes)
 	}
-	s.runs(x, old, v)
+	eb.runs(x, old, svc)
 }
 
 // edited adds the changed attributes and reports whether an operator changed the service.
-func (s *eventBuilder) edited(old, v *modelv1.Service, attributes map[string]string) bool {
-	addChange(attributes, "name", old.GetSpec().GetName(), v.GetSpec().GetName())
-	if a, b := old.GetSpec().GetReplicated(), v.GetSpec().GetReplicated(); a != nil && b != nil {
+func (eb *eventBuilder) edited(old, svc *modelv1.Service, attributes map[string]string) bool {
+	addChange(attributes, "name", old.GetSpec().GetName(), svc.GetSpec().GetName())
+	if a, b := old.GetSpec().GetReplicated(), svc.GetSpec().GetReplicated(); a != nil && b != nil {
 		addChange(attributes, "replicas", decimal(a.GetReplicas()), decimal(b.GetReplicas()))
 	}
-	addLabelChanges(attributes, old.GetSpec().GetLabels(), v.GetSpec().GetLabels())
-	if old.GetTarget() != v.GetTarget() {
-		addChange(attributes, "revision", decimal(old.GetTarget()), decimal(v.GetTarget()))
-		addChange(attributes, "image", image(s.before, old), image(s.after, v))
+	addLabelChanges(attributes, old.GetSpec().GetLabels(), svc.GetSpec().GetLabels())
+	if old.GetTarget() != svc.GetTarget() {
+		addChange(attributes, "revision", decimal(old.GetTarget()), decimal(svc.GetTarget()))
+		addChange(attributes, "image", image(eb.before, old), image(eb.after, svc))
 	}
-	return old.GetTarget() != v.GetTarget() || !proto.Equal(old.GetSpec(), v.GetSpec())
+	return old.GetTarget() != svc.GetTarget() || !proto.Equal(old.GetSpec(), svc.GetSpec())
 }
 
 func updateState(u modelv1.UpdateState) string {
@@ -91,14 +91,14 @@ func updateState(u modelv1.UpdateState) string {
 	return enumText(u.String(), "UPDATE_STATE_")
 }
 
-func image(snap *store.Snapshot, v *modelv1.Service) string {
-	x, err := id.FromBytes(v.GetId())
+func image(snap *store.Snapshot, svc *modelv1.Service) string {
+	x, err := id.FromBytes(svc.GetId())
 	if err != nil {
 		return ""
 	}
-	return snap.Revision(x, v.GetTarget()).GetTemplate().GetContainer().GetImage()
+	return snap.Revision(x, svc.GetTarget()).GetTemplate().GetContainer().GetImage()
 }
 
-func mode(v *modelv1.Service) string {
-	return orchestrate.ModeName(v.GetSpec())
+func mode(svc *modelv1.Service) string {
+	return orchestrate.ModeName(svc.GetSpec())
 }

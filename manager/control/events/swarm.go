@@ -15,8 +15,8 @@ import (
 )
 
 // swarmEntry returns an entry for the swarm itself.
-func (s *eventBuilder) swarmEntry() Entry {
-	c := s.after.Cluster()
+func (eb *eventBuilder) swarmEntry() Entry {
+	c := eb.after.Cluster()
 	return Entry{
 		Event:  &controlv1.Event{Type: TypeSwarm, Id: c.GetId(), Name: c.GetSpec().GetName()},
 		Labels: c.GetSpec().GetLabels(),
@@ -24,57 +24,57 @@ func (s *eventBuilder) swarmEntry() Entry {
 }
 
 // swarm adds the events of a changed cluster object. They never contain keys or tokens.
-func (s *eventBuilder) swarm(old, c *modelv1.Cluster) {
+func (eb *eventBuilder) swarm(old, c *modelv1.Cluster) {
 	if old == nil {
-		s.add(s.swarmEntry(), "create", "", nil)
+		eb.add(eb.swarmEntry(), "create", "", nil)
 		return
 	}
 	if !bytes.Equal(old.GetHistory(), c.GetHistory()) {
-		s.add(s.swarmEntry(), "new-history", "a new cluster was forced from one manager, or a backup was restored", nil)
+		eb.add(eb.swarmEntry(), "new-history", "a new cluster was forced from one manager, or a backup was restored", nil)
 	}
 	if attributes := settings(old.GetSpec(), c.GetSpec()); len(attributes) > 0 {
-		s.add(s.swarmEntry(), "update", "", attributes)
+		eb.add(eb.swarmEntry(), "update", "", attributes)
 	}
 	if !bytes.Equal(old.GetWorkerToken(), c.GetWorkerToken()) && len(c.GetWorkerToken()) > 0 {
-		s.add(s.swarmEntry(), "token-rotated", "", map[string]string{"role": "worker"})
+		eb.add(eb.swarmEntry(), "token-rotated", "", map[string]string{"role": "worker"})
 	}
 	if !bytes.Equal(old.GetManagerToken(), c.GetManagerToken()) && len(c.GetManagerToken()) > 0 {
-		s.add(s.swarmEntry(), "token-rotated", "", map[string]string{"role": "manager"})
+		eb.add(eb.swarmEntry(), "token-rotated", "", map[string]string{"role": "manager"})
 	}
-	s.root(old.GetRoot(), c.GetRoot())
-	s.condemnation(old.GetCondemnation(), c)
-	s.backups(old.GetBackups(), c.GetBackups())
+	eb.root(old.GetRoot(), c.GetRoot())
+	eb.condemnation(old.GetCondemnation(), c)
+	eb.backups(old.GetBackups(), c.GetBackups())
 }
 
 // backups adds the result of a scheduled backup.
-func (s *eventBuilder) backups(was, is *modelv1.BackupStatus) {
+func (eb *eventBuilder) backups(was, is *modelv1.BackupStatus) {
 	if is.GetSavedAt() != was.GetSavedAt() {
-		s.add(s.swarmEntry(), "backup-saved", "", map[string]string{"node": is.GetSavedBy(), "bytes": decimal(is.GetSize())})
+		eb.add(eb.swarmEntry(), "backup-saved", "", map[string]string{"node": is.GetSavedBy(), "bytes": decimal(is.GetSize())})
 	}
 	if is.GetFailures() > was.GetFailures() {
-		s.add(s.swarmEntry(), "backup-failed", is.GetFailure(), nil)
+		eb.add(eb.swarmEntry(), "backup-failed", is.GetFailure(), nil)
 	}
 }
 
 // condemnation adds the events of the recovery from a compromised manager.
-func (s *eventBuilder) condemnation(was *modelv1.Condemnation, c *modelv1.Cluster) {
+func (eb *eventBuilder) condemnation(was *modelv1.Condemnation, c *modelv1.Cluster) {
 	is := c.GetCondemnation()
 	switch {
 	case is != nil && len(is.GetNodes()) > len(was.GetNodes()):
 		n := is.GetNodes()[len(is.GetNodes())-1]
-		e := s.swarmEntry()
+		e := eb.swarmEntry()
 		if x, err := id.FromBytes(n.GetNode()); err == nil {
 			e.Node = x
 		}
-		s.add(e, "condemn-start", "manager "+n.GetName()+" may be compromised: the keys and tokens that it had are being replaced",
+		eb.add(e, "condemn-start", "manager "+n.GetName()+" may be compromised: the keys and tokens that it had are being replaced",
 			map[string]string{"condemnation": hex.EncodeToString(is.GetId()), "node": n.GetName()})
 	case is != nil && was.GetStep() != is.GetStep():
-		s.add(s.swarmEntry(), "condemn-step", "", map[string]string{
+		eb.add(eb.swarmEntry(), "condemn-step", "", map[string]string{
 			"condemnation": hex.EncodeToString(is.GetId()), "step": enumText(is.GetStep().String(), "CONDEMNATION_STEP_"),
 		})
 	case is == nil && was != nil:
 		e := c.GetCondemned()
-		s.add(s.swarmEntry(), "condemn-end", "", map[string]string{
+		eb.add(eb.swarmEntry(), "condemn-end", "", map[string]string{
 			"condemnation": hex.EncodeToString(e.GetId()), "leftbehind": strconv.FormatUint(e.GetLeftBehind(), 10),
 		})
 	}
@@ -87,30 +87,30 @@ const (
 )
 
 // external adds an event for each external CA that starts or stops failing.
-func (s *eventBuilder) external(old, now *modelv1.RootCA) {
+func (eb *eventBuilder) external(old, now *modelv1.RootCA) {
 	for _, h := range now.GetExternalHealth() {
 		failed := slices.ContainsFunc(old.GetExternalHealth(), func(o *modelv1.ExternalHealth) bool { return o.GetUrl() == h.GetUrl() && o.GetFailing() })
 		switch attributes := map[string]string{"url": h.GetUrl()}; {
 		case h.GetFailing() && !failed:
-			s.add(s.swarmEntry(), ExternalFails, h.GetError(), attributes)
+			eb.add(eb.swarmEntry(), ExternalFails, h.GetError(), attributes)
 		case !h.GetFailing() && failed:
-			s.add(s.swarmEntry(), ExternalBack, "", attributes)
+			eb.add(eb.swarmEntry(), ExternalBack, "", attributes)
 		}
 	}
 }
 
 // root adds the events of a root CA rotation.
-func (s *eventBuilder) root(old, now *modelv1.RootCA) {
-	s.external(old, now)
+func (eb *eventBuilder) root(old, now *modelv1.RootCA) {
+	eb.external(old, now)
 	was, is := old.GetRotation(), now.GetRotation()
 	switch {
 	case is != nil && !bytes.Equal(was.GetId(), is.GetId()):
-		s.add(s.swarmEntry(), "root-rotation-start", "", map[string]string{"rotation": hex.EncodeToString(is.GetId())})
+		eb.add(eb.swarmEntry(), "root-rotation-start", "", map[string]string{"rotation": hex.EncodeToString(is.GetId())})
 	case is != nil && was.GetPhase() != is.GetPhase():
-		s.add(s.swarmEntry(), "root-rotation-phase", "", map[string]string{"rotation": hex.EncodeToString(is.GetId()), "phase": phase(is.GetPhase())})
+		eb.add(eb.swarmEntry(), "root-rotation-phase", "", map[string]string{"rotation": hex.EncodeToString(is.GetId()), "phase": phase(is.GetPhase())})
 	case is == nil && was != nil:
 		e := now.GetLast()
-		s.add(s.swarmEntry(), "root-rotation-end", "", map[string]string{
+		eb.add(eb.swarmEntry(), "root-rotation-end", "", map[string]string{
 			"rotation": hex.EncodeToString(e.GetId()), "leftbehind": strconv.FormatUint(e.GetLeftBehind(), 10),
 			"outcome": strings.ToLower(strings.TrimPrefix(e.GetOutcome().String(), "ROOT_OUTCOME_")),
 		})

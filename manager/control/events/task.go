@@ -34,40 +34,40 @@ type taskDetails struct {
 }
 
 // toEntry builds the entry of the event.
-func (v *taskEvent) toEntry() Entry {
-	t, name := v.task, v.details.name+"."
+func (e *taskEvent) toEntry() Entry {
+	t, name := e.task, e.details.name+"."
 	if t.Slot != 0 {
 		name += decimal(t.Slot)
 	} else {
-		name += cut(cmp.Or(v.node, t.Node.String()), maxAttribute)
+		name += cut(cmp.Or(e.node, t.Node.String()), maxAttribute)
 	}
-	event := &controlv1.Event{Type: TypeTask, Action: v.action, Id: t.ID.Bytes(), Name: name, Reason: oneLine(v.reason()),
-		Attributes: map[string]string{"service": cut(v.details.name, maxAttribute)}}
+	event := &controlv1.Event{Type: TypeTask, Action: e.action, Id: t.ID.Bytes(), Name: name, Reason: oneLine(e.reason()),
+		Attributes: map[string]string{"service": cut(e.details.name, maxAttribute)}}
 	if !t.Node.IsZero() {
-		event.Attributes["node"] = cut(cmp.Or(v.node, t.Node.Short()), maxAttribute)
+		event.Attributes["node"] = cut(cmp.Or(e.node, t.Node.Short()), maxAttribute)
 	}
 	if t.Slot == 0 { // two nodes can have one name, and Docker names such a task by the id
 		event.Attributes["nodeid"] = t.Node.String()
 	}
-	if v.action == taskstate.Name(t.Observed) && t.Terminal() && t.Detail != nil && t.Detail.ExitCode != nil {
+	if e.action == taskstate.Name(t.Observed) && t.Terminal() && t.Detail != nil && t.Detail.ExitCode != nil {
 		event.Attributes["exitcode"] = strconv.Itoa(int(t.Detail.GetExitCode()))
 	}
-	return Entry{Event: event, Labels: v.details.labels, Node: t.Node, Service: t.Service}
+	return Entry{Event: event, Labels: e.details.labels, Node: t.Node, Service: t.Service}
 }
 
-func (v *taskEvent) reason() string {
-	switch v.action {
+func (e *taskEvent) reason() string {
+	switch e.action {
 	case create, destroy:
 		return ""
 	case pending:
-		return v.task.Reason
+		return e.task.Reason
 	}
-	return v.task.Detail.GetError()
+	return e.task.Detail.GetError()
 }
 
 // size returns the approximate memory use in bytes, including the task record.
-func (v *taskEvent) size() int {
-	return 250 + len(v.task.Reason) + len(v.task.Detail.GetError())
+func (e *taskEvent) size() int {
+	return 250 + len(e.task.Reason) + len(e.task.Detail.GetError())
 }
 
 // These actions of tasks are not task states. A pending event follows each change of the
@@ -79,47 +79,47 @@ const (
 )
 
 // task adds the events of a changed task.
-func (s *eventBuilder) task(old, t *store.Task) {
+func (eb *eventBuilder) task(old, t *store.Task) {
 	switch {
 	case old == nil && t == nil:
 	case old == nil:
-		s.addTaskEvent(t, create)
+		eb.addTaskEvent(t, create)
 		if t.Node.IsZero() && t.Reason != "" {
-			s.addTaskEvent(t, pending)
+			eb.addTaskEvent(t, pending)
 		}
 	case t == nil:
-		s.addTaskEvent(old, destroy)
+		eb.addTaskEvent(old, destroy)
 	default:
 		if t.Node.IsZero() && t.Reason != old.Reason && t.Reason != "" && !t.Terminal() {
-			s.addTaskEvent(t, pending)
+			eb.addTaskEvent(t, pending)
 		}
 		if old.Observed != t.Observed {
-			s.addTaskEvent(t, taskstate.Name(t.Observed))
+			eb.addTaskEvent(t, taskstate.Name(t.Observed))
 		}
 	}
 }
 
 // addTaskEvent adds an event with the given action.
-func (s *eventBuilder) addTaskEvent(t *store.Task, action string) {
-	v := taskEvent{task: t, action: action, details: s.detailsOf(t)}
+func (eb *eventBuilder) addTaskEvent(t *store.Task, action string) {
+	e := taskEvent{task: t, action: action, details: eb.detailsOf(t)}
 	if !t.Node.IsZero() {
-		v.node = nodeName(s.nodeAt(t.Node))
+		e.node = nodeName(eb.nodeAt(t.Node))
 	}
-	s.out = append(s.out, bufferedEvent{index: s.index, at: s.at, task: v})
+	eb.out = append(eb.out, bufferedEvent{index: eb.index, at: eb.at, task: e})
 }
 
 // detailsOf returns the data of the task's service and revision.
-func (s *eventBuilder) detailsOf(t *store.Task) *taskDetails {
-	if l := s.lastDetails; l != nil && l.service == t.Service && l.revision == t.Revision {
+func (eb *eventBuilder) detailsOf(t *store.Task) *taskDetails {
+	if l := eb.lastDetails; l != nil && l.service == t.Service && l.revision == t.Revision {
 		return l
 	}
-	v := s.after.Service(t.Service)
-	if v == nil {
-		v = s.before.Service(t.Service)
+	svc := eb.after.Service(t.Service)
+	if svc == nil {
+		svc = eb.before.Service(t.Service)
 	}
-	s.lastDetails = &taskDetails{
-		service: t.Service, revision: t.Revision, name: v.GetSpec().GetName(),
-		labels: s.after.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetLabels(),
+	eb.lastDetails = &taskDetails{
+		service: t.Service, revision: t.Revision, name: svc.GetSpec().GetName(),
+		labels: eb.after.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetLabels(),
 	}
-	return s.lastDetails
+	return eb.lastDetails
 }

@@ -22,27 +22,27 @@ func tokenEntry(x id.ID, t *modelv1.JoinToken) Entry {
 
 // token adds the events of a changed join token. They never contain its secret. The
 // deletion of an old token causes no event, because its end already did.
-func (s *eventBuilder) token(x id.ID, old, t *modelv1.JoinToken) {
+func (eb *eventBuilder) token(x id.ID, old, t *modelv1.JoinToken) {
 	if t == nil {
 		return
 	}
 	if old == nil {
-		s.add(tokenEntry(x, t), "create", "", map[string]string{
+		eb.add(tokenEntry(x, t), "create", "", map[string]string{
 			"role": enumText(t.GetRole().String(), "ROLE_"), "uses": strconv.FormatUint(uint64(t.GetUses()), 10),
 			"expires": time.Unix(0, t.GetExpiresAt()).UTC().Format(time.RFC3339), "by": t.GetCreatedBy(),
 		})
 	}
 	for i, u := range t.GetUsed() {
 		if i >= len(old.GetUsed()) {
-			s.add(tokenEntry(x, t), "use", "", useAttributes(u))
+			eb.add(tokenEntry(x, t), "use", "", useAttributes(u))
 			continue
 		}
 		if was := old.GetUsed()[i].GetVerdict(); was != u.GetVerdict() {
-			s.add(tokenEntry(x, t), verdicts[u.GetVerdict()], "", useAttributes(u))
+			eb.add(tokenEntry(x, t), verdicts[u.GetVerdict()], "", useAttributes(u))
 		}
 	}
 	if old.GetEnd() != t.GetEnd() {
-		s.add(tokenEntry(x, t), ends[t.GetEnd()], t.GetEndReason(), nil)
+		eb.add(tokenEntry(x, t), ends[t.GetEnd()], t.GetEndReason(), nil)
 	}
 }
 

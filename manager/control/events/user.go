@@ -13,15 +13,15 @@ func userEntry(x id.ID, u *modelv1.User) Entry {
 }
 
 // user adds the events of a changed user. A new certificate counts as an update.
-func (s *eventBuilder) user(x id.ID, old, u *modelv1.User) {
+func (eb *eventBuilder) user(x id.ID, old, u *modelv1.User) {
 	switch {
 	case old == nil && u == nil: // created and removed at the same index
 	case old == nil:
-		s.add(userEntry(x, u), "create", "", map[string]string{
+		eb.add(userEntry(x, u), "create", "", map[string]string{
 			"role": userRole(u), "by": u.GetCreatedBy(), "expires": expires(u),
 		})
 	case u == nil:
-		s.add(userEntry(x, old), "remove", "", map[string]string{"role": userRole(old)})
+		eb.add(userEntry(x, old), "remove", "", map[string]string{"role": userRole(old)})
 	default:
 		attributes := make(map[string]string)
 		addChange(attributes, "role", userRole(old), userRole(u))
@@ -29,7 +29,7 @@ func (s *eventBuilder) user(x id.ID, old, u *modelv1.User) {
 		addChange(attributes, "generation", decimal(old.GetCurrent().GetGeneration()), decimal(u.GetCurrent().GetGeneration()))
 		addChange(attributes, "expires", expires(old), expires(u))
 		if len(attributes) > 0 {
-			s.add(userEntry(x, u), "update", "", attributes)
+			eb.add(userEntry(x, u), "update", "", attributes)
 		}
 	}
 }

@@ -9,21 +9,21 @@ import (
 )
 
 // volume adds the events of a pinned volume. The managers do not know the others.
-func (s *eventBuilder) volume(x id.ID, old, v *modelv1.Volume) {
+func (eb *eventBuilder) volume(x id.ID, old, v *modelv1.Volume) {
 	switch {
 	case old == nil && v != nil:
-		s.add(s.volumeEntry(x, v), "pin", "", map[string]string{"node": nodeName(s.after.Node(s.volumeNode(v)))})
+		eb.add(eb.volumeEntry(x, v), "pin", "", map[string]string{"node": nodeName(eb.after.Node(eb.volumeNode(v)))})
 	case old != nil && v != nil && !bytes.Equal(old.GetNode(), v.GetNode()):
-		s.add(s.volumeEntry(x, v), "move", "", map[string]string{"node": nodeName(s.after.Node(s.volumeNode(v)))})
+		eb.add(eb.volumeEntry(x, v), "move", "", map[string]string{"node": nodeName(eb.after.Node(eb.volumeNode(v)))})
 	case old != nil && v == nil && old.GetRemoving():
-		s.add(s.volumeEntry(x, old), "destroy", "", nil)
+		eb.add(eb.volumeEntry(x, old), "destroy", "", nil)
 	case old != nil && v == nil:
-		s.add(s.volumeEntry(x, old), "unpin", "", nil)
+		eb.add(eb.volumeEntry(x, old), "unpin", "", nil)
 	}
 }
 
-func (s *eventBuilder) volumeEntry(x id.ID, v *modelv1.Volume) Entry {
-	return Entry{Event: &controlv1.Event{Type: TypeVolume, Id: x.Bytes(), Name: v.GetName()}, Labels: v.GetLabels(), Node: s.volumeNode(v)}
+func (eb *eventBuilder) volumeEntry(x id.ID, v *modelv1.Volume) Entry {
+	return Entry{Event: &controlv1.Event{Type: TypeVolume, Id: x.Bytes(), Name: v.GetName()}, Labels: v.GetLabels(), Node: eb.volumeNode(v)}
 }
 
 func (*eventBuilder) volumeNode(v *modelv1.Volume) id.ID {

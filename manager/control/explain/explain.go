@@ -58,18 +58,18 @@ func New(cfg Config) *Server { return &Server{cfg} }
 // Explain returns why a service, task or node is not as it should be.
 func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*controlv1.ExplainResponse, error) {
 	snap := s.cfg.DB.Snapshot()
-	v, t, n, err := s.explained(ctx, snap, msg.GetRef())
+	svc, t, n, err := s.explained(ctx, snap, msg.GetRef())
 	if err != nil {
 		return nil, err
 	}
 	e := &explainer{snap: snap, preview: reconcile.NewPreview(snap)}
 	resp := &controlv1.ExplainResponse{LogTimeAhead: display.LogTimeAhead(snap)}
 	switch {
-	case v != nil:
-		resp.Object = "service " + v.GetSpec().GetName()
-		tasks := e.currentTasks(v)
-		s.askNodes(ctx, e, unsettledTasks(snap, idOf(v.GetId())), nodesWithNetworks(snap, tasks))
-		e.service(v, tasks)
+	case svc != nil:
+		resp.Object = "service " + svc.GetSpec().GetName()
+		tasks := e.currentTasks(svc)
+		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), nodesWithNetworks(snap, tasks))
+		e.service(svc, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
 		resp.Object = "task " + display.TaskName(snap, t)
@@ -98,14 +98,14 @@ func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv
 }
 
 // explained returns the service, task or node to which ref refers. Of a slot, it returns the newest task.
-func (s *Server) explained(ctx context.Context, snap *store.Snapshot, ref string) (v *modelv1.Service, t *store.Task, n *modelv1.Node, err error) {
+func (s *Server) explained(ctx context.Context, snap *store.Snapshot, ref string) (svc *modelv1.Service, t *store.Task, n *modelv1.Node, err error) {
 	if ref == "" {
 		return nil, nil, nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a service, task or node must be named")
 	}
-	v, serviceErr := lookup.Service(snap, ref)
+	svc, serviceErr := lookup.Service(snap, ref)
 	n, nodeErr := lookup.Node(ctx, snap, s.cfg.Self, ref)
-	if serviceErr == nil && (nodeErr != nil || v.GetSpec().GetName() == ref) { // the id of a service can begin with the name of a node
-		return v, nil, nil, nil
+	if serviceErr == nil && (nodeErr != nil || svc.GetSpec().GetName() == ref) { // the id of a service can begin with the name of a node
+		return svc, nil, nil, nil
 	}
 	if nodeErr == nil {
 		return nil, nil, n, nil

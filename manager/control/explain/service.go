@@ -17,14 +17,14 @@ import (
 
 // currentTasks returns the task of each slot of a service, or of each node of a global one: the newest that
 // should run, or else the newest. Of a job, it returns those of the last run.
-func (e *explainer) currentTasks(v *modelv1.Service) (tasks []*store.Task) {
+func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
 	type slot struct {
 		number uint64
 		node   id.ID
 	}
-	run, index := orchestrate.LastRun(v).GetNumber(), make(map[slot]int)
-	for t := range e.snap.TasksByService(idOf(v.GetId())) { // oldest first
-		if t.Desired == taskstate.Remove && !v.GetRemoving() || t.Run != run {
+	run, index := orchestrate.LastRun(svc).GetNumber(), make(map[slot]int)
+	for t := range e.snap.TasksByService(idOf(svc.GetId())) { // oldest first
+		if t.Desired == taskstate.Remove && !svc.GetRemoving() || t.Run != run {
 			continue
 		}
 		at := slot{number: t.Slot}
@@ -43,29 +43,29 @@ func (e *explainer) currentTasks(v *modelv1.Service) (tasks []*store.Task) {
 }
 
 // service adds the reasons why a service is not as it should be. tasks are its current ones.
-func (e *explainer) service(v *modelv1.Service, tasks []*store.Task) {
-	name := v.GetSpec().GetName()
-	if v.GetRemoving() {
+func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
+	name := svc.GetSpec().GetName()
+	if svc.GetRemoving() {
 		left := slices.DeleteFunc(slices.Clone(tasks), (*store.Task).Terminal)
 		e.add(rankStopped, fmt.Sprintf("%s: it is being removed, and %d of its tasks have not ended", name, len(left)), "ctl service ps "+name, e.places(left)...)
 		return
 	}
-	e.update(v, tasks)
-	e.job(v)
-	if mode := v.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
+	e.update(svc, tasks)
+	e.job(svc)
+	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
 		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
 	}
-	if text := v.GetRefusal(); text != "" {
+	if text := svc.GetRefusal(); text != "" {
 		served := make(map[id.ID]bool)
 		for _, t := range tasks {
 			served[t.Node] = t.HoldsReplica()
 		}
-		refusals, _ := e.preview.Refusals(idOf(v.GetId()), v.GetTarget(), 0)
+		refusals, _ := e.preview.Refusals(idOf(svc.GetId()), svc.GetTarget(), 0)
 		refusals = slices.DeleteFunc(slices.Clone(refusals), func(r reconcile.Refusal) bool { return served[r.Node] })
 		e.add(rankFailing, name+": "+text, e.remedy(name, refusals), RefusalLines(refusals)...)
 	}
 	e.tasks(tasks)
-	e.ownVolumes(v, tasks)
+	e.ownVolumes(svc, tasks)
 	e.networks(nodesWithNetworks(e.snap, tasks))
 }
 
@@ -134,50 +134,50 @@ func (e *explainer) networks(nodes []id.ID) {
 }
 
 // update adds the state of the update of a service.
-func (e *explainer) update(v *modelv1.Service, tasks []*store.Task) {
-	name, u := v.GetSpec().GetName(), v.GetUpdate()
+func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
+	name, u := svc.GetSpec().GetName(), svc.GetUpdate()
 	switch u.GetState() {
 	case modelv1.UpdateState_UPDATE_STATE_PAUSED, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
-		e.pausedUpdate(v)
+		e.pausedUpdate(svc)
 	case modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
-		e.add(rankWaiting, fmt.Sprintf("%s: %s for %s", name, u.GetMessage(), e.duration(u.GetStartedAt())), "ctl service ps "+name, e.progress(v, tasks)...)
+		e.add(rankWaiting, fmt.Sprintf("%s: %s for %s", name, u.GetMessage(), e.duration(u.GetStartedAt())), "ctl service ps "+name, e.progress(svc, tasks)...)
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
 		e.add(rankNoted, fmt.Sprintf("%s: it was rolled back %s ago", name, e.duration(u.GetCompletedAt())), "ctl service ps --no-trunc "+name)
 	}
 }
 
 // progress describes how far an update is, and what limits it.
-func (e *explainer) progress(v *modelv1.Service, tasks []*store.Task) (lines []string) {
-	if moves := len(v.GetMoves()); moves > 0 {
+func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines []string) {
+	if moves := len(svc.GetMoves()); moves > 0 {
 		lines = append(lines, fmt.Sprintf("it moves %d of %d tasks", moves, len(tasks)))
 	} else {
-		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != v.GetTarget() || t.Observed != taskstate.Running })
+		done := slices.DeleteFunc(slices.Clone(tasks), func(t *store.Task) bool { return t.Revision != svc.GetTarget() || t.Observed != taskstate.Running })
 		lines = append(lines, fmt.Sprintf("%d of %d tasks run the new revision", len(done), len(tasks)))
 	}
-	policy := v.GetSpec().GetUpdate()
-	if v.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
-		policy = v.GetSpec().GetRollback()
+	policy := svc.GetSpec().GetUpdate()
+	if svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+		policy = svc.GetSpec().GetRollback()
 	}
 	if n := policy.GetParallelism(); n > 0 {
 		lines = append(lines, fmt.Sprintf("it replaces at most %d at the same time", n))
 	}
-	if next := e.preview.NextStep(idOf(v.GetId())); !next.IsZero() {
+	if next := e.preview.NextStep(idOf(svc.GetId())); !next.IsZero() {
 		lines = append(lines, "the next step is in "+display.Duration(next.Sub(e.snap.Now())))
 	}
 	return lines
 }
 
 // pausedUpdate adds that the update is paused, with the task that failed.
-func (e *explainer) pausedUpdate(v *modelv1.Service) {
-	name := v.GetSpec().GetName()
+func (e *explainer) pausedUpdate(svc *modelv1.Service) {
+	name := svc.GetSpec().GetName()
 	evidence := []string{fmt.Sprintf("ctl service update %s continues it", name)}
-	if v.GetPrevious() != 0 && len(v.GetMoves()) == 0 {
+	if svc.GetPrevious() != 0 && len(svc.GetMoves()) == 0 {
 		evidence[0] += fmt.Sprintf(", and ctl service rollback %s returns to the previous revision", name)
 	}
 	command := "ctl service ps --no-trunc " + name
 	var failed *store.Task
-	for t := range e.snap.TasksByService(idOf(v.GetId())) {
-		if t.Revision == v.GetTarget() && t.CreatedAt >= v.GetUpdate().GetStartedAt() && (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) &&
+	for t := range e.snap.TasksByService(idOf(svc.GetId())) {
+		if t.Revision == svc.GetTarget() && t.CreatedAt >= svc.GetUpdate().GetStartedAt() && (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) &&
 			(failed == nil || t.CreatedIndex > failed.CreatedIndex) {
 			failed = t
 		}
@@ -186,16 +186,16 @@ func (e *explainer) pausedUpdate(v *modelv1.Service) {
 		evidence = append([]string{fmt.Sprintf("%s on %s: %s", display.TaskName(e.snap, failed), e.nodeName(failed.Node), errorText(failed))}, evidence...)
 		command = e.errorCommand(failed)
 	}
-	e.add(rankStopped, name+": "+v.GetUpdate().GetMessage(), command, evidence...)
+	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
 }
 
 // job adds the result of the last run of a job, and the times without a run.
-func (e *explainer) job(v *modelv1.Service) {
-	if !orchestrate.IsJob(v.GetSpec()) {
+func (e *explainer) job(svc *modelv1.Service) {
+	if !orchestrate.IsJob(svc.GetSpec()) {
 		return
 	}
-	name, run, job := v.GetSpec().GetName(), orchestrate.LastRun(v), v.GetJob()
-	next := e.nextRun(v)
+	name, run, job := svc.GetSpec().GetName(), orchestrate.LastRun(svc), svc.GetJob()
+	next := e.nextRun(svc)
 	switch run.GetState() {
 	case modelv1.JobRunState_JOB_RUN_STATE_UNSPECIFIED:
 		e.add(rankWaiting, name+": it has not run yet", "ctl service inspect --pretty "+name, next)
@@ -210,11 +210,11 @@ func (e *explainer) job(v *modelv1.Service) {
 }
 
 // nextRun returns when the schedule of a job starts the next run, or "" without a schedule.
-func (e *explainer) nextRun(v *modelv1.Service) string {
-	if v.GetSpec().GetSchedule() == nil {
+func (e *explainer) nextRun(svc *modelv1.Service) string {
+	if svc.GetSpec().GetSchedule() == nil {
 		return ""
 	}
-	c, err := orchestrate.ParseCalendar(v.GetSpec().GetSchedule())
+	c, err := orchestrate.ParseCalendar(svc.GetSpec().GetSchedule())
 	if err != nil {
 		return "its schedule cannot be read: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	}

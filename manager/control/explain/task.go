@@ -128,12 +128,12 @@ func countFailures(count int) string {
 
 // ended explains the end of a task that has no successor yet. The result is empty if the task was to end.
 func (e *explainer) ended(t *store.Task) reason {
-	v := e.snap.Service(t.Service)
-	if t.Desired > taskstate.Running || t.Observed == taskstate.Complete && orchestrate.IsJob(v.GetSpec()) {
+	svc := e.snap.Service(t.Service)
+	if t.Desired > taskstate.Running || t.Observed == taskstate.Complete && orchestrate.IsJob(svc.GetSpec()) {
 		return reason{}
 	}
 	at, again := e.preview.Restart(t)
-	next := noRestart(v)
+	next := noRestart(svc)
 	if again {
 		next = "the next task starts in " + display.Duration(at.Sub(e.snap.Now()))
 	}
@@ -142,7 +142,7 @@ func (e *explainer) ended(t *store.Task) reason {
 			return reason{rank: rankFailing, text: "its program has ended, and the service starts it again and again", command: "ctl service logs --tail 20 " + t.ID.Short(),
 				evidence: []string{next, "a program that is to end needs a job: ctl service create --mode replicated-job"}}
 		}
-		return reason{rank: rankNoted, text: "it has completed", command: "ctl service update --force " + v.GetSpec().GetName(), evidence: []string{next}}
+		return reason{rank: rankNoted, text: "it has completed", command: "ctl service update --force " + svc.GetSpec().GetName(), evidence: []string{next}}
 	}
 	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}}
 	if count, _ := e.preview.Failures(t); count > 1 {
@@ -152,9 +152,9 @@ func (e *explainer) ended(t *store.Task) reason {
 }
 
 // noRestart explains why the restart policy of a service starts no other task.
-func noRestart(v *modelv1.Service) string {
-	again := ", so it starts no other task: ctl service update --force " + v.GetSpec().GetName() + " does"
-	if policy := v.GetSpec().GetRestart(); policy.GetMaxAttempts() > 0 && policy.GetCondition() != modelv1.RestartCondition_RESTART_CONDITION_NONE {
+func noRestart(svc *modelv1.Service) string {
+	again := ", so it starts no other task: ctl service update --force " + svc.GetSpec().GetName() + " does"
+	if policy := svc.GetSpec().GetRestart(); policy.GetMaxAttempts() > 0 && policy.GetCondition() != modelv1.RestartCondition_RESTART_CONDITION_NONE {
 		restarts := "1 restart"
 		if n := policy.GetMaxAttempts(); n > 1 {
 			restarts = fmt.Sprintf("%d restarts", n)

@@ -127,19 +127,19 @@ func Service(snap *store.Snapshot, ref string) (*modelv1.Service, error) {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "a service must be named")
 	}
 	if x, err := id.Parse(ref); err == nil {
-		if v := snap.Service(x); v != nil {
-			return v, nil
+		if svc := snap.Service(x); svc != nil {
+			return svc, nil
 		}
 	}
 	if x, held := snap.Holder(store.ClaimServiceName, ref); held {
 		return snap.Service(x), nil
 	}
-	if v := snap.ServiceByName(ref); v != nil { // a service that is being removed has no claim
-		return v, nil
+	if svc := snap.ServiceByName(ref); svc != nil { // a service that is being removed has no claim
+		return svc, nil
 	}
 	var f Matches[*modelv1.Service]
-	for v := range snap.Services() {
-		f.Add(v, idOf(v.GetId()), ref)
+	for svc := range snap.Services() {
+		f.Add(svc, idOf(svc.GetId()), ref)
 	}
 	return f.Single(snap, "service", ref)
 }

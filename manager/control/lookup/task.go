@@ -63,9 +63,9 @@ func isWanted(t *store.Task) bool { return t.Desired <= taskstate.Running }
 // TasksNamed returns the tasks to which ref can refer. A name takes precedence over an id.
 func TasksNamed(snap *store.Snapshot, ref string) (found []*store.Task) {
 	name, place, _ := strings.Cut(ref, ".")
-	if v := snap.ServiceByName(name); v != nil {
+	if svc := snap.ServiceByName(name); svc != nil {
 		dot := max(0, strings.LastIndexByte(place, '.')) // the name of a node can contain dots, too
-		for t := range snap.TasksByService(idOf(v.GetId())) {
+		for t := range snap.TasksByService(idOf(svc.GetId())) {
 			if place == "" || isPlace(snap, t, place) ||
 				dot > 0 && isPlace(snap, t, place[:dot]) && strings.HasPrefix(t.ID.String(), place[dot+1:]) {
 				found = append(found, t)

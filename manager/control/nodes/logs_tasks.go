@@ -43,15 +43,15 @@ func selectTasks(snap *store.Snapshot, refs []string) (*taskSelection, error) {
 // add adds a service, a slot ("service.slot") or a task: the beginning of its id, or its name in
 // the output of logs ("service.slot.task").
 func (s *taskSelection) add(snap *store.Snapshot, ref string) error {
-	v, noService := lookup.Service(snap, ref)
+	svc, noService := lookup.Service(snap, ref)
 	if noService == nil {
-		s.services[idOf(v.GetId())] = []uint64{allSlots}
+		s.services[idOf(svc.GetId())] = []uint64{allSlots}
 		return nil
 	}
 	dot := strings.LastIndexByte(ref, '.')
 	if slot, err := strconv.ParseUint(ref[dot+1:], 10, 32); err == nil && slot > 0 && dot > 0 {
-		if v, err := lookup.Service(snap, ref[:dot]); err == nil {
-			x := idOf(v.GetId())
+		if service, err := lookup.Service(snap, ref[:dot]); err == nil {
+			x := idOf(service.GetId())
 			s.services[x] = append(s.services[x], slot)
 			return nil
 		}
@@ -134,8 +134,8 @@ func (s *taskSelection) exist(snap *store.Snapshot) bool {
 // serviceNames returns the names of the selected services.
 func (s *taskSelection) serviceNames(snap *store.Snapshot) (names []string) {
 	for service := range s.services {
-		if v := snap.Service(service); v != nil {
-			names = append(names, v.GetSpec().GetName())
+		if svc := snap.Service(service); svc != nil {
+			names = append(names, svc.GetSpec().GetName())
 		}
 	}
 	return names

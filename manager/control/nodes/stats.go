@@ -74,8 +74,8 @@ func statsTasks(snap *store.Snapshot, refs []string) (found []*store.Task, err e
 		}
 	}
 	for _, ref := range refs {
-		if v := snap.ServiceByName(ref); v != nil {
-			for t := range snap.TasksByService(idOf(v.GetId())) {
+		if svc := snap.ServiceByName(ref); svc != nil {
+			for t := range snap.TasksByService(idOf(svc.GetId())) {
 				if lookup.HasContainer(t) {
 					found = append(found, t)
 				}

@@ -78,7 +78,7 @@ func TestTheTrailDoesNotSayThatAUseSucceeded(t *testing.T) {
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "node is down")
 	}
 	var use *logv1.AuditEvent
-	w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, v *logv1.AuditEvent) error { use = v; return nil }
+	w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, e *logv1.AuditEvent) error { use = e; return nil }
 	for _, level := range []uint32{featurelevel.Second, featurelevel.Third} {
 		if level > w.snapshot().FeatureLevel() {
 			w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})

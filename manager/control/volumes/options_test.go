@@ -40,10 +40,10 @@ func TestAgentsCheckOnlyOptionsThatWereSetSinceLevelThree(t *testing.T) {
 		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { tt.change(req.GetTemplate().GetContainer()) }); err != nil {
 			t.Fatal(err)
 		}
-		v := w.Snapshot().ServiceByName("web")
-		checked := w.Snapshot().Revision(swarmtest.ID(v.GetId()), v.GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions()
-		if v.GetTarget() != tt.revision || checked != tt.checked {
-			t.Errorf("%s: revision %d, checked %v; want %d, %v", tt.name, v.GetTarget(), checked, tt.revision, tt.checked)
+		svc := w.Snapshot().ServiceByName("web")
+		checked := w.Snapshot().Revision(swarmtest.ID(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions()
+		if svc.GetTarget() != tt.revision || checked != tt.checked {
+			t.Errorf("%s: revision %d, checked %v; want %d, %v", tt.name, svc.GetTarget(), checked, tt.revision, tt.checked)
 		}
 		if w.View("web").GetTemplate().GetContainer().GetMounts()[0].GetCheckOptions() {
 			t.Errorf("%s: clients see check_options", tt.name)

@@ -142,14 +142,14 @@ func neededNetworks(snap *store.Snapshot, node id.ID) receivedNetworks {
 			services[t.Service], nodes[m.GetNode()] = true, true
 		}
 	}
-	for v := range snap.Services() {
-		x, _ := id.FromBytes(v.GetId())
-		isLocal := func(network []byte) bool { return local[membership{string(v.GetId()), string(network)}] }
-		m := &dispatchv1.NetworkService{Id: v.GetId(), Name: v.GetSpec().GetName(), Ports: v.GetSpec().GetPorts(), VirtualAddresses: addresses(v.GetVirtualAddresses(), isLocal)}
-		if v.GetRemoving() {
+	for svc := range snap.Services() {
+		x, _ := id.FromBytes(svc.GetId())
+		isLocal := func(network []byte) bool { return local[membership{string(svc.GetId()), string(network)}] }
+		m := &dispatchv1.NetworkService{Id: svc.GetId(), Name: svc.GetSpec().GetName(), Ports: svc.GetSpec().GetPorts(), VirtualAddresses: addresses(svc.GetVirtualAddresses(), isLocal)}
+		if svc.GetRemoving() {
 			m.Name = ""
 		}
-		for _, in := range snap.Revision(x, v.GetTarget()).GetTemplate().GetNetworks() {
+		for _, in := range snap.Revision(x, svc.GetTarget()).GetTemplate().GetNetworks() {
 			if needed(in.GetNetwork(), isLocal(in.GetNetwork())) {
 				m.Memberships = append(m.Memberships, in)
 			}

@@ -180,8 +180,8 @@ func (n *Networks) readAll(snap *store.Snapshot) {
 		n.readNode(snap, x)
 		n.readTasks(snap, snap.TasksByNode(x))
 	}
-	for v := range snap.Services() {
-		x, _ := id.FromBytes(v.GetId())
+	for svc := range snap.Services() {
+		x, _ := id.FromBytes(svc.GetId())
 		n.read(snap, serviceKey(x))
 	}
 }

@@ -23,14 +23,14 @@ type testSession struct {
 }
 
 // isWoken reports whether the session would send a message now.
-func (v testSession) isWoken() (woken bool) {
+func (s testSession) isWoken() (woken bool) {
 	select {
-	case <-v.wake:
+	case <-s.wake:
 		woken = true
 	default:
 	}
 	select {
-	case <-v.watch.C():
+	case <-s.watch.C():
 		return true
 	default:
 		return woken
@@ -83,19 +83,19 @@ func TestMergedNetworkStateIsWhatTheNodeNeeds(t *testing.T) {
 			shared.wakeSessions()
 			shared.mu.Unlock()
 			n := draw("session", 0, nodes-1)
-			v, complete := sessions[n], draw("complete", 0, 9) == 0
-			if woken := v.isWoken(); v.agent.receive(r.Fatalf, v.Session, complete) > 0 && !woken && !complete {
+			s, complete := sessions[n], draw("complete", 0, 9) == 0
+			if woken := s.isWoken(); s.agent.receive(r.Fatalf, s.Session, complete) > 0 && !woken && !complete {
 				r.Fatalf("node %d: its session has something to send but is not woken", n+1)
 			}
-			if diff := v.agent.differences(neededNetworks(c.Snapshot(), clustertest.ID(n+1))); len(diff) > 0 {
+			if diff := s.agent.differences(neededNetworks(c.Snapshot(), clustertest.ID(n+1))); len(diff) > 0 {
 				r.Fatalf("node %d: %q", n+1, diff)
 			}
 		}
-		for n, v := range sessions {
-			v.agent.receive(r.Fatalf, v.Session, false)
+		for n, s := range sessions {
+			s.agent.receive(r.Fatalf, s.Session, false)
 			complete := receivedNetworks{}
-			complete.receive(r.Fatalf, v.Session, true)
-			if diff := v.agent.differences(complete); len(diff) > 0 {
+			complete.receive(r.Fatalf, s.Session, true)
+			if diff := s.agent.differences(complete); len(diff) > 0 {
 				r.Fatalf("node %d differs from a complete set: %q", n+1, diff)
 			}
 		}

@@ -30,8 +30,8 @@ type networkObject struct {
 
 // publishes reports whether the object is a service that publishes ports.
 func (u *usedObject) publishes() bool {
-	v, _ := u.content().(*dispatchv1.NetworkService)
-	return len(v.GetPorts()) > 0
+	svc, _ := u.content().(*dispatchv1.NetworkService)
+	return len(svc.GetPorts()) > 0
 }
 
 // content returns the content of the current object, or nil.
@@ -140,15 +140,15 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 			return t
 		}
 	case kindService:
-		if v := snap.Service(k.id); v != nil {
-			target := snap.Revision(k.id, cmp.Or(v.GetTarget(), v.GetCurrent()))
+		if svc := snap.Service(k.id); svc != nil {
+			target := snap.Revision(k.id, cmp.Or(svc.GetTarget(), svc.GetCurrent()))
 			m := &dispatchv1.NetworkService{
-				Id: v.GetId(), Name: v.GetSpec().GetName(), VirtualAddresses: v.GetVirtualAddresses(),
-				Memberships: target.GetTemplate().GetNetworks(), Ports: v.GetSpec().GetPorts(),
+				Id: svc.GetId(), Name: svc.GetSpec().GetName(), VirtualAddresses: svc.GetVirtualAddresses(),
+				Memberships: target.GetTemplate().GetNetworks(), Ports: svc.GetSpec().GetPorts(),
 			}
 			// Another service can have the name and the aliases by now. Without a name, agents do not resolve the aliases
 			// either. The virtual addresses stay for open connections.
-			if v.GetRemoving() {
+			if svc.GetRemoving() {
 				m.Name = ""
 			}
 			return m

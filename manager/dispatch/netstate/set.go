@@ -80,7 +80,7 @@ func (s *networkSet) with(k objectKey, o *networkObject) *networkSet {
 
 // changes calls yield for each object that differs in now. The object is nil in a set that does
 // not have it.
-func (s *networkSet) changes(now *networkSet, yield func(was, is *networkObject)) {
+func (s *networkSet) changes(now *networkSet, yield func(was, o *networkObject)) {
 	if s == now {
 		return
 	}
@@ -97,7 +97,7 @@ func (s *networkSet) changes(now *networkSet, yield func(was, is *networkObject)
 }
 
 // changedSlots compares two versions of a bucket, in which most slots have the same place.
-func changedSlots(old, now []networkSlot, yield func(was, is *networkObject)) {
+func changedSlots(old, now []networkSlot, yield func(was, o *networkObject)) {
 	if len(old) == len(now) && (len(old) == 0 || &old[0] == &now[0]) {
 		return
 	}
@@ -108,8 +108,8 @@ func changedSlots(old, now []networkSlot, yield func(was, is *networkObject)) {
 		old, now = old[:len(old)-1], now[:len(now)-1]
 	}
 	for _, v := range old {
-		if is := findSlot(now, v.hash, v.object.key); is != v.object {
-			yield(v.object, is)
+		if o := findSlot(now, v.hash, v.object.key); o != v.object {
+			yield(v.object, o)
 		}
 	}
 	for _, v := range now {

@@ -27,9 +27,9 @@ func newStayingCluster(t *testing.T, isolated bool, ports ...uint32) *stayingClu
 	c.Must(clustertest.PutNetwork(70, isolated), clustertest.WithPorts(clustertest.PutService(50, "api", 1), ports...), clustertest.CreateTask(101, 50, 1, 70), clustertest.CreateTask(102, 50, 2, 70))
 	c.networks = &Networks{store: c.Store, stay: stayTime}
 	for n := range 3 {
-		v := testSession{Session: c.networks.Open(clustertest.ID(n+1), 2, make(chan struct{}, 1)), agent: receivedNetworks{}}
-		v.agent.receive(t.Fatalf, v.Session, true)
-		c.sessions = append(c.sessions, v)
+		s := testSession{Session: c.networks.Open(clustertest.ID(n+1), 2, make(chan struct{}, 1)), agent: receivedNetworks{}}
+		s.agent.receive(t.Fatalf, s.Session, true)
+		c.sessions = append(c.sessions, s)
 	}
 	c.after(0, report(101, 1, taskstate.Failed))
 	return c
@@ -46,8 +46,8 @@ func (c *stayingCluster) after(d time.Duration, ops ...*logv1.Operation) {
 	c.networks.endStays(time.Now().Add(d))
 	c.networks.wakeSessions()
 	c.networks.mu.Unlock()
-	for _, v := range c.sessions {
-		v.agent.receive(c.t.Fatalf, v.Session, false)
+	for _, s := range c.sessions {
+		s.agent.receive(c.t.Fatalf, s.Session, false)
 	}
 }
 
@@ -68,8 +68,8 @@ func (c *stayingCluster) expect(when string, want map[[2]uint32]bool) {
 // needsNothingElse compares the states of all nodes with what their own tasks need.
 func (c *stayingCluster) needsNothingElse(when string) {
 	c.t.Helper()
-	for n, v := range c.sessions {
-		if diff := v.agent.differences(neededNetworks(c.Snapshot(), clustertest.ID(n+1))); len(diff) > 0 {
+	for n, s := range c.sessions {
+		if diff := s.agent.differences(neededNetworks(c.Snapshot(), clustertest.ID(n+1))); len(diff) > 0 {
 			c.t.Errorf("%s: node %d: %q", when, n+1, diff)
 		}
 	}

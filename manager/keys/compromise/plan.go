@@ -30,19 +30,19 @@ const (
 // plan returns the next step. Equal snapshots give equal steps.
 func plan(snap *store.Snapshot) action {
 	c := snap.Cluster()
-	x := c.GetCondemnation()
+	condemnation := c.GetCondemnation()
 	switch {
-	case x == nil:
+	case condemnation == nil:
 		return wait
 	case len(validTokens(snap, 1)) > 0:
 		return endTokens
-	case slices.ContainsFunc(x.GetNodes(), func(n *modelv1.Condemned) bool { return isManager(snap, n.GetNode()) }):
+	case slices.ContainsFunc(condemnation.GetNodes(), func(n *modelv1.Condemned) bool { return isManager(snap, n.GetNode()) }):
 		return wait
-	case x.GetStep() < stepDataKey:
+	case condemnation.GetStep() < stepDataKey:
 		return removeMembers
-	case x.GetStep() == stepDataKey && dataKeyReplaced(c):
+	case condemnation.GetStep() == stepDataKey && dataKeyReplaced(c):
 		return replace
-	case x.GetStep() == stepDataKey, c.GetRoot().GetRotation() != nil:
+	case condemnation.GetStep() == stepDataKey, c.GetRoot().GetRotation() != nil:
 		return wait
 	case knowsSigner(c):
 		return replace // the rotation was aborted or failed

@@ -29,31 +29,31 @@ const (
 // whether the node was already recorded. at is log time in Unix nanoseconds. An
 // additional node restarts the steps, because it may know the keys replaced so far.
 func Begin(c *modelv1.Cluster, node *modelv1.Condemned, msg *controlv1.CondemnNodeRequest, by string, at int64) (joined bool) {
-	x := c.GetCondemnation()
-	if x == nil {
-		x = &modelv1.Condemnation{Id: msg.GetRequestId(), StartedAt: at, By: by, Deadline: int64(Deadline), OnStraggler: quarantine}
-		c.Condemnation = x
+	condemnation := c.GetCondemnation()
+	if condemnation == nil {
+		condemnation = &modelv1.Condemnation{Id: msg.GetRequestId(), StartedAt: at, By: by, Deadline: int64(Deadline), OnStraggler: quarantine}
+		c.Condemnation = condemnation
 	}
 	if msg.GetDeadline() != 0 {
-		x.Deadline = msg.GetDeadline()
+		condemnation.Deadline = msg.GetDeadline()
 	}
 	if msg.GetOnStraggler() != 0 {
-		x.OnStraggler = msg.GetOnStraggler()
+		condemnation.OnStraggler = msg.GetOnStraggler()
 	}
-	if known := FindNode(x, node.GetNode()); known != nil {
+	if known := FindNode(condemnation, node.GetNode()); known != nil {
 		known.Remove = known.GetRemove() || node.GetRemove()
 		return true
 	}
-	x.Nodes = append(x.GetNodes(), node)
-	x.Step, x.StepAt, x.Roots = stepOut, at, nil
-	x.DataKey = max(store.ActiveKey(c), c.GetDataKey().GetOffered())
+	condemnation.Nodes = append(condemnation.GetNodes(), node)
+	condemnation.Step, condemnation.StepAt, condemnation.Roots = stepOut, at, nil
+	condemnation.DataKey = max(store.ActiveKey(c), c.GetDataKey().GetOffered())
 	c.WorkerToken, c.ManagerToken, c.PreviousWorkerToken, c.PreviousManagerToken, c.PreviousUntil = nil, nil, nil, nil, 0
 	return false
 }
 
 // FindNode returns the entry of a node, or nil if the node is not compromised.
-func FindNode(x *modelv1.Condemnation, node []byte) *modelv1.Condemned {
-	for _, n := range x.GetNodes() {
+func FindNode(c *modelv1.Condemnation, node []byte) *modelv1.Condemned {
+	for _, n := range c.GetNodes() {
 		if bytes.Equal(n.GetNode(), node) {
 			return n
 		}
@@ -77,6 +77,6 @@ func View(c *modelv1.Cluster, v *controlv1.RootView) *controlv1.RootView {
 }
 
 // knowsRoot reports whether the compromised managers know the root with this digest.
-func knowsRoot(x *modelv1.Condemnation, digest []byte) bool {
-	return slices.ContainsFunc(x.GetRoots(), func(d []byte) bool { return bytes.Equal(d, digest) })
+func knowsRoot(c *modelv1.Condemnation, digest []byte) bool {
+	return slices.ContainsFunc(c.GetRoots(), func(d []byte) bool { return bytes.Equal(d, digest) })
 }

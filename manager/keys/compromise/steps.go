@@ -39,18 +39,18 @@ func New(cfg Config) *Responder { return &Responder{cfg} }
 
 // Step runs the next step, if there is one. The leader calls it repeatedly. Step creates
 // new keys and tokens before the transaction, which may run several times.
-func (k *Responder) Step(ctx context.Context) error {
-	snap := k.cfg.DB.Snapshot()
+func (r *Responder) Step(ctx context.Context) error {
+	snap := r.cfg.DB.Snapshot()
 	planned, next := plan(snap), keys.Step{Level: slog.LevelWarn}
 	switch planned {
 	case wait:
 		return nil
 	case endTokens:
-		next.Description, next.Change = "join tokens revoked", k.endTokens
+		next.Description, next.Change = "join tokens revoked", r.endTokens
 	case removeMembers:
 		next.Description, next.Change = "compromised managers removed, replacing the data key", removeNodes
 	case replace:
-		change, err := k.replace(ctx, snap.Cluster())
+		change, err := r.replace(ctx, snap.Cluster())
 		if err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func (k *Responder) Step(ctx context.Context) error {
 		next.Description = "all keys and tokens of the compromised managers replaced"
 		next.Change = func(tx *store.Tx) error { return finish(tx, worker, manager) }
 	}
-	return keys.RunStep(ctx, k.cfg.DB, k.cfg.Log, func(tx *store.Tx) keys.Step {
+	return keys.RunStep(ctx, r.cfg.DB, r.cfg.Log, func(tx *store.Tx) keys.Step {
 		if plan(tx.Snapshot) != planned {
 			return keys.Step{} // the state has changed and needs another step
 		}
@@ -68,10 +68,10 @@ func (k *Responder) Step(ctx context.Context) error {
 	})
 }
 
-func (k *Responder) endTokens(tx *store.Tx) error {
+func (r *Responder) endTokens(tx *store.Tx) error {
 	reason := "manager " + Names(tx.Cluster().GetCondemnation().GetNodes()) + " may be compromised and has the key of the root that the token pins"
 	for _, t := range validTokens(tx.Snapshot, maxRevocations) {
-		if err := k.cfg.Revoke(tx, t, reason); err != nil {
+		if err := r.cfg.Revoke(tx, t, reason); err != nil {
 			return err
 		}
 	}
@@ -83,34 +83,34 @@ func (k *Responder) endTokens(tx *store.Tx) error {
 // receive one.
 func removeNodes(tx *store.Tx) error {
 	c := proto.CloneOf(tx.Cluster())
-	x := c.GetCondemnation()
-	for _, n := range x.GetNodes() {
+	condemnation := c.GetCondemnation()
+	for _, n := range condemnation.GetNodes() {
 		if n.GetRemove() {
 			if err := tx.Delete(store.KindNode, n.GetNode()); err != nil {
 				return err
 			}
 		}
 	}
-	if hasKeyHolder(c) || c.GetDataKey().GetStale() < x.GetDataKey() {
+	if hasKeyHolder(c) || c.GetDataKey().GetStale() < condemnation.GetDataKey() {
 		var rest []*modelv1.KeyHolder
 		for _, h := range c.GetKeyHolders() {
-			if FindNode(x, h.GetNode()) == nil {
+			if FindNode(condemnation, h.GetNode()) == nil {
 				rest = append(rest, h)
 			}
 		}
 		c.KeyHolders = rest
-		store.MarkKeysStale(c, "manager "+Names(x.GetNodes())+" may be compromised")
+		store.MarkKeysStale(c, "manager "+Names(condemnation.GetNodes())+" may be compromised")
 	}
-	x.Step, x.StepAt = stepDataKey, tx.Base().Now().UnixNano()
+	condemnation.Step, condemnation.StepAt = stepDataKey, tx.Base().Now().UnixNano()
 	return tx.PutCluster(c)
 }
 
 // replace creates an unlock key and the next root. It returns the change that writes both in
 // one entry, which the compromised managers cannot decrypt.
-func (k *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change func(*store.Tx) error, err error) {
-	x := seen.GetCondemnation()
-	msg := &controlv1.RotateRootRequest{RequestId: id.New().Bytes(), Deadline: x.GetDeadline(), OnStraggler: x.GetOnStraggler(), Replace: seen.GetRoot().GetRotation() != nil}
-	begin, err := k.rotate(ctx, seen, msg)
+func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change func(*store.Tx) error, err error) {
+	condemnation := seen.GetCondemnation()
+	msg := &controlv1.RotateRootRequest{RequestId: id.New().Bytes(), Deadline: condemnation.GetDeadline(), OnStraggler: condemnation.GetOnStraggler(), Replace: seen.GetRoot().GetRotation() != nil}
+	begin, err := r.rotate(ctx, seen, msg)
 	if err != nil {
 		return nil, fmt.Errorf("rotate the root: %w", err)
 	}
@@ -139,19 +139,19 @@ func (k *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change 
 
 // rotate creates the next root. It returns nil if the cluster does not have the root's
 // key, because then the current root stays.
-func (k *Responder) rotate(ctx context.Context, c *modelv1.Cluster, msg *controlv1.RotateRootRequest) (begin func(c *modelv1.Cluster, by string, at int64) error, err error) {
+func (r *Responder) rotate(ctx context.Context, c *modelv1.Cluster, msg *controlv1.RotateRootRequest) (begin func(c *modelv1.Cluster, by string, at int64) error, err error) {
 	if rootKeyExternal(c.GetRoot()) {
 		return nil, nil
 	}
-	return k.cfg.Rotate(ctx, c, msg)
+	return r.cfg.Rotate(ctx, c, msg)
 }
 
 // finish creates new default join tokens, unless the settings disable them. It deletes
 // the previous roots, because no token pins them.
 func finish(tx *store.Tx, worker, manager sealed.Secret) error {
 	c := proto.CloneOf(tx.Cluster())
-	x, last := c.GetCondemnation(), c.GetRoot().GetLast()
-	if len(x.GetRotation()) == 0 {
+	condemnation, last := c.GetCondemnation(), c.GetRoot().GetLast()
+	if len(condemnation.GetRotation()) == 0 {
 		last = nil // the last rotation is unrelated
 	}
 	c.Root.Former, c.Root.Via = nil, nil
@@ -159,8 +159,8 @@ func finish(tx *store.Tx, worker, manager sealed.Secret) error {
 		c.WorkerToken, c.ManagerToken = worker.Reveal(), manager.Reveal()
 	}
 	c.Condemnation, c.Condemned = nil, &modelv1.CondemnationEnd{
-		Id: x.GetId(), Nodes: x.GetNodes(), StartedAt: x.GetStartedAt(), EndedAt: tx.Base().Now().UnixNano(),
-		Stragglers: last.GetStragglers(), LeftBehind: last.GetLeftBehind(), Relocked: x.GetRelocked(),
+		Id: condemnation.GetId(), Nodes: condemnation.GetNodes(), StartedAt: condemnation.GetStartedAt(), EndedAt: tx.Base().Now().UnixNano(),
+		Stragglers: last.GetStragglers(), LeftBehind: last.GetLeftBehind(), Relocked: condemnation.GetRelocked(),
 	}
 	return tx.PutCluster(c)
 }

@@ -73,17 +73,17 @@ type Rotator struct {
 func New(cfg Config) *Rotator { return &Rotator{cfg: cfg, generated: make(chan struct{}, 1)} }
 
 // Run updates this manager's keys until ctx ends.
-func (k *Rotator) Run(ctx context.Context) error {
-	w := k.cfg.DB.Store().Watch(store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindMember})
+func (rot *Rotator) Run(ctx context.Context) error {
+	w := rot.cfg.DB.Store().Watch(store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindMember})
 	defer w.Close()
 	lastErr := ""
 	for {
 		w.Take()
 		var again <-chan time.Time
-		if err := k.update(ctx); err != nil && ctx.Err() == nil {
+		if err := rot.update(ctx); err != nil && ctx.Err() == nil {
 			again = time.After(retryInterval)
 			if lastErr != err.Error() && !errdefs.IsUnavailable(err) {
-				k.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "updating this manager's keys failed, retrying", slog.Any("err", err))
+				rot.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "updating this manager's keys failed, retrying", slog.Any("err", err))
 				lastErr = err.Error()
 			}
 		}
@@ -91,7 +91,7 @@ func (k *Rotator) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-w.C():
-		case <-k.generated:
+		case <-rot.generated:
 		case <-again:
 		}
 	}
@@ -99,38 +99,38 @@ func (k *Rotator) Run(ctx context.Context) error {
 
 // update brings this manager's keys in line with the record. The order matters: first the
 // unlock key, then the data keys, then the data that they encrypt.
-func (k *Rotator) update(ctx context.Context) error {
+func (rot *Rotator) update(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, roundTimeout)
 	defer stop()
-	snap := k.cfg.DB.Snapshot()
+	snap := rot.cfg.DB.Snapshot()
 	c := snap.Cluster()
-	if c == nil || snap.MemberByNode(k.cfg.Self) == nil {
+	if c == nil || snap.MemberByNode(rot.cfg.Self) == nil {
 		return nil // a learner that has not yet applied its own record
 	}
-	if err := k.cfg.KeyStore.Relock(sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber()); err != nil {
+	if err := rot.cfg.KeyStore.Relock(sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber()); err != nil {
 		return err
 	}
-	if err := k.fetchListed(ctx, c); err != nil {
+	if err := rot.fetchListed(ctx, c); err != nil {
 		return err
 	}
-	clean, err := k.dropOldKeys(ctx, c)
+	clean, err := rot.dropOldKeys(ctx, c)
 	if err != nil {
 		return err
 	}
-	return k.report(ctx, c, clean)
+	return rot.report(ctx, c, clean)
 }
 
 // fetchListed fetches the keys that the record names and this manager lacks. An offered key
 // may be lost if the leader that generated it has failed.
-func (k *Rotator) fetchListed(ctx context.Context, c *modelv1.Cluster) error {
+func (rot *Rotator) fetchListed(ctx context.Context, c *modelv1.Cluster) error {
 	for _, key := range []uint32{store.ActiveKey(c), c.GetDataKey().GetOffered()} {
-		if _, held := k.cfg.Ring.Key(key); key == 0 || held {
+		if _, held := rot.cfg.Ring.Key(key); key == 0 || held {
 			continue
 		}
-		if key == c.GetDataKey().GetOffered() && string(c.GetDataKey().GetDrawer()) == string(k.cfg.Self.Bytes()) {
+		if key == c.GetDataKey().GetOffered() && string(c.GetDataKey().GetDrawer()) == string(rot.cfg.Self.Bytes()) {
 			continue // no other manager has it
 		}
-		if err := k.fetch(ctx, key); err != nil {
+		if err := rot.fetch(ctx, key); err != nil {
 			return err
 		}
 	}
@@ -139,103 +139,103 @@ func (k *Rotator) fetchListed(ctx context.Context, c *modelv1.Cluster) error {
 
 // fetch requests the keyrings of the other managers until one contains key, and stores
 // that keyring.
-func (k *Rotator) fetch(ctx context.Context, key uint32) error {
-	return k.cfg.Fetch(ctx, func(resp *raftv1.RingResponse) error {
+func (rot *Rotator) fetch(ctx context.Context, key uint32) error {
+	return rot.cfg.Fetch(ctx, func(resp *raftv1.RingResponse) error {
 		if !slices.ContainsFunc(resp.GetRing().GetKeys(), func(r *logv1.KeyringEntry) bool { return r.GetId() == key }) {
 			return rpc.Errorf(errdefs.ErrUnavailable, "the manager does not have data key %d", key)
 		}
-		return k.storeKeys(resp)
+		return rot.storeKeys(resp)
 	})
 }
 
 // FetchMissing fetches the other managers' keys, because an entry or a snapshot needs an
 // unknown one. An error is only logged; see consensus.Config.MissingKey.
-func (k *Rotator) FetchMissing(ctx context.Context) error {
+func (rot *Rotator) FetchMissing(ctx context.Context) error {
 	ctx, stop := context.WithTimeout(ctx, roundTimeout)
 	defer stop()
-	if err := k.cfg.Fetch(ctx, k.storeKeys); err != nil && ctx.Err() == nil {
-		k.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "fetching data keys from the other managers failed", slog.Any("err", err))
+	if err := rot.cfg.Fetch(ctx, rot.storeKeys); err != nil && ctx.Err() == nil {
+		rot.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "fetching data keys from the other managers failed", slog.Any("err", err))
 	}
 	return nil
 }
 
 // storeKeys stores the keys of another manager. It first applies the unlock key of that
 // manager, because this one may not have applied the entry that set it.
-func (k *Rotator) storeKeys(resp *raftv1.RingResponse) error {
-	if err := k.cfg.KeyStore.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
+func (rot *Rotator) storeKeys(resp *raftv1.RingResponse) error {
+	if err := rot.cfg.KeyStore.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return err
 	}
-	k.saving.Lock()
-	defer k.saving.Unlock()
+	rot.saving.Lock()
+	defer rot.saving.Unlock()
 	for _, r := range resp.GetRing().GetKeys() {
-		if err := k.cfg.Ring.Add(r.GetId(), sealed.NewSecret(r.GetKey())); err != nil {
+		if err := rot.cfg.Ring.Add(r.GetId(), sealed.NewSecret(r.GetKey())); err != nil {
 			return err
 		}
 	}
-	return k.save()
+	return rot.save()
 }
 
 // save stores the keyring. It returns an error if the active key is missing: the keyring
 // stored before is enough to fetch the rest. The caller holds saving.
-func (k *Rotator) save() error {
-	ring := k.cfg.Ring.Proto()
-	if _, held := k.cfg.Ring.Key(ring.GetActive()); !held {
+func (rot *Rotator) save() error {
+	ring := rot.cfg.Ring.Proto()
+	if _, held := rot.cfg.Ring.Key(ring.GetActive()); !held {
 		return rpc.Errorf(errdefs.ErrUnavailable, "active data key %d is missing", ring.GetActive())
 	}
-	return k.cfg.KeyStore.SaveRing(ring)
+	return rot.cfg.KeyStore.SaveRing(ring)
 }
 
 // dropOldKeys deletes the data keys that are out of use, after it has rewritten the data that
 // they encrypt. It returns the oldest remaining key.
-func (k *Rotator) dropOldKeys(ctx context.Context, c *modelv1.Cluster) (oldest uint32, err error) {
+func (rot *Rotator) dropOldKeys(ctx context.Context, c *modelv1.Cluster) (oldest uint32, err error) {
 	active := store.ActiveKey(c)
 	oldest = active
-	for _, r := range k.cfg.Ring.Proto().GetKeys() {
+	for _, r := range rot.cfg.Ring.Proto().GetKeys() {
 		oldest = min(oldest, r.GetId())
 	}
 	if oldest == active || !c.GetDataKey().GetSettled() {
 		return oldest, nil
 	}
-	if err := k.cfg.Renew(ctx, active); err != nil {
+	if err := rot.cfg.Renew(ctx, active); err != nil {
 		return oldest, fmt.Errorf("rewrite data encrypted with older data keys: %w", err)
 	}
-	k.saving.Lock()
-	defer k.saving.Unlock()
-	k.cfg.Ring.Drop(func(key uint32) bool { return key >= active })
-	if err := k.save(); err != nil {
+	rot.saving.Lock()
+	defer rot.saving.Unlock()
+	rot.cfg.Ring.Drop(func(key uint32) bool { return key >= active })
+	if err := rot.save(); err != nil {
 		return oldest, err
 	}
-	k.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "rewrote the data on this disk and deleted the previous data keys", slog.Uint64("key", uint64(active)))
+	rot.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "rewrote the data on this disk and deleted the previous data keys", slog.Uint64("key", uint64(active)))
 	return active, nil
 }
 
 // report sends this manager's stored keys to the leader, unless the record already has
 // them.
-func (k *Rotator) report(ctx context.Context, c *modelv1.Cluster, clean uint32) error {
-	now := &raftv1.KeptRequest{Kept: k.cfg.Ring.Newest(), Clean: clean, Locked: c.GetUnlockNumber()}
+func (rot *Rotator) report(ctx context.Context, c *modelv1.Cluster, clean uint32) error {
+	now := &raftv1.KeptRequest{Kept: rot.cfg.Ring.Newest(), Clean: clean, Locked: c.GetUnlockNumber()}
 	for _, h := range c.GetKeyHolders() {
-		if string(h.GetNode()) == string(k.cfg.Self.Bytes()) && h.GetKept() == now.GetKept() && h.GetClean() == now.GetClean() && h.GetLocked() == now.GetLocked() {
+		if string(h.GetNode()) == string(rot.cfg.Self.Bytes()) && h.GetKept() == now.GetKept() && h.GetClean() == now.GetClean() && h.GetLocked() == now.GetLocked() {
 			return nil
 		}
 	}
-	return k.cfg.Report(ctx, now)
+	return rot.cfg.Report(ctx, now)
 }
 
 // RecordStored records which keys a manager has stored. It runs on the leader.
-func (k *Rotator) RecordStored(ctx context.Context, node id.ID, kept *raftv1.KeptRequest) error {
-	return k.updateHolder(ctx, node, func(h *modelv1.KeyHolder) {
+func (rot *Rotator) RecordStored(ctx context.Context, node id.ID, kept *raftv1.KeptRequest) error {
+	return rot.updateHolder(ctx, node, func(h *modelv1.KeyHolder) {
 		h.Kept, h.Clean, h.Locked = kept.GetKept(), kept.GetClean(), kept.GetLocked()
 	})
 }
 
 // RecordRecipient records that a node will receive the data keys, before they are sent. It runs on
 // the leader.
-func (k *Rotator) RecordRecipient(ctx context.Context, node id.ID) error {
-	return k.updateHolder(ctx, node, func(*modelv1.KeyHolder) {})
+func (rot *Rotator) RecordRecipient(ctx context.Context, node id.ID) error {
+	return rot.updateHolder(ctx, node, func(*modelv1.KeyHolder) {})
 }
 
-func (k *Rotator) updateHolder(ctx context.Context, node id.ID, change func(*modelv1.KeyHolder)) error {
-	_, err := k.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
+func (rot *Rotator) updateHolder(ctx context.Context, node id.ID, change func(*modelv1.KeyHolder)) error {
+	_, err := rot.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
 		c := proto.CloneOf(tx.Cluster())
 		editHolder(c, node.Bytes(), change)
 		if proto.Equal(c, tx.Cluster()) {
@@ -250,49 +250,49 @@ func (k *Rotator) updateHolder(ctx context.Context, node id.ID, change func(*mod
 }
 
 // Step runs the next step of a rotation, if there is one. The leader calls it repeatedly.
-func (k *Rotator) Step(ctx context.Context) error {
-	snap := k.cfg.DB.Snapshot()
-	if number := plan(k.input(snap)).generate; number > 0 {
-		return k.generate(snap.Cluster(), number)
+func (rot *Rotator) Step(ctx context.Context) error {
+	snap := rot.cfg.DB.Snapshot()
+	if number := plan(rot.input(snap)).generate; number > 0 {
+		return rot.generate(snap.Cluster(), number)
 	}
-	return keys.RunStep(ctx, k.cfg.DB, k.cfg.Log, func(tx *store.Tx) keys.Step {
-		next := plan(k.input(tx.Snapshot))
+	return keys.RunStep(ctx, rot.cfg.DB, rot.cfg.Log, func(tx *store.Tx) keys.Step {
+		next := plan(rot.input(tx.Snapshot))
 		return keys.Step{Change: keys.EditCluster(next.change), Description: next.description, Level: next.level}
 	})
 }
 
 // generate generates a data key and stores it, encrypted with the current unlock key, before
 // any other manager can receive it.
-func (k *Rotator) generate(c *modelv1.Cluster, number uint32) error {
-	if err := k.cfg.KeyStore.Relock(sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber()); err != nil {
+func (rot *Rotator) generate(c *modelv1.Cluster, number uint32) error {
+	if err := rot.cfg.KeyStore.Relock(sealed.NewSecret(c.GetUnlockKey()), c.GetUnlockNumber()); err != nil {
 		return err
 	}
-	k.saving.Lock()
-	defer k.saving.Unlock()
+	rot.saving.Lock()
+	defer rot.saving.Unlock()
 	key := make([]byte, sealed.KeyBytes)
 	_, _ = rand.Read(key) // never fails: the runtime ends the process if there is no randomness
-	ring := k.cfg.Ring.Proto()
+	ring := rot.cfg.Ring.Proto()
 	ring.Keys = append(ring.GetKeys(), &logv1.KeyringEntry{Id: number, Key: key})
-	if err := k.cfg.KeyStore.SaveRing(ring); err != nil {
+	if err := rot.cfg.KeyStore.SaveRing(ring); err != nil {
 		return err
 	}
 	// The key becomes available to others only after it is stored. Otherwise the leader
 	// could lose a key that others have, and generate another one with the same number.
-	if err := k.cfg.Ring.Add(number, sealed.NewSecret(key)); err != nil {
+	if err := rot.cfg.Ring.Add(number, sealed.NewSecret(key)); err != nil {
 		return err
 	}
 	select {
-	case k.generated <- struct{}{}: // Run then reports that the key is stored here
+	case rot.generated <- struct{}{}: // Run then reports that the key is stored here
 	default:
 	}
 	return nil
 }
 
 // input returns the input of plan.
-func (k *Rotator) input(snap *store.Snapshot) planInput {
+func (rot *Rotator) input(snap *store.Snapshot) planInput {
 	w := planInput{
-		cluster: snap.Cluster(), newest: k.cfg.Ring.Newest(), self: string(k.cfg.Self.Bytes()),
-		hasKey: func(key uint32) bool { _, ok := k.cfg.Ring.Key(key); return ok },
+		cluster: snap.Cluster(), newest: rot.cfg.Ring.Newest(), self: string(rot.cfg.Self.Bytes()),
+		hasKey: func(key uint32) bool { _, ok := rot.cfg.Ring.Key(key); return ok },
 		isManager: func(node string) bool {
 			n, err := id.FromBytes([]byte(node))
 			return err == nil && snap.Node(n).GetSpec().GetRole() == modelv1.Role_ROLE_MANAGER
@@ -304,7 +304,7 @@ func (k *Rotator) input(snap *store.Snapshot) planInput {
 		}
 		w.managers = append(w.managers, manager{
 			node: string(m.GetNode()), voter: m.GetVoter(),
-			reachable: string(m.GetNode()) == string(k.cfg.Self.Bytes()) || k.cfg.Reachable(m.GetRaftId()),
+			reachable: string(m.GetNode()) == string(rot.cfg.Self.Bytes()) || rot.cfg.Reachable(m.GetRaftId()),
 		})
 	}
 	return w
