@@ -81,7 +81,7 @@ func (m *manager) Session(s dispatchv1.Dispatch_SessionServer) error {
 		}
 		r := m.handle(req)
 		if first {
-			r.Welcome = &dispatchv1.SessionParameters{Hello: &rpcv1.Hello{Cluster: m.cluster.Bytes()}, Lease: int64(10 * time.Second)}
+			r.Parameters = &dispatchv1.SessionParameters{Hello: &rpcv1.Hello{Cluster: m.cluster.Bytes()}, Lease: int64(10 * time.Second)}
 			r.Assignments = m.set
 		}
 		if err := s.Send(r); err != nil || req.GetFarewell() != 0 {

@@ -33,7 +33,7 @@ func (m *Manager) sendAuditEvents(ctx context.Context, events []*logv1.AuditEven
 	if err != nil {
 		return err
 	}
-	_, err = raftv1.NewMembersClient(conn).Witness(ctx, &raftv1.WitnessRequest{Sights: events})
+	_, err = raftv1.NewMembersClient(conn).Witness(ctx, &raftv1.WitnessRequest{AuditEvents: events})
 	return err
 }
 
@@ -42,7 +42,7 @@ func (m *Manager) recordAuditEvents(ctx context.Context, by id.ID, events []*log
 	if err := auditor.Sanitize(by, events); err != nil {
 		return err
 	}
-	return m.appendAudit(ctx, &logv1.Transaction{Sights: events})
+	return m.appendAudit(ctx, &logv1.Transaction{AuditEvents: events})
 }
 
 func (m *Manager) appendAudit(ctx context.Context, t *logv1.Transaction) error {
@@ -68,7 +68,7 @@ func (m *Manager) addCheckpoint(ctx context.Context) error {
 	if err := m.signCheckpoint(c.GetRoot(), audit.ForTrail, s); err != nil {
 		return err
 	}
-	err := m.appendAudit(ctx, &logv1.Transaction{Seal: &logv1.AuditSignature{
+	err := m.appendAudit(ctx, &logv1.Transaction{AuditSignature: &logv1.AuditSignature{
 		Cluster: c.GetId(), History: c.GetHistory(), Seq: s.Seq, Hash: s.Hash[:], At: s.At.UnixNano(), Root: s.Root[:], Signature: s.Signature, Manager: s.Manager,
 	}})
 	if err != nil {

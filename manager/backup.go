@@ -93,7 +93,7 @@ func markNodesUnknown(snap *store.Snapshot, l RaftLog, now time.Time) []*logv1.O
 		}
 		status.State, status.Message = modelv1.NodeState_NODE_STATE_UNKNOWN, "no contact since the swarm was restored from a backup"
 		status.LostSince, status.Farewell = now.UnixNano(), modelv1.Farewell_FAREWELL_UNSPECIFIED
-		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: n.GetId(), Status: status}}})
+		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: n.GetId(), Status: status}}})
 	}
 	return ops
 }

@@ -69,7 +69,7 @@ func ForceNew(l RaftLog, address string) (uint64, error) {
 
 // encodeTransaction encodes a transaction with one unit of operations.
 func encodeTransaction(by *logv1.Initiator, ops []*logv1.Operation) ([][]byte, error) {
-	tx, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}, Deed: by})
+	tx, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{{Operations: ops}}, Initiator: by})
 	return [][]byte{tx}, err
 }
 

@@ -48,7 +48,7 @@ func (m *Manager) publishLeaderEvents(ctx context.Context) error {
 const maxPendingEvents = 100
 
 func (m *Manager) publishEvent(ctx context.Context, e *logv1.Event) error {
-	return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Note{Note: e}}}}})
+	return m.commitUnits(ctx, []*logv1.Unit{{Operations: []*logv1.Operation{{Op: &logv1.Operation_Event{Event: e}}}}})
 }
 
 // minLeaderless is the shortest time without a leader that the event of the next one names. An election takes less.

@@ -33,7 +33,7 @@ func TestLeaderLoopRepeatsItsStep(t *testing.T) {
 		l := leaderLoop{
 			action: "Test", watch: []store.Key{{Kind: store.KindNode}}, signal: signal, pause: time.Minute,
 			step: func(ctx context.Context) error {
-				if by := auditor.InitiatorOf(ctx); by.GetDid() != "Test" {
+				if by := auditor.InitiatorOf(ctx); by.GetMethod() != "Test" {
 					t.Errorf("the initiator is %v, want the action of the loop", by)
 				}
 				steps.Add(1)

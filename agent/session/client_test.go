@@ -338,7 +338,7 @@ func TestClientLeavesManagerThatEndsSession(t *testing.T) {
 	} {
 		t.Run(reason.String(), func(t *testing.T) {
 			withFixture(t, 2, func(t *testing.T, f *fixture) {
-				f.managers[0].end = &dispatchv1.SessionEnd{Reason: reason, Words: "because"}
+				f.managers[0].end = &dispatchv1.SessionEnd{Reason: reason, Message: "because"}
 				f.start(t)
 				within(t, time.Second, "the other manager", func() bool { return f.Status().Manager == f.managers[1].entry })
 				time.Sleep(5 * time.Minute)
@@ -377,7 +377,7 @@ func TestIncrementsAreAppliedAfterCompleteSet(t *testing.T) {
 		m := f.managers[0]
 		m.first = []*dispatchv1.SessionResponse{
 			{Assignments: &dispatchv1.Assignments{History: history.Bytes(), Index: 5, Complete: true}},
-			{Assignments: &dispatchv1.Assignments{History: history.Bytes(), Index: 6}, Wish: &dispatchv1.DesiredNodeState{Renew: true}},
+			{Assignments: &dispatchv1.Assignments{History: history.Bytes(), Index: 6}, Desired: &dispatchv1.DesiredNodeState{Renew: true}},
 		}
 		f.start(t)
 		if w := f.desiredStates(); len(f.worker.appliedSets()) != 2 || len(w) != 1 || !w[0].GetRenew() {

@@ -113,7 +113,7 @@ func (m *manager) Session(s dispatchv1.Dispatch_SessionServer) error {
 		Hello:           &rpcv1.Hello{Cluster: cluster.Bytes(), FeatureLevel: level},
 		HeartbeatPeriod: int64(2 * time.Second), Lease: int64(12 * time.Second),
 	}
-	if err := s.Send(&dispatchv1.SessionResponse{Welcome: parameters, Managers: list}); err != nil {
+	if err := s.Send(&dispatchv1.SessionResponse{Parameters: parameters, Managers: list}); err != nil {
 		return err
 	}
 	for _, r := range first {

@@ -126,7 +126,7 @@ func TestMessagesOfReplacedStreamAreIgnored(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		ctx, left := context.WithCancel(t.Context())
 		ms := f.newStream(f.managers[0].entry, left)
-		order := &dispatchv1.SessionResponse{Assignments: &dispatchv1.Assignments{Index: 5, Complete: true}, Wish: &dispatchv1.DesiredNodeState{}}
+		order := &dispatchv1.SessionResponse{Assignments: &dispatchv1.Assignments{Index: 5, Complete: true}, Desired: &dispatchv1.DesiredNodeState{}}
 		if err := ms.handle(ctx, order); err != nil || len(f.worker.appliedSets()) != 1 {
 			t.Errorf("%v, %d messages applied; want the one of the current stream", err, len(f.worker.appliedSets()))
 		}
@@ -149,7 +149,7 @@ func TestRefusalOfReplacedCertificateIsNotReported(t *testing.T) {
 		})
 		f.Renewed()
 		synctest.Wait()
-		end := &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REVOKED, Words: "its root was rotated"}
+		end := &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REVOKED, Message: "its root was rotated"}
 		for _, stream := range old {
 			if err := stream.Send(&dispatchv1.SessionResponse{End: end}); err != nil {
 				t.Error(err)

@@ -153,7 +153,7 @@ func (ms *managerStream) open(ctx context.Context, conn *grpc.ClientConn) (strea
 type endError struct{ end *dispatchv1.SessionEnd }
 
 func (e endError) Error() string {
-	message := e.end.GetWords()
+	message := e.end.GetMessage()
 	if message == "" {
 		message = e.end.GetReason().String()
 	}
@@ -175,7 +175,7 @@ func (ms *managerStream) receive(ctx context.Context, s stream, late *time.Timer
 			return err
 		}
 		if !greeted {
-			if err := ms.handleWelcome(ctx, m.GetWelcome(), m.GetEnd()); err != nil {
+			if err := ms.handleWelcome(ctx, m.GetParameters(), m.GetEnd()); err != nil {
 				return err
 			}
 			greeted = true
@@ -250,8 +250,8 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if m.GetWelcome() != nil {
-		ms.applyTimings(m.GetWelcome())
+	if m.GetParameters() != nil {
+		ms.applyTimings(m.GetParameters())
 	}
 	if m.GetManagers() != nil {
 		if err := c.keepManagers(ctx, m.GetManagers()); err != nil {
@@ -293,15 +293,15 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 	if m.GetReports() != 0 {
 		ms.acknowledge(ctx, m.GetReports())
 	}
-	if m.GetWish() != nil {
-		c.cfg.OnDesiredState(m.GetWish())
+	if m.GetDesired() != nil {
+		c.cfg.OnDesiredState(m.GetDesired())
 	}
 	for _, r := range m.GetDials() {
 		c.cfg.OnDial(r)
 	}
 	if end := m.GetEnd(); end != nil {
 		if end.GetReason() == dispatchv1.SessionEnd_REASON_REVOKED {
-			ms.reportRevoked(end.GetWords())
+			ms.reportRevoked(end.GetMessage())
 		}
 		return endError{end}
 	}

@@ -221,7 +221,7 @@ func (w *ExclusiveWorld) planService(m *member, l *leader, snap *store.Snapshot)
 		plans = append(plans, orchestrate.SlotPlan{Slot: uint64(1 + w.rng.IntN(slots)), Create: 1})
 	}
 	if moves := w.moves(snap, plans, ready); len(moves) > 0 {
-		l.plan = w.proposeUnits(m, &logv1.Transaction{Moves: moves})
+		l.plan = w.proposeUnits(m, &logv1.Transaction{Plans: moves})
 	}
 }
 
@@ -231,13 +231,13 @@ func (w *ExclusiveWorld) moves(snap *store.Snapshot, plans []orchestrate.SlotPla
 		node := ready[w.rng.IntN(len(ready))]
 		move := &logv1.SlotPlan{}
 		for _, u := range p.Updates {
-			move.Choices = append(move.Choices, &logv1.TaskUpdate{Task: u.Task.Bytes(), Version: snap.Task(u.Task).DecidedIndex, Desired: u.Desired})
+			move.Updates = append(move.Updates, &logv1.TaskUpdate{Task: u.Task.Bytes(), Version: snap.Task(u.Task).DecidedIndex, Desired: u.Desired})
 		}
 		if p.Create != 0 {
-			move.Make = &logv1.TaskCreate{Task: w.newTaskID().Bytes(), Revision: p.Create, Slot: p.Slot, Node: 1}
+			move.Create = &logv1.TaskCreate{Task: w.newTaskID().Bytes(), Revision: p.Create, Slot: p.Slot, Node: 1}
 		}
 		moves = append(moves, &logv1.ServicePlan{
-			Service: exclusiveService.Bytes(), Version: snap.Service(exclusiveService).GetMeta().GetVersion(), Moves: []*logv1.SlotPlan{move},
+			Service: exclusiveService.Bytes(), Version: snap.Service(exclusiveService).GetMeta().GetVersion(), Slots: []*logv1.SlotPlan{move},
 			Nodes: []*logv1.PlacementNode{{Node: node.Bytes(), Version: snap.Node(node).GetMeta().GetVersion()}},
 		})
 	}

@@ -56,7 +56,7 @@ func (w *ExclusiveWorld) announceRestart(h *host, steps int) {
 func (w *ExclusiveWorld) recordRestart(m *member, node id.ID, length time.Duration) *consensus.Proposal {
 	status := &modelv1.NodeStatus{RestartLease: int64(length)}
 	return w.proposeUnits(m, &logv1.Transaction{Units: []*logv1.Unit{{Operations: []*logv1.Operation{
-		{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Status: status}}},
+		{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.Bytes(), Status: status}}},
 	}}}})
 }
 

@@ -48,7 +48,7 @@ func seen(n *modelv1.Node, state modelv1.NodeState, lostSince int64, history []b
 		o.Description = proto.CloneOf(n.GetDescription())
 		o.Description.History = history
 	}
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: o}}
+	return &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: o}}
 }
 
 // observeHosts records which hosts are in contact, as package dispatch does.

@@ -82,7 +82,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 	if err != nil {
 		n.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "the first networks can have addresses that this host needs", slog.Any("err", err))
 	}
-	first := &logv1.Transaction{Deed: by, Units: []*logv1.Unit{{Operations: []*logv1.Operation{
+	first := &logv1.Transaction{Initiator: by, Units: []*logv1.Unit{{Operations: []*logv1.Operation{
 		{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
 			Id: cluster.Bytes(), History: history.Bytes(), Spec: firstSettings(req.GetSpec()),
 			Root:        root,

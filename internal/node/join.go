@@ -128,7 +128,7 @@ const joinTimeout = 30 * time.Second
 
 // install writes the keyring and an empty log to disk.
 func (mem *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
-	ring, err := sealed.KeyringFromProto(resp.GetRing())
+	ring, err := sealed.KeyringFromProto(resp.GetKeyring())
 	if err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
@@ -149,7 +149,7 @@ func (mem *member) install(resp *raftv1.JoinResponse, raftID uint64) error {
 	if err := mem.Relock(sealed.NewSecret(resp.GetUnlockKey()), resp.GetUnlockNumber()); err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
-	if err := mem.node.keys.SaveRing(resp.GetRing()); err != nil {
+	if err := mem.node.keys.SaveRing(resp.GetKeyring()); err != nil {
 		return fmt.Errorf("join the managers: %w", err)
 	}
 	err = manager.JoinLog(manager.RaftLog{

@@ -243,7 +243,7 @@ func (mem *member) fetchRing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, k := range resp.GetRing().GetKeys() {
+	for _, k := range resp.GetKeyring().GetKeys() {
 		if err := ring.Add(k.GetId(), sealed.NewSecret(k.GetKey())); err != nil {
 			return fmt.Errorf("get the data keys: %w", err)
 		}

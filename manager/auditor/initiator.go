@@ -24,13 +24,13 @@ func InitiatorOf(ctx context.Context) *logv1.Initiator {
 		return callInitiator(c)
 	}
 	if did, ok := ctx.Value(systemActionKey{}).(string); ok {
-		return &logv1.Initiator{Who: audit.Swarm, Did: did}
+		return &logv1.Initiator{Who: audit.Swarm, Method: did}
 	}
 	return nil
 }
 
 func callInitiator(c rpc.Caller) *logv1.Initiator {
 	return &logv1.Initiator{
-		Who: c.Key(), User: c.UserIdentity.User.Bytes(), On: c.SocketNode.Bytes(), From: rpc.HostOf(c.Address), Via: c.ForwardedBy.Bytes(), Did: path.Base(c.Method),
+		Who: c.Key(), User: c.UserIdentity.User.Bytes(), On: c.SocketNode.Bytes(), From: rpc.HostOf(c.Address), Via: c.ForwardedBy.Bytes(), Method: path.Base(c.Method),
 	}
 }

@@ -111,7 +111,7 @@ func New(cfg Config) *Recorder {
 // Record implements rpc.Auditor.
 func (r *Recorder) Record(c rpc.Caller, code, reason string) {
 	initiator, now := callInitiator(c), time.Now()
-	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetDid(), code: code}
+	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetMethod(), code: code}
 	r.counters.events.Inc()
 	b := &r.authenticated
 	switch {
@@ -125,7 +125,7 @@ func (r *Recorder) Record(c rpc.Caller, code, reason string) {
 	v := b.groups[k]
 	if v == nil && len(b.groups) >= maxGroups {
 		r.counters.merged.Inc()
-		initiator, reason = &logv1.Initiator{Who: "many", Did: audit.Overflow}, ""
+		initiator, reason = &logv1.Initiator{Who: "many", Method: audit.Overflow}, ""
 		k = eventKey{who: initiator.GetWho(), code: code}
 		v = b.groups[k]
 	}
@@ -138,7 +138,7 @@ func (r *Recorder) Record(c rpc.Caller, code, reason string) {
 		}
 	}
 	if v.event == nil {
-		v.event = &logv1.AuditEvent{Deed: initiator, By: r.cfg.Self.Bytes(), Code: code, Reason: audit.Shorten(oneLine(reason)), First: now.UnixNano()}
+		v.event = &logv1.AuditEvent{Initiator: initiator, By: r.cfg.Self.Bytes(), Code: code, Reason: audit.Shorten(oneLine(reason)), First: now.UnixNano()}
 	}
 	v.event.Count++
 }
@@ -158,7 +158,7 @@ func (r *Recorder) takeDue(now time.Time, most int) (out []*logv1.AuditEvent, id
 		out = b.takeDue(now, most, out)
 	}
 	slices.SortFunc(out, func(a, b *logv1.AuditEvent) int {
-		return cmp.Or(cmp.Compare(a.GetFirst(), b.GetFirst()), cmp.Compare(a.GetDeed().GetWho(), b.GetDeed().GetWho()))
+		return cmp.Or(cmp.Compare(a.GetFirst(), b.GetFirst()), cmp.Compare(a.GetInitiator().GetWho(), b.GetInitiator().GetWho()))
 	})
 	return out, len(r.reads.groups)+len(r.authenticated.groups)+len(r.anonymous.groups) == 0 && r.uses.empty()
 }
@@ -249,11 +249,11 @@ func Sanitize(by id.ID, events []*logv1.AuditEvent) error {
 	for _, e := range events {
 		e.By = by.Bytes()
 		e.Reason, e.Code = audit.Shorten(e.GetReason()), audit.Shorten(e.GetCode())
-		if initiator := e.GetDeed(); initiator != nil {
-			initiator.Who, initiator.From, initiator.Did = audit.Shorten(initiator.GetWho()), audit.Shorten(initiator.GetFrom()), audit.Shorten(initiator.GetDid())
+		if initiator := e.GetInitiator(); initiator != nil {
+			initiator.Who, initiator.From, initiator.Method = audit.Shorten(initiator.GetWho()), audit.Shorten(initiator.GetFrom()), audit.Shorten(initiator.GetMethod())
 		}
 		e.ProtoReflect().SetUnknown(nil)
-		if initiator := e.GetDeed(); initiator != nil {
+		if initiator := e.GetInitiator(); initiator != nil {
 			initiator.ProtoReflect().SetUnknown(nil)
 		}
 		e.Objects = e.GetObjects()[:min(len(e.GetObjects()), maxEventObjects)]

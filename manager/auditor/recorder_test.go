@@ -29,7 +29,7 @@ func TestRefusalsDoNotHideReadsOfSecrets(t *testing.T) {
 		r.Record(alice("GetUnlockKey"), "", "")
 		time.Sleep(2 * pollInterval)
 		got, _ := l.take()
-		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetDeed().GetDid() == "GetUnlockKey" }) {
+		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetInitiator().GetMethod() == "GetUnlockKey" }) {
 			t.Errorf("none of %d records has the read of the unlock key", len(got))
 		}
 	})
@@ -106,10 +106,10 @@ func TestEqualEventsAreGrouped(t *testing.T) {
 			t.Fatalf("reported %v, want two events", got)
 		}
 		e := got[0]
-		if e.GetDeed().GetDid() == "GetUnlockKey" {
+		if e.GetInitiator().GetMethod() == "GetUnlockKey" {
 			e = got[1]
 		}
-		if initiator := e.GetDeed(); initiator.GetWho() != "user:alice" || id.ID(initiator.GetUser()) != (id.ID{9}) || initiator.GetFrom() != "10.0.0.9" || initiator.GetDid() != "RemoveNode" ||
+		if initiator := e.GetInitiator(); initiator.GetWho() != "user:alice" || id.ID(initiator.GetUser()) != (id.ID{9}) || initiator.GetFrom() != "10.0.0.9" || initiator.GetMethod() != "RemoveNode" ||
 			e.GetCount() != 5 || id.ID(e.GetBy()) != (id.ID{1}) || e.GetReason() != "the role admin is required to remove a node" {
 			t.Errorf("reported %v, want one event with count 5", e)
 		}
@@ -161,7 +161,7 @@ func TestAnonymousFloodIsLimited(t *testing.T) {
 		time.Sleep(2 * pollInterval)
 		got, count := l.take()
 		sum += count
-		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetDeed().GetWho() == "user:alice" }) {
+		if !slices.ContainsFunc(got, func(e *logv1.AuditEvent) bool { return e.GetInitiator().GetWho() == "user:alice" }) {
 			t.Errorf("reported %v, want an event of alice", got)
 		}
 		time.Sleep(24 * time.Hour) // long enough to report everything
@@ -251,23 +251,23 @@ func TestInitiatorOf(t *testing.T) {
 	if initiator := InitiatorOf(t.Context()); initiator != nil {
 		t.Errorf("initiator without a caller is %v, want nil", initiator)
 	}
-	if initiator := InitiatorOf(WithSystemAction(t.Context(), "RotateTokens")); initiator.GetWho() != audit.Swarm || initiator.GetDid() != "RotateTokens" {
+	if initiator := InitiatorOf(WithSystemAction(t.Context(), "RotateTokens")); initiator.GetWho() != audit.Swarm || initiator.GetMethod() != "RotateTokens" {
 		t.Errorf("initiator of a system action is %v, want the swarm", initiator)
 	}
 	c := rpc.Caller{Kind: rpc.User, User: "uid:0", Local: true, SocketNode: id.ID{3}, ForwardedBy: id.ID{4}, Method: "/skep.control.v1.Control/CreateService"}
-	if initiator := InitiatorOf(rpc.WithCaller(WithSystemAction(t.Context(), "x"), c)); initiator.GetWho() != "user:uid:0" || id.ID(initiator.GetOn()) != c.SocketNode || id.ID(initiator.GetVia()) != c.ForwardedBy || initiator.GetDid() != "CreateService" || initiator.GetFrom() != "" {
+	if initiator := InitiatorOf(rpc.WithCaller(WithSystemAction(t.Context(), "x"), c)); initiator.GetWho() != "user:uid:0" || id.ID(initiator.GetOn()) != c.SocketNode || id.ID(initiator.GetVia()) != c.ForwardedBy || initiator.GetMethod() != "CreateService" || initiator.GetFrom() != "" {
 		t.Errorf("initiator of a forwarded call is %v, want root", initiator)
 	}
 }
 
 func TestSanitizeLimitsEvents(t *testing.T) {
 	t.Parallel()
-	e := &logv1.AuditEvent{By: id.ID{7}.Bytes(), Reason: strings.Repeat("x", 9000), Deed: &logv1.Initiator{Who: strings.Repeat("y", 9000)}}
+	e := &logv1.AuditEvent{By: id.ID{7}.Bytes(), Reason: strings.Repeat("x", 9000), Initiator: &logv1.Initiator{Who: strings.Repeat("y", 9000)}}
 	for range 100 {
 		e.Objects = append(e.Objects, &logv1.AuditObject{Name: strings.Repeat("z", 9000)})
 	}
 	e.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1})
-	if err := Sanitize(id.ID{2}, []*logv1.AuditEvent{e}); err != nil || id.ID(e.GetBy()) != (id.ID{2}) || len(e.GetReason()) > 300 || len(e.GetDeed().GetWho()) > 300 || len(e.ProtoReflect().GetUnknown()) != 0 {
+	if err := Sanitize(id.ID{2}, []*logv1.AuditEvent{e}); err != nil || id.ID(e.GetBy()) != (id.ID{2}) || len(e.GetReason()) > 300 || len(e.GetInitiator().GetWho()) > 300 || len(e.ProtoReflect().GetUnknown()) != 0 {
 		t.Errorf("event after Sanitize is %v, error %v; want limited fields and the reporting manager", e, err)
 	}
 	if n := len(e.GetObjects()); n != maxEventObjects || len(e.GetObjects()[0].GetName()) > 300 {

@@ -55,7 +55,7 @@ type countedUse struct {
 // record, and the caller must be refused. use has the objects; RecordUse sets the other fields.
 func (r *Recorder) RecordUse(ctx context.Context, c rpc.Caller, use *logv1.AuditEvent) error {
 	initiator, now := callInitiator(c), time.Now()
-	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetDid(), objects: keyOf(use)}
+	k := eventKey{who: initiator.GetWho(), net: rpc.BucketOf(initiator.GetFrom()), on: string(initiator.GetOn()), via: string(initiator.GetVia()), did: initiator.GetMethod(), objects: keyOf(use)}
 	limit, counted := r.uses.count(k, now)
 	if counted {
 		return nil
@@ -70,7 +70,7 @@ func (r *Recorder) RecordUse(ctx context.Context, c rpc.Caller, use *logv1.Audit
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the audit trail records %v different uses of containers a second for each user, and %s has more", useRate, initiator.GetWho()),
 			"repeat the command later, or do more with one command")
 	}
-	use.Deed, use.By, use.Count, use.First = initiator, r.cfg.Self.Bytes(), 1, now.UnixNano()
+	use.Initiator, use.By, use.Count, use.First = initiator, r.cfg.Self.Bytes(), 1, now.UnixNano()
 	if err := r.report(ctx, []*logv1.AuditEvent{use}); err != nil {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the audit trail cannot record this use: %v", err), "repeat the command when the swarm has a leader")
 	}

@@ -24,7 +24,7 @@ func TestAUseIsInTheTrailBeforeItBegins(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, _ := l.take()
-		if len(got) != 1 || got[0].GetDeed().GetWho() != "user:alice" || got[0].GetObjects()[0].GetBecame() != "asked to run sh" || got[0].GetCount() != 1 || id.ID(got[0].GetBy()) != (id.ID{1}) {
+		if len(got) != 1 || got[0].GetInitiator().GetWho() != "user:alice" || got[0].GetObjects()[0].GetBecame() != "asked to run sh" || got[0].GetCount() != 1 || id.ID(got[0].GetBy()) != (id.ID{1}) {
 			t.Errorf("the trail has %v when RecordUse has returned, want the use", got)
 		}
 	})

@@ -106,14 +106,14 @@ func newAuditWorld(t *testing.T) *world {
 	if _, err := w.RemoveService(as("bob", "RemoveService"), &controlv1.RemoveServiceRequest{RequestId: newRequestID(), Ref: "web"}); err != nil {
 		t.Fatal(err)
 	}
-	w.recordAuditEvents(&logv1.AuditEvent{Deed: &logv1.Initiator{Who: "node:" + num(7).String(), Did: "Session"}, Code: "Unauthenticated", Count: 1})
+	w.recordAuditEvents(&logv1.AuditEvent{Initiator: &logv1.Initiator{Who: "node:" + num(7).String(), Method: "Session"}, Code: "Unauthenticated", Count: 1})
 	return w
 }
 
 // recordAuditEvents appends audit events that a manager recorded.
 func (w *world) recordAuditEvents(v ...*logv1.AuditEvent) {
 	w.Helper()
-	b, err := proto.Marshal(&logv1.Transaction{Sights: v})
+	b, err := proto.Marshal(&logv1.Transaction{AuditEvents: v})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestReadAuditSplitsALongTrail(t *testing.T) {
 	t.Parallel()
 	w := newAuditWorld(t)
 	for range 600 {
-		w.recordAuditEvents(&logv1.AuditEvent{Deed: &logv1.Initiator{Who: "anyone", Did: "Enroll"}, Code: "PermissionDenied", Count: 1})
+		w.recordAuditEvents(&logv1.AuditEvent{Initiator: &logv1.Initiator{Who: "anyone", Method: "Enroll"}, Code: "PermissionDenied", Count: 1})
 	}
 	for _, q := range []*controlv1.ReadAuditRequest{{}, {Tail: 600}} {
 		all, err := w.readAuditMessages(q)
@@ -203,7 +203,7 @@ func TestReadAuditFollowsNewRecords(t *testing.T) {
 		}
 		w.Create(web()) // without a caller's request, so without a record
 		for i := range 3 {
-			w.recordAuditEvents(&logv1.AuditEvent{Deed: &logv1.Initiator{Who: "anyone", Did: fmt.Sprint("X", i)}, Code: "no", Count: 1})
+			w.recordAuditEvents(&logv1.AuditEvent{Initiator: &logv1.Initiator{Who: "anyone", Method: fmt.Sprint("X", i)}, Code: "no", Count: 1})
 			if m := <-a.got; formatRecords(t, m.GetLines()) != fmt.Sprintf("anyone X%d refused", i) {
 				t.Errorf("message %d: got %s, want the new record", i, formatRecords(t, m.GetLines()))
 			}

@@ -133,7 +133,7 @@ func TestAWorkerOfAnOlderVersionCannotBecomeAManager(t *testing.T) {
 	w := newWorld(t, 1)
 	w.Node(2, worker)
 	describe := func(version string, level uint32) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: num(2).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev02", Version: version, FeatureLevel: level},
 		}}})
 	}

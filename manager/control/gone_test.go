@@ -99,7 +99,7 @@ func TestTheLeaderKeepsGoneNodesThatTheSwarmNeeds(t *testing.T) {
 			w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(4).Bytes()}}})
 		},
 		"it is not down": func(w *world) {
-			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 				Node: num(4).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, LostSince: 1},
 			}}})
 		},

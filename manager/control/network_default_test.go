@@ -197,7 +197,7 @@ func TestAWarningNamesWhyNoNodeCanConnectContainers(t *testing.T) {
 		for n, d := range map[byte]*modelv1.NodeDescription{1: tt.first, 2: tt.second} {
 			d = proto.CloneOf(d)
 			d.Os, d.Hostname = "linux", map[byte]string{1: "dev01", 2: "dev02"}[n]
-			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 		}
 		resp, err := w.CreateService(w.Ctx(), serviceIn("web", "isolated"))
 		got := strings.Join(resp.GetWarnings(), "\n")

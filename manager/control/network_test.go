@@ -74,7 +74,7 @@ func TestNetworksGetTheSubnetsOfThePoolsInTurn(t *testing.T) {
 func TestAChosenSubnetContainsNoHost(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Address: "10.0.0.7"},
 		Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: "10.0.1.7:41000"},
 	}}})
@@ -99,7 +99,7 @@ func TestAChosenSubnetAvoidsTheRoutesOfHosts(t *testing.T) {
 		{[]string{"10.0.0.0/8", "10.0.0.0/9", "10.128.0.0/9"}, "10.0.0.0/24"}, // nothing else is free
 	} {
 		w := newNetworkWorld(t)
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: num(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", Routes: tt.routes},
 		}}})
 		if got := w.subnets(w.Network("a")); got != tt.want {

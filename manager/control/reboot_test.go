@@ -22,7 +22,7 @@ func TestTasksOfARebootedNodeCountAfterANewReport(t *testing.T) {
 	seen := func(status *modelv1.NodeStatus) {
 		t.Helper()
 		status.State = modelv1.NodeState_NODE_STATE_READY
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(), Status: status}}})
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(), Status: status}}})
 	}
 	seen(&modelv1.NodeStatus{RebootedAt: reboot})
 	if got := w.View("web").GetRunning(); got != 1 {

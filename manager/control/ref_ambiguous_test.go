@@ -19,7 +19,7 @@ func TestNodesWithOneNameAreListedAndNoneIsRemoved(t *testing.T) {
 	w := newWorld(t, 1)
 	w.Node(2, worker)
 	w.Node(3, worker)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: num(2).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN}, Description: &modelv1.NodeDescription{Hostname: "dev03"},
 	}}})
 	_, err := w.RemoveNode(w.Ctx(), &controlv1.RemoveNodeRequest{RequestId: newRequestID(), Ref: "dev03", Force: true})

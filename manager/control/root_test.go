@@ -174,7 +174,7 @@ func TestWatchRootSendsOnlyChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 50 { // a heartbeat causes no message
-			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{Session: 1}}}})
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{Session: 1}}}})
 			time.Sleep(20 * time.Millisecond)
 		}
 		stop()

@@ -26,7 +26,7 @@ func TestATaskIsListedWithItsNodeAndUnknownTime(t *testing.T) {
 	x := w.Create(web())
 	w.Task(100, x, 1, 2, taskstate.Running)
 	w.Task(101, x, 2, 2, taskstate.Failed)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: num(2).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev02", Address: "192.0.2.2"},
 	}}})
 	w.MarkDown(2, 77)

@@ -75,7 +75,7 @@ func (w *world) addNotes(action string, times int) {
 	w.Helper()
 	var ops []*logv1.Operation
 	for range times {
-		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: action}}})
+		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "swarm", Action: action}}})
 	}
 	w.Do(ops...)
 }
@@ -233,7 +233,7 @@ func TestOnlyAdminsGetEventsOfUsersAndTokens(t *testing.T) {
 		head := w.snapshot().Index()
 		w.Do(&logv1.Operation{Op: &logv1.Operation_PutUser{PutUser: &modelv1.User{Id: num(30).Bytes(), Name: "alice"}}},
 			&logv1.Operation{Op: &logv1.Operation_PutToken{PutToken: &modelv1.JoinToken{Id: num(31).Bytes(), SecretHash: []byte("h"), Uses: 1}}},
-			&logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: "leader"}}})
+			&logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "swarm", Action: "leader"}}})
 		next, end := w.watchEventsAs(tt.who, &controlv1.WatchEventsRequest{After: &head})
 		_ = next() // the start position
 		if got, want := next(), fmt.Sprint("@", head+1, " ", tt.want); got != want {
@@ -259,7 +259,7 @@ func TestOnlyAdminsSeeWhoMadeAChange(t *testing.T) {
 	w := newWorld(t, 1)
 	before := w.snapshot().Index()
 	w.DB.Attribute(func(context.Context) *logv1.Initiator {
-		return &logv1.Initiator{Who: "user:alice", Did: "CreateService"}
+		return &logv1.Initiator{Who: "user:alice", Method: "CreateService"}
 	})
 	w.Create(web())
 	for _, c := range []struct {

@@ -19,7 +19,7 @@ func (w *world) upgrade(nodes ...byte) {
 	w.RaiseToLevelTwo()
 	for _, n := range nodes {
 		d := w.snapshot().Node(num(n)).GetDescription()
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: num(n).Bytes(), Description: &modelv1.NodeDescription{Hostname: d.GetHostname(), FeatureLevel: 2},
 		}}})
 	}
@@ -41,7 +41,7 @@ func TestAWitnessNeedsFeatureLevelTwo(t *testing.T) {
 	w.RaiseToLevelTwo()
 	_, err = w.witness("dev03", false)
 	w.WantRefusal(err, errdefs.IsUnavailable, "it has not reported its version since it joined", "try again in a moment")
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: num(3).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev03", Version: "0.1.0", FeatureLevel: 1},
 	}}})
 	_, err = w.witness("dev03", false)

@@ -298,7 +298,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 	}
 	r := livenessReport{
 		node: node, boot: l.GetBoot(), session: l.GetSession(), age: time.Duration(max(0, l.GetAge())),
-		ended: l.GetEnded(), farewell: l.GetFarewell(), stopping: l.GetStopping(), address: l.GetObservedAddress(), certGeneration: l.GetShown(),
+		ended: l.GetEnded(), farewell: l.GetFarewell(), stopping: l.GetStopping(), address: l.GetObservedAddress(), certGeneration: l.GetCertificateGeneration(),
 		opening: l.GetHeartbeat() <= 1, applied: l.GetApplied(),
 	}
 	if l.GetClockAhead() != 0 { // convert the difference to this manager's clock

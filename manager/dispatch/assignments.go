@@ -293,8 +293,8 @@ func (w *sessionWriter) addDesiredState(snap *store.Snapshot, resp *dispatchv1.S
 		return false
 	}
 	w.desired = desired
-	if resp.Wish = proto.CloneOf(desired); resp.Wish != nil {
-		resp.Wish.Index = snap.Index()
+	if resp.Desired = proto.CloneOf(desired); resp.Desired != nil {
+		resp.Desired.Index = snap.Index()
 	}
 	return true
 }
@@ -313,7 +313,7 @@ func (w *sessionWriter) addParameters(snap *store.Snapshot, resp *dispatchv1.Ses
 	}
 	w.sentParameters = w.parameters()
 	w.sentParameters.HeartbeatPeriod, w.sentParameters.Lease = period, lease
-	resp.Welcome = w.sentParameters
+	resp.Parameters = w.sentParameters
 	return true
 }
 

@@ -96,7 +96,9 @@ func TestDesiredStateNamesRootsAndIssuer(t *testing.T) {
 		a := leader.open(ctx, t, 1, opening(1))
 		desired := func(trust uint64) *dispatchv1.DesiredNodeState {
 			t.Helper()
-			return a.until("a desired state", func(m *dispatchv1.SessionResponse) bool { return m.GetWish().GetTrust() == trust && m.GetWish() != nil }).GetWish()
+			return a.until("a desired state", func(m *dispatchv1.SessionResponse) bool {
+				return m.GetDesired().GetTrust() == trust && m.GetDesired() != nil
+			}).GetDesired()
 		}
 		desired(0)
 		put(&modelv1.RootCA{Certificates: [][]byte{[]byte("a"), []byte("b")}, Trust: 1, Rotation: rotation(modelv1.RootPhase_ROOT_PHASE_TRUST)})

@@ -140,7 +140,7 @@ func (agg *aggregator) nodeStatusOps() []*logv1.Operation {
 		delete(agg.descriptions, node)
 	}
 	for _, e := range agg.events {
-		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: e}})
+		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Event{Event: e}})
 	}
 	ops = append(ops, agg.endedLeases...)
 	agg.events, agg.endedLeases = nil, nil
@@ -169,7 +169,7 @@ type statusChange struct {
 }
 
 func nodeObservationOp(node id.ID, status *modelv1.NodeStatus, desc *modelv1.NodeDescription) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	return &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: node.Bytes(), Status: status, Description: desc,
 	}}}
 }

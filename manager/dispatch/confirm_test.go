@@ -65,7 +65,7 @@ func TestADeposedLeaderConfirmsNoHeartbeat(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		stop()
 		<-over
-		if got := c.nextResponse(0).GetAccounted(); checks == 0 || len(got) > 0 {
+		if got := c.nextResponse(0).GetAcks(); checks == 0 || len(got) > 0 {
 			t.Errorf("after %d barriers confirmed = %v, want none after at least one barrier", checks, got)
 		}
 	})
@@ -135,7 +135,7 @@ func TestOneBarrierConfirmsTheHeartbeatsOfAllNodes(t *testing.T) {
 		if most := int(seconds*time.Second/confirmInterval) + 2; checks > most || checks < most/2 {
 			t.Errorf("%d barriers in %d s of heartbeats, want at most %d", checks, seconds, most)
 		}
-		if got := c.nextResponse(0); len(got.GetAccounted()) != 3 {
+		if got := c.nextResponse(0); len(got.GetAcks()) != 3 {
 			t.Errorf("confirmed = %v, want the heartbeats of three nodes", got)
 		}
 		before := checks

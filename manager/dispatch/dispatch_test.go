@@ -68,8 +68,8 @@ func (r *replica) commit(_ context.Context, units []*logv1.Unit) error {
 	}
 	for _, u := range units {
 		for _, op := range u.GetOperations() {
-			if string(op.GetNodeSeen().GetNode()) == string(nodeN(1).Bytes()) {
-				r.statuses = append(r.statuses, op.GetNodeSeen().GetStatus())
+			if string(op.GetNodeObservation().GetNode()) == string(nodeN(1).Bytes()) {
+				r.statuses = append(r.statuses, op.GetNodeObservation().GetStatus())
 			}
 		}
 	}
@@ -255,7 +255,7 @@ func TestASessionOnAFollowerGetsAssignmentsAndConfirmedHeartbeats(t *testing.T) 
 		if got := first.GetAssignments(); !got.GetComplete() || len(got.GetPut()) != 1 || len(got.GetTemplates()) != 1 {
 			t.Errorf("first assignments = %v, want one task, its template, complete", got)
 		}
-		if first.GetWelcome().GetLease() != int64(10*time.Second) || first.GetManagers() == nil || first.GetWish() == nil {
+		if first.GetParameters().GetLease() != int64(10*time.Second) || first.GetManagers() == nil || first.GetDesired() == nil {
 			t.Errorf("first message = %v, want session parameters, managers and a desired state", first)
 		}
 		if first.GetHeartbeat() == 0 {
@@ -451,7 +451,7 @@ func TestASessionWithoutFIPSModeIsRefusedIfTheClusterRequiresIt(t *testing.T) {
 			t.Errorf("open a session without FIPS mode: %v, want an error that names the mode", err)
 		}
 		req.Open.Hello.Fips = true
-		m.open(ctx, t, 1, req).until("session parameters", func(m *dispatchv1.SessionResponse) bool { return m.GetWelcome() != nil })
+		m.open(ctx, t, 1, req).until("session parameters", func(m *dispatchv1.SessionResponse) bool { return m.GetParameters() != nil })
 		stop()
 		synctest.Wait()
 	})

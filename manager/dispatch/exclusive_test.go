@@ -159,7 +159,7 @@ func TestOnlyTheSameLeaderGivesALeaseForARestart(t *testing.T) {
 			}
 			tt.during()
 			agg.acknowledgeBatch(done)
-			got := c.nextResponse(0).GetAccounted()
+			got := c.nextResponse(0).GetAcks()
 			if len(got) != 1 || !got[0].GetFarewell() || (got[0].GetExclusive() != nil) != tt.want {
 				t.Errorf("%s: acknowledgement %v, want one with a lease: %v", tt.name, got, tt.want)
 			}
@@ -249,7 +249,7 @@ func TestALeaderOfALaterTermDoesNotConfirmEarlierHeartbeats(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		stop()
 		<-over
-		if got := c.nextResponse(0).GetAccounted(); raft.term != 5 || len(got) > 0 {
+		if got := c.nextResponse(0).GetAcks(); raft.term != 5 || len(got) > 0 {
 			t.Errorf("confirmed = %v in term %d, want none after a barrier", got, raft.term)
 		}
 	})

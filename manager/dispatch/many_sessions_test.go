@@ -29,12 +29,12 @@ func TestManySessionsGetALongerHeartbeatPeriod(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.until(what, func(m *dispatchv1.SessionResponse) bool {
-				params := m.GetWelcome()
+				params := m.GetParameters()
 				return params.GetHeartbeatPeriod() == int64(period) && params.GetLease() == int64(lease)
 			})
 		}
 		a.until("session parameters", func(m *dispatchv1.SessionResponse) bool {
-			return m.GetWelcome().GetHeartbeatPeriod() == int64(2*time.Second)
+			return m.GetParameters().GetHeartbeatPeriod() == int64(2*time.Second)
 		})
 		others := make([]*session, slowHeartbeatAt)
 		for i := range others {
@@ -67,7 +67,7 @@ func TestDesiredStateNamesTheRaftMember(t *testing.T) {
 		a := follower.open(ctx, t, 1, opening(1))
 		a.until("the first assignments", func(m *dispatchv1.SessionResponse) bool { return m.GetAssignments() != nil })
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutMember{PutMember: &modelv1.Member{RaftId: 7, Node: nodeN(1).Bytes(), Address: "10.0.0.1:2377"}}})
-		a.until("a desired state that names its member", func(m *dispatchv1.SessionResponse) bool { return m.GetWish().GetMember() == 7 })
+		a.until("a desired state that names its member", func(m *dispatchv1.SessionResponse) bool { return m.GetDesired().GetMember() == 7 })
 	})
 }
 

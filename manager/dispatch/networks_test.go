@@ -71,7 +71,7 @@ func TestATaskComesWithItsNetwork(t *testing.T) {
 	inBubble(t, func(ctx context.Context, t *testing.T, r *replica, leader, follower *manager) {
 		r.service()
 		r.do(&logv1.Operation{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{Id: clustertest.ID(70).Bytes(), Spec: &modelv1.NetworkSpec{Name: "web"}}}})
-		r.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		r.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: nodeN(2).Bytes(), Description: &modelv1.NodeDescription{Address: "fd99::2", DataAddress: "10.9.0.2"}}}})
 		for n := range byte(2) {
 			r.do(&logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: nodeN(n + 1).Bytes(), Number: uint32(n) + 7}}})

@@ -72,7 +72,7 @@ func (c *keyCluster) report(n int) {
 	if next == h.used {
 		next = h.next
 	}
-	c.Must(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: clustertest.ID(n + 1).Bytes(),
+	c.Must(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: clustertest.ID(n + 1).Bytes(),
 		Description: &modelv1.NodeDescription{Address: fmt.Sprint("10.9.0.", n+1), WireguardKey: []byte(h.used), WireguardNextKey: []byte(next)}}}})
 }
 
@@ -274,7 +274,7 @@ func TestANodeGetsItsNextKeyWhenAllAgentsHaveIt(t *testing.T) {
 			t.Errorf("key %q is shared; want the next one", got)
 		}
 		a.until("the permission to use the key", func(m *dispatchv1.SessionResponse) bool {
-			return string(m.GetWish().GetWireguardSharedKey()) == "next"
+			return string(m.GetDesired().GetWireguardSharedKey()) == "next"
 		})
 	})
 }

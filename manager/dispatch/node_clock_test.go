@@ -76,7 +76,7 @@ func TestDesiredStateReportsAWrongNodeClock(t *testing.T) {
 		req := opening(1)
 		req.Clock = time.Now().Add(-3 * time.Hour).UnixNano()
 		a := follower.open(ctx, t, 1, req)
-		state := a.until("a desired state that names the clock", func(m *dispatchv1.SessionResponse) bool { return m.GetWish().GetClockAhead() != 0 }).GetWish()
+		state := a.until("a desired state that names the clock", func(m *dispatchv1.SessionResponse) bool { return m.GetDesired().GetClockAhead() != 0 }).GetDesired()
 		ahead := time.Duration(state.GetClockAhead())
 		if (ahead+3*time.Hour).Abs() > time.Second || string(state.GetClockBy()) != string(nodeN(2).Bytes()) {
 			t.Errorf("clock difference = %v, measured by %x; want -3h by the leader", ahead, state.GetClockBy())

@@ -29,7 +29,7 @@ func largeAssignments(n byte, complete bool) *dispatchv1.Assignments {
 
 func TestALargeAssignmentSetIsSentInParts(t *testing.T) {
 	t.Parallel()
-	resp := &dispatchv1.SessionResponse{Welcome: &dispatchv1.SessionParameters{Lease: 1}, Heartbeat: 3, Assignments: largeAssignments(10, true)}
+	resp := &dispatchv1.SessionResponse{Parameters: &dispatchv1.SessionParameters{Lease: 1}, Heartbeat: 3, Assignments: largeAssignments(10, true)}
 	messages := divideResponse(proto.CloneOf(resp), 2)
 	if len(messages) < 3 {
 		t.Fatalf("%d messages for 10 MiB, want at least 3", len(messages))
@@ -43,7 +43,7 @@ func TestALargeAssignmentSetIsSentInParts(t *testing.T) {
 		if (m.GetAssignments() != nil) != last || (m.GetAssignmentsPart() != nil) == last || m.GetAssignments().GetComplete() != last {
 			t.Errorf("message %d of %d: only the last one may have assignments, and complete", i, len(messages))
 		}
-		if (m.GetWelcome() != nil) != (i == 0) {
+		if (m.GetParameters() != nil) != (i == 0) {
 			t.Errorf("message %d: the session parameters belong to the first message", i)
 		}
 		proto.Merge(got, m.GetAssignmentsPart())

@@ -59,10 +59,10 @@ func (c *relayConn) nextResponse(sent uint64) *dispatchv1.RelayResponse {
 	if len(c.confirmed) == 0 && len(c.announcements) == 0 && c.sequence == sent && len(c.dials) == 0 {
 		return nil
 	}
-	resp := &dispatchv1.RelayResponse{Sequence: c.sequence, Dials: c.dials, Accounted: c.announcements}
+	resp := &dispatchv1.RelayResponse{Sequence: c.sequence, Dials: c.dials, Acks: c.announcements}
 	c.dials, c.announcements = nil, nil
 	for _, a := range c.confirmed {
-		resp.Accounted = append(resp.Accounted, a)
+		resp.Acks = append(resp.Acks, a)
 	}
 	clear(c.confirmed)
 	return resp

@@ -111,9 +111,9 @@ func (b *reportBatch) operations(snap *store.Snapshot) []*logv1.Operation {
 			task, _ := id.FromBytes(tr.GetTask()) // add has checked it
 			switch t := snap.Task(task); {
 			case t == nil || t.Node.IsZero():
-				unknown.Seen = append(unknown.Seen, taskObservation(tr, known.GetAt()))
+				unknown.Observations = append(unknown.Observations, taskObservation(tr, known.GetAt()))
 			case t.Node == n.node && t.Observed < tr.GetStatus().GetState() && !t.Terminal():
-				known.Seen = append(known.Seen, taskObservation(tr, known.GetAt()))
+				known.Observations = append(known.Observations, taskObservation(tr, known.GetAt()))
 			}
 		}
 		ops = appendReports(ops, unknown)
@@ -126,18 +126,18 @@ func appendReports(ops []*logv1.Operation, r *logv1.Reports) []*logv1.Operation 
 	from, size := 0, 0
 	add := func(to int) {
 		if from < to {
-			part := &logv1.Reports{Node: r.GetNode(), At: r.GetAt(), Seen: r.GetSeen()[from:to]}
+			part := &logv1.Reports{Node: r.GetNode(), At: r.GetAt(), Observations: r.GetObservations()[from:to]}
 			ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Reports{Reports: part}})
 		}
 		from, size = to, 0
 	}
-	for i, seen := range r.GetSeen() {
+	for i, seen := range r.GetObservations() {
 		if size >= unitBytes/2 {
 			add(i)
 		}
 		size += proto.Size(seen)
 	}
-	add(len(r.GetSeen()))
+	add(len(r.GetObservations()))
 	return ops
 }
 

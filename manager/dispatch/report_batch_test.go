@@ -70,8 +70,8 @@ func TestABatchKeepsTheLatestStateOfEachTask(t *testing.T) {
 	}
 	unknown, known := ops[0].GetReports(), ops[1].GetReports()
 	check := func(name string, got *logv1.Reports, node []byte, task byte) {
-		if string(got.GetNode()) != string(node) || len(got.GetSeen()) != 1 || string(got.GetSeen()[0].GetTask()) != string(nodeN(task).Bytes()) ||
-			got.GetSeen()[0].GetState() != taskstate.Running {
+		if string(got.GetNode()) != string(node) || len(got.GetObservations()) != 1 || string(got.GetObservations()[0].GetTask()) != string(nodeN(task).Bytes()) ||
+			got.GetObservations()[0].GetState() != taskstate.Running {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -87,7 +87,7 @@ func TestABatchKeepsTheLatestStateOfEachTask(t *testing.T) {
 			t.Errorf("task %d: %v, want it unchanged", x, got)
 		}
 	}
-	if ops := b.operations(r.Snapshot()); len(ops) != 1 || len(ops[0].GetReports().GetSeen()) != 1 {
+	if ops := b.operations(r.Snapshot()); len(ops) != 1 || len(ops[0].GetReports().GetObservations()) != 1 {
 		t.Errorf("operations after the commit = %v, want only task 60", ops)
 	}
 }
@@ -119,7 +119,7 @@ func TestABatchKeepsExitCodeErrorAndTime(t *testing.T) {
 		if !proto.Equal(got, tt.status) {
 			t.Errorf("%s: the store has %v, want %v", name, got, tt.status)
 		}
-		if n := proto.Size(ops[0].GetReports().GetSeen()[0]); n > tt.most {
+		if n := proto.Size(ops[0].GetReports().GetObservations()[0]); n > tt.most {
 			t.Errorf("%s: %d bytes in the log, want at most %d", name, n, tt.most)
 		}
 	}

@@ -97,7 +97,7 @@ func TestNodeReportsFitIntoLogEntries(t *testing.T) {
 			t.Errorf("unit %d of %d has %d bytes", i+1, len(units), n)
 		}
 		for _, op := range u.GetOperations() {
-			for _, seen := range op.GetReports().GetSeen() {
+			for _, seen := range op.GetReports().GetObservations() {
 				delete(tasks, string(seen.GetTask()))
 			}
 		}

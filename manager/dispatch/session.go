@@ -101,7 +101,7 @@ func (s *session) liveness(now time.Time) *dispatchv1.Liveness {
 	return &dispatchv1.Liveness{
 		Node: s.node.Bytes(), Boot: s.boot, Session: s.counter, Heartbeat: s.heartbeat,
 		Age: int64(now.Sub(s.heartbeatAt)), Farewell: s.farewell, Stopping: s.stopping,
-		Description: s.description, ObservedAddress: s.address, Shown: s.certGeneration, ClockAhead: int64(s.clockAhead),
+		Description: s.description, ObservedAddress: s.address, CertificateGeneration: s.certGeneration, ClockAhead: int64(s.clockAhead),
 		Applied: s.applied,
 	}
 }
@@ -147,7 +147,7 @@ func (s *session) end(why dispatchv1.SessionEnd_Reason, words string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended == nil {
-		s.ended = &dispatchv1.SessionEnd{Reason: why, Words: words}
+		s.ended = &dispatchv1.SessionEnd{Reason: why, Message: words}
 	}
 	notify(s.wake)
 }
@@ -190,7 +190,7 @@ func (s *Server) Session(stream dispatchv1.Dispatch_SessionServer) error {
 	}
 	sess.clockAhead = aheadOf(first.GetClock(), sess.heartbeatAt)
 	if why := s.sessions.begin(sess); why != "" {
-		return stream.Send(&dispatchv1.SessionResponse{End: &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Words: why}})
+		return stream.Send(&dispatchv1.SessionResponse{End: &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: why}})
 	}
 	defer func() { s.sessions.finish(sess, time.Now()) }()
 	if first.GetReports() != nil {
@@ -207,12 +207,12 @@ func (s *Server) catchUp(ctx context.Context, open *dispatchv1.Open) *dispatchv1
 	ctx, stop := context.WithTimeout(ctx, catchUpTimeout)
 	defer stop()
 	if err := s.cfg.Raft.Barrier(ctx); err != nil {
-		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND, Words: fmt.Sprintf("this manager cannot confirm that its state is current: %v", err)}
+		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND, Message: fmt.Sprintf("this manager cannot confirm that its state is current: %v", err)}
 	}
 	snap := s.cfg.Store.Snapshot()
 	if string(open.GetHistory()) == string(snap.Cluster().GetHistory()) && snap.Index() < open.GetIndex() {
 		return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_BEHIND,
-			Words: fmt.Sprintf("this manager is at index %d, the node has applied %d", snap.Index(), open.GetIndex())}
+			Message: fmt.Sprintf("this manager is at index %d, the node has applied %d", snap.Index(), open.GetIndex())}
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (s *Server) cloneEnd(node id.ID, open *dispatchv1.Open) *dispatchv1.Session
 		bytes.Equal(status.GetBoot(), open.GetHello().GetBoot()) {
 		return nil
 	}
-	return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Words: status.GetMessage()}
+	return &dispatchv1.SessionEnd{Reason: dispatchv1.SessionEnd_REASON_REPLACED, Message: status.GetMessage()}
 }
 
 // errEnded means that the manager ended the session.

@@ -69,7 +69,7 @@ func nextLivenessOf(s *sessions) *dispatchv1.Liveness {
 
 // confirmHeartbeat handles the leader's confirmation of a heartbeat.
 func confirmHeartbeat(s *sessions, session, beat uint64) {
-	s.handleResponse(&dispatchv1.RelayResponse{Accounted: []*dispatchv1.HeartbeatAck{{Node: nodeN(1).Bytes(), Session: session, Heartbeat: beat}}})
+	s.handleResponse(&dispatchv1.RelayResponse{Acks: []*dispatchv1.HeartbeatAck{{Node: nodeN(1).Bytes(), Session: session, Heartbeat: beat}}})
 }
 
 func beginSession(t *testing.T, s *sessions, counter uint64) *session {

@@ -297,7 +297,7 @@ func (s *sessions) handleResponse(resp *dispatchv1.RelayResponse) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, a := range resp.GetAccounted() {
+	for _, a := range resp.GetAcks() {
 		node, err := id.FromBytes(a.GetNode())
 		if err != nil {
 			continue

@@ -152,7 +152,7 @@ func (s *Server) receiveResponses(ctx context.Context, p relayStream) error {
 		if err != nil {
 			return fmt.Errorf("receive from the leader: %w", err)
 		}
-		if len(resp.GetAccounted()) > 0 {
+		if len(resp.GetAcks()) > 0 {
 			lease := orDefault(s.cfg.Store.Snapshot().Cluster().GetSpec().GetLease(), defaultLease)
 			if time.Since(confirmed) >= lease/2 {
 				if err := s.cfg.Raft.Barrier(ctx); err != nil {

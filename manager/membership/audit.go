@@ -18,7 +18,7 @@ func (s *Server) Witness(ctx context.Context, req *raftv1.WitnessRequest) (*raft
 	if s.cfg.Record == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "record audit events: this manager has no audit trail")
 	}
-	if err := s.cfg.Record(ctx, caller.Node, req.GetSights()); err != nil {
+	if err := s.cfg.Record(ctx, caller.Node, req.GetAuditEvents()); err != nil {
 		return nil, err
 	}
 	return &raftv1.WitnessResponse{}, nil

@@ -18,7 +18,7 @@ import (
 // describes sets the version that the agent of node n reports.
 func (f *fixture) describes(n byte, version string, level uint32) {
 	f.t.Helper()
-	f.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	f.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: nodeN(n).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev0" + string('0'+n), Version: version, FeatureLevel: level},
 	}}})
 }

@@ -32,7 +32,7 @@ func (s *Server) Ring(ctx context.Context, _ *raftv1.RingRequest) (*raftv1.RingR
 		return nil, err
 	}
 	c := s.cfg.Store.Snapshot().Cluster()
-	return &raftv1.RingResponse{Ring: s.cfg.Keyring(), UnlockKey: c.GetUnlockKey(), UnlockNumber: c.GetUnlockNumber()}, nil
+	return &raftv1.RingResponse{Keyring: s.cfg.Keyring(), UnlockKey: c.GetUnlockKey(), UnlockNumber: c.GetUnlockNumber()}, nil
 }
 
 // Kept records which keys a member has stored.

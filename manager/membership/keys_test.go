@@ -18,7 +18,7 @@ func TestOnlyMembersWithTheManagerRoleGetTheKeyring(t *testing.T) {
 	}
 	f.addLearner(2, 22)
 	resp, err := f.Ring(asNode(t.Context(), 2), &raftv1.RingRequest{})
-	if err != nil || resp.GetRing().GetActive() != 7 {
+	if err != nil || resp.GetKeyring().GetActive() != 7 {
 		t.Errorf("GetKeyring of a learner = %v, %v; want the keyring", resp, err)
 	}
 	f.node(2, modelv1.Role_ROLE_WORKER) // demoted, but still a member

@@ -186,7 +186,7 @@ func (s *Server) Join(ctx context.Context, req *raftv1.JoinRequest) (*raftv1.Joi
 	}
 	snap = s.cfg.Store.Snapshot()
 	resp := &raftv1.JoinResponse{
-		Ring: s.cfg.Keyring(), History: snap.Cluster().GetHistory(),
+		Keyring: s.cfg.Keyring(), History: snap.Cluster().GetHistory(),
 		UnlockKey: snap.Cluster().GetUnlockKey(), UnlockNumber: snap.Cluster().GetUnlockNumber(),
 	}
 	for m := range snap.Members() {
@@ -372,7 +372,7 @@ func encode(by *logv1.Initiator, ops ...*logv1.Operation) ([]byte, error) {
 }
 
 func encodeUnit(by *logv1.Initiator, unit *logv1.Unit) ([]byte, error) {
-	b, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{unit}, Deed: by})
+	b, err := proto.Marshal(&logv1.Transaction{Units: []*logv1.Unit{unit}, Initiator: by})
 	if err != nil {
 		return nil, fmt.Errorf("encode a membership change: %w", err)
 	}

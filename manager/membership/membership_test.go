@@ -150,7 +150,7 @@ func TestJoinSendsTheKeyringBeforeAnyChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if resp.GetRing().GetActive() != 7 || len(resp.GetPeers()) != 1 || len(f.group.changes) != 0 {
+	if resp.GetKeyring().GetActive() != 7 || len(resp.GetPeers()) != 1 || len(f.group.changes) != 0 {
 		t.Errorf("join = %v with changes %q, want the keyring, one peer and no change", resp, f.group.changes)
 	}
 }

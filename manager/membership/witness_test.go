@@ -349,7 +349,7 @@ func (f *fixture) chosen() byte {
 func (f *fixture) readyWorker(n byte) {
 	f.t.Helper()
 	f.node(n, modelv1.Role_ROLE_WORKER)
-	f.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	f.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: nodeN(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}, Description: &modelv1.NodeDescription{FeatureLevel: 2},
 	}}})
 }

@@ -27,7 +27,7 @@ const unknownAddress = "addresses may be in use on a node that has not connected
 func (tc *testCluster) reportHistory(n int, history []byte) {
 	d := proto.CloneOf(tc.store.Snapshot().Node(nodeID(n)).GetDescription())
 	d.History = history
-	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
 }
 
 func TestAfterARestoreNoAddressIsGivenBeforeAllNodesHaveConnected(t *testing.T) {
@@ -207,7 +207,7 @@ func (s *restoreSim) setState(n int, state modelv1.NodeState) {
 	if state != modelv1.NodeState_NODE_STATE_READY {
 		status.LostSince = s.nodes[n].lostSince.UnixNano()
 	}
-	s.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+	s.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 }
 
 func (s *restoreSim) disconnect(n int) {

@@ -106,8 +106,8 @@ func TestPlansOfOneRoundHaveDifferentAddresses(t *testing.T) {
 		r := newRound(Config{Store: tc.store, DB: tc.db, Log: slog.New(slog.DiscardHandler)}, watch.update(), watch)
 		r.services(watch)
 		for _, p := range slices.Concat(r.plans.planned, r.records.planned) {
-			for _, slot := range p.Moves.GetMoves() {
-				for _, a := range slot.GetMake().GetAttachments() {
+			for _, slot := range p.Moves.GetSlots() {
+				for _, a := range slot.GetCreate().GetAttachments() {
 					seen[string(a.GetAddress())] = true
 				}
 			}
@@ -207,7 +207,7 @@ func TestGlobalServiceSkipsNodesThatCannotRunIt(t *testing.T) {
 		tc.network(1, "10.0.1.0/30") // 1 address
 		tc.network(2, "10.0.2.0/24")
 		tc.node(0, func(n *modelv1.Node) { n.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN })
-		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: nodeID(1).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev01", NetworkFault: "the kernel has no VXLAN"}}}})
 		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) {
 			s.Spec.Mode, s.Spec.EndpointMode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}, dnsrr
@@ -240,7 +240,7 @@ func TestGlobalServiceSkipsNodesThatCannotRunIt(t *testing.T) {
 func TestTaskWaitsForANodeThatEncryptsOrTheEndOfEncryption(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		setKey := func(key string) {
-			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 				Node: nodeID(0).Bytes(), Description: &modelv1.NodeDescription{WireguardKey: []byte(key)}}}})
 		}
 		setKey("")

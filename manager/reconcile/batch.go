@@ -45,7 +45,7 @@ type planPages struct {
 
 // open returns the page for the next slot plan, and starts a new page if the last one is full.
 func (pp *planPages) open() *logv1.ServicePlan {
-	if n := len(pp.pages); n > 0 && len(pp.pages[n-1].GetMoves()) < maxPageSlots && pp.bytes < maxPageBytes {
+	if n := len(pp.pages); n > 0 && len(pp.pages[n-1].GetSlots()) < maxPageSlots && pp.bytes < maxPageBytes {
 		return pp.pages[n-1]
 	}
 	pp.bytes = 0
@@ -70,6 +70,6 @@ func (pp *planPages) nodeRef(node id.ID, version uint64) uint32 {
 // add appends a slot plan.
 func (pp *planPages) add(slot *logv1.SlotPlan) {
 	p := pp.open()
-	p.Moves = append(p.Moves, slot)
+	p.Slots = append(p.Slots, slot)
 	pp.bytes += proto.Size(slot)
 }

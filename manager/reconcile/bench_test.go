@@ -31,7 +31,7 @@ func BenchmarkRound(b *testing.B) {
 		tx := &logv1.Transaction{}
 		for _, p := range parcels {
 			if p.Moves != nil {
-				tx.Moves = append(tx.Moves, p.Moves)
+				tx.Plans = append(tx.Plans, p.Moves)
 			} else {
 				tx.Units = append(tx.Units, p.Unit)
 			}

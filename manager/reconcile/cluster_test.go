@@ -158,12 +158,12 @@ func (tc *testCluster) setNodeState(n int, state modelv1.NodeState) {
 	if state != modelv1.NodeState_NODE_STATE_READY {
 		status.LostSince = time.Now().UnixNano()
 	}
-	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 }
 
 // setCondition gives a Ready node a condition.
 func (tc *testCluster) setCondition(n int, c modelv1.NodeConditionType) {
-	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: &modelv1.NodeStatus{
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: &modelv1.NodeStatus{
 		State: modelv1.NodeState_NODE_STATE_READY, Conditions: []*modelv1.NodeCondition{{Type: c}},
 	}}}})
 }

@@ -35,10 +35,10 @@ func (r *rejectingLog) Propose(ctx context.Context, tx []byte) (uint64, error) {
 	if err := proto.Unmarshal(tx, parsed); err != nil {
 		return 0, err
 	}
-	others := slices.ContainsFunc(parsed.GetMoves(), func(plan *logv1.ServicePlan) bool {
+	others := slices.ContainsFunc(parsed.GetPlans(), func(plan *logv1.ServicePlan) bool {
 		return !bytes.Equal(plan.GetService(), serviceID(r.service).Bytes())
 	})
-	if len(parsed.GetMoves()) > 0 && !others {
+	if len(parsed.GetPlans()) > 0 && !others {
 		r.rejected.Add(1)
 		return 0, errRefused
 	}

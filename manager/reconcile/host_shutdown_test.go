@@ -24,7 +24,7 @@ func TestHostShutdownReplacesTasksAsTheyEnd(t *testing.T) {
 		f.settle(synctest.Wait)
 		here := func(t *store.Task) bool { return running(t) && t.Node == nodeID(0) }
 		announce := func(farewell modelv1.Farewell) {
-			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
+			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
 				State: modelv1.NodeState_NODE_STATE_READY, Farewell: farewell,
 			}}}})
 			f.settle(synctest.Wait)

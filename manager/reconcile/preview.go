@@ -207,7 +207,7 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	}
 	sp.planTasks(slots, &o)
 	for _, page := range sp.pages.pages {
-		for _, plan := range page.GetMoves() {
+		for _, plan := range page.GetSlots() {
 			if step := sp.stepOf(page, plan); step.Starts || step.Stopped != nil {
 				steps = append(steps, step)
 			}
@@ -237,7 +237,7 @@ func (sp *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) 
 			step.Node = id.ID(page.GetNodes()[node-1].GetNode())
 		}
 	}
-	for _, u := range plan.GetChoices() {
+	for _, u := range plan.GetUpdates() {
 		switch t := sp.snap.Task(id.ID(u.GetTask())); {
 		case u.GetNode() != 0:
 			start(t.Slot, u.GetNode(), "")
@@ -245,7 +245,7 @@ func (sp *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) 
 			step.Slot, step.Stopped, step.Desired = t.Slot, t, u.GetDesired()
 		}
 	}
-	if m := plan.GetMake(); m != nil {
+	if m := plan.GetCreate(); m != nil {
 		start(m.GetSlot(), m.GetNode(), m.GetReason())
 	}
 	return step

@@ -190,7 +190,7 @@ func TestTaskLostByRebootIsReplacedImmediately(t *testing.T) {
 		tc.create(1, 1, nil)
 		f.settle(synctest.Wait)
 		time.Sleep(time.Second)
-		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(0).Bytes(), Status: &modelv1.NodeStatus{
 			State: modelv1.NodeState_NODE_STATE_READY, RebootedAt: time.Now().UnixNano(),
 		}}}})
 		tc.report(tc.tasks(1, running)[0], taskstate.Failed)
@@ -320,7 +320,7 @@ func TestTaskIsReplacedWhenConstraintFails(t *testing.T) {
 
 func TestPendingTaskIsPlacedWhenResourcesAreFreed(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(0).Bytes(),
+		tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(0).Bytes(),
 			Description: &modelv1.NodeDescription{Resources: &modelv1.Resources{MemoryBytes: 1000}}}}})
 		big := func(_ *modelv1.Service, tt *modelv1.TaskTemplate) {
 			tt.Reservations = &modelv1.Resources{MemoryBytes: 700}

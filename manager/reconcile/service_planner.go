@@ -314,7 +314,7 @@ func (sp *servicePlanner) updatePending(t *store.Task, p placement) {
 	if p.node.IsZero() && t.Reason == p.reason {
 		return
 	}
-	sp.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{
+	sp.pages.add(&logv1.SlotPlan{Updates: []*logv1.TaskUpdate{{
 		Task: t.ID.Bytes(), Version: t.DecidedIndex, Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: &p.reason}}})
 }
 
@@ -339,17 +339,17 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 		} else if t.Reason != "" && t.Node.IsZero() {
 			u.Reason = new(string) // the task does not wait for a node now
 		}
-		out.Choices = append(out.Choices, u)
+		out.Updates = append(out.Updates, u)
 	}
 	// A global service creates a task only if its node accepts the task.
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
-		out.Make = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
+		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
 			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason}
 		if sp.snap.FeatureLevel() >= featurelevel.Second {
-			out.Make.Beside = sp.overlappingTasks(plan)
+			out.Create.MayRunWith = sp.overlappingTasks(plan)
 		}
 	}
-	if len(out.GetChoices()) > 0 || out.GetMake() != nil {
+	if len(out.GetUpdates()) > 0 || out.GetCreate() != nil {
 		sp.pages.add(out)
 	}
 }
@@ -376,7 +376,7 @@ func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 	}
 	for _, x := range plan.Delete {
 		if !sp.changed[x] && !located[x] {
-			sp.pages.add(&logv1.SlotPlan{Choices: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: sp.snap.Task(x).DecidedIndex, Forget: true}}})
+			sp.pages.add(&logv1.SlotPlan{Updates: []*logv1.TaskUpdate{{Task: x.Bytes(), Version: sp.snap.Task(x).DecidedIndex, Delete: true}}})
 		}
 	}
 	for _, x := range plan.Orphan {
@@ -388,7 +388,7 @@ func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 			status.Error = "its node was removed from the swarm"
 		}
 		sp.plans.add(sp.id, []*logv1.Expect{expectTask(t)}, []*logv1.Operation{{Op: &logv1.Operation_Reports{
-			Reports: &logv1.Reports{Node: t.Node.Bytes(), Seen: []*logv1.TaskObservation{{Task: x.Bytes(), Status: status}}}}}})
+			Reports: &logv1.Reports{Node: t.Node.Bytes(), Observations: []*logv1.TaskObservation{{Task: x.Bytes(), Status: status}}}}}})
 	}
 	for _, number := range plan.Revisions {
 		sp.plans.add(sp.id, []*logv1.Expect{sp.expectService()},

@@ -73,9 +73,9 @@ func TestPlansOmitFieldsAboveFeatureLevel(t *testing.T) {
 			tc.node(0, nil)
 			named := 0
 			tc.onPlan = func(tx *logv1.Transaction) {
-				for _, p := range tx.GetMoves() {
-					for _, slot := range p.GetMoves() {
-						named += len(slot.GetMake().GetBeside())
+				for _, p := range tx.GetPlans() {
+					for _, slot := range p.GetSlots() {
+						named += len(slot.GetCreate().GetMayRunWith())
 					}
 				}
 			}
@@ -239,7 +239,7 @@ func TestAGlobalServiceLeavesANodeForANewConstraintButNotForANewSession(t *testi
 	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 		connect := func(n int, from string) {
 			status := &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY, ObservedAddress: from}
-			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
+			tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Status: status}}})
 		}
 		update := func(constraint string) {
 			tc.edit(1, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Constraints: []string{constraint}}}, nil)

@@ -31,7 +31,7 @@ func (tc *testCluster) listVolumes(n int, volumes map[string]id.ID) {
 	for name, x := range volumes {
 		d.Volumes[name] = x.Bytes()
 	}
-	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(n).Bytes(), Description: d}}})
 }
 
 // wantPending fails the test unless the service has one task, which waits with a reason that contains want.

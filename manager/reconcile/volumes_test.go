@@ -43,7 +43,7 @@ func (tc *testCluster) reportVolumes(t *store.Task) {
 			d.Volumes[v.GetName()] = v.GetId()
 		}
 	}
-	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: t.Node.Bytes(), Description: d}}})
+	tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: t.Node.Bytes(), Description: d}}})
 }
 
 func TestAPinnedTaskWaitsForItsNode(t *testing.T) {

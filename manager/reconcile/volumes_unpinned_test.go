@@ -74,7 +74,7 @@ func TestAnOldAgentIsNotTheFirstUserOfAVolumeThatItsTaskFollows(t *testing.T) {
 			runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
 				d := proto.CloneOf(tc.store.Snapshot().Node(nodeID(2)).GetDescription())
 				d.FeatureLevel = level
-				tc.write(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Description: d}}},
+				tc.write(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: nodeID(2).Bytes(), Description: d}}},
 					&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: idN(9, 0).Bytes(), Name: "db", Node: nodeID(2).Bytes()}}})
 				tc.create(1, 1, func(_ *modelv1.Service, t *modelv1.TaskTemplate) {
 					proto.Merge(t, pinnedTemplate(0, "db"))

@@ -64,7 +64,7 @@ func (s *Store) apply(index uint64, clock int64, txs []*logv1.Transaction) []err
 			next.recordTransaction(cur.state, tx, was, next.changes[from:])
 		}
 		for j := from; j < len(next.changes); j++ {
-			next.changes[j].Initiator = tx.GetDeed()
+			next.changes[j].Initiator = tx.GetInitiator()
 		}
 	}
 	if next.trail.Last() != cur.state.trail.Last() {
@@ -127,7 +127,7 @@ func unreadable(tx *logv1.Transaction) string {
 			}
 		}
 	}
-	for _, plan := range tx.GetMoves() {
+	for _, plan := range tx.GetPlans() {
 		if unknownMoves(plan) {
 			return "has moves with a field of a later version"
 		}
@@ -155,9 +155,9 @@ func (s *state) transact(tx *logv1.Transaction) error {
 	for _, u := range tx.GetUnits() {
 		count(s.unit(u))
 	}
-	for _, plan := range tx.GetMoves() {
+	for _, plan := range tx.GetPlans() {
 		a := s.newPlanApplier(plan)
-		for _, move := range plan.GetMoves() {
+		for _, move := range plan.GetSlots() {
 			count(a.move(move))
 		}
 	}
@@ -177,8 +177,8 @@ func (s *state) applyRequest(req *logv1.Request, tx *logv1.Transaction) error {
 		return duplicate(r)
 	}
 	units := tx.GetUnits()
-	if len(units) != 1 || len(tx.GetMoves()) > 0 {
-		return conflictf(0, nil, "request with %d units and %d moves, want one unit", len(units), len(tx.GetMoves()))
+	if len(units) != 1 || len(tx.GetPlans()) > 0 {
+		return conflictf(0, nil, "request with %d units and %d moves, want one unit", len(units), len(tx.GetPlans()))
 	}
 	if c := s.unit(units[0]); c != nil {
 		return c

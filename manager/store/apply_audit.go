@@ -19,7 +19,7 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 	if h := s.cluster.GetHistory(); len(was) > 0 && !slices.Equal(was, h) {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.History, Result: audit.Done, Cluster: idText(s.cluster.GetId()), HistoryID: idText(h)})
 	}
-	if initiator := tx.GetDeed(); initiator != nil && len(tx.GetUnits()) > 0 {
+	if initiator := tx.GetInitiator(); initiator != nil && len(tx.GetUnits()) > 0 {
 		r := auditRecord(initiator)
 		r.Result = audit.Done
 		if req := tx.GetRequest(); req != nil {
@@ -28,10 +28,10 @@ func (s *state) recordTransaction(before *state, tx *logv1.Transaction, was []by
 		r.Objects, r.More = s.changedObjects(before, changes)
 		s.record(r)
 	}
-	for _, e := range tx.GetSights() {
+	for _, e := range tx.GetAuditEvents() {
 		s.record(auditEventRecord(e))
 	}
-	if v := tx.GetSeal(); v != nil {
+	if v := tx.GetAuditSignature(); v != nil {
 		s.record(audit.Record{Who: audit.Swarm, Did: audit.Checkpoint, Result: audit.Done, Seal: sealFromProto(v)})
 	}
 }
@@ -49,7 +49,7 @@ func (s *state) record(r audit.Record) {
 // auditRecord returns a record with the initiator and the action. It renames actions that are
 // reserved for the trail, so that a faulty manager cannot break the chain.
 func auditRecord(initiator *logv1.Initiator) audit.Record {
-	r := audit.Record{Who: initiator.GetWho(), User: idText(initiator.GetUser()), On: idText(initiator.GetOn()), From: initiator.GetFrom(), Via: idText(initiator.GetVia()), Did: initiator.GetDid()}
+	r := audit.Record{Who: initiator.GetWho(), User: idText(initiator.GetUser()), On: idText(initiator.GetOn()), From: initiator.GetFrom(), Via: idText(initiator.GetVia()), Did: initiator.GetMethod()}
 	if audit.Reserved(r.Did) {
 		r.Did = "Unknown" + r.Did
 	}
@@ -57,7 +57,7 @@ func auditRecord(initiator *logv1.Initiator) audit.Record {
 }
 
 func auditEventRecord(e *logv1.AuditEvent) audit.Record {
-	r := auditRecord(e.GetDeed())
+	r := auditRecord(e.GetInitiator())
 	r.By, r.Code, r.Reason, r.Result = idText(e.GetBy()), e.GetCode(), e.GetReason(), audit.Refused
 	switch {
 	case r.Code != "":
@@ -122,9 +122,9 @@ func unknownAudit(tx *logv1.Transaction) bool {
 	later := func(initiator *logv1.Initiator) bool {
 		return initiator != nil && len(initiator.ProtoReflect().GetUnknown()) > 0
 	}
-	return later(tx.GetDeed()) || tx.GetSeal() != nil && len(tx.GetSeal().ProtoReflect().GetUnknown()) > 0 ||
-		slices.ContainsFunc(tx.GetSights(), func(e *logv1.AuditEvent) bool {
-			return len(e.ProtoReflect().GetUnknown()) > 0 || later(e.GetDeed()) ||
+	return later(tx.GetInitiator()) || tx.GetAuditSignature() != nil && len(tx.GetAuditSignature().ProtoReflect().GetUnknown()) > 0 ||
+		slices.ContainsFunc(tx.GetAuditEvents(), func(e *logv1.AuditEvent) bool {
+			return len(e.ProtoReflect().GetUnknown()) > 0 || later(e.GetInitiator()) ||
 				slices.ContainsFunc(e.GetObjects(), func(o *logv1.AuditObject) bool { return len(o.ProtoReflect().GetUnknown()) > 0 })
 		})
 }

@@ -66,8 +66,8 @@ func unknownInOperation(op *logv1.Operation) string {
 		}
 	case *logv1.Operation_Delete:
 		m = op.Delete
-	case *logv1.Operation_NodeSeen:
-		m = op.NodeSeen
+	case *logv1.Operation_NodeObservation:
+		m = op.NodeObservation
 	case *logv1.Operation_NodeRole:
 		m = op.NodeRole
 	case *logv1.Operation_HashState:

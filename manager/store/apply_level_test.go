@@ -97,15 +97,15 @@ func TestAFieldOfALaterVersionStopsTheManager(t *testing.T) {
 	expect := &logv1.Expect{Kind: KindNode, Key: node1.Bytes(), Version: 1}
 	report := &logv1.Report{Task: task1.Bytes(), Node: node1.Bytes(), Status: status}
 	seen := &logv1.TaskObservation{Task: task1.Bytes(), Status: status}
-	reports := &logv1.Reports{Node: node1.Bytes(), Seen: []*logv1.TaskObservation{seen}}
+	reports := &logv1.Reports{Node: node1.Bytes(), Observations: []*logv1.TaskObservation{seen}}
 	ground, choice, create := &logv1.PlacementNode{Node: node1.Bytes()}, &logv1.TaskUpdate{Task: task1.Bytes()}, &logv1.TaskCreate{Task: task2.Bytes()}
-	move := &logv1.SlotPlan{Choices: []*logv1.TaskUpdate{choice}, Make: create}
-	moves := &logv1.ServicePlan{Service: web.Bytes(), Nodes: []*logv1.PlacementNode{ground}, Moves: []*logv1.SlotPlan{move}}
+	move := &logv1.SlotPlan{Updates: []*logv1.TaskUpdate{choice}, Create: create}
+	moves := &logv1.ServicePlan{Service: web.Bytes(), Nodes: []*logv1.PlacementNode{ground}, Slots: []*logv1.SlotPlan{move}}
 	unit := func(u *logv1.Unit) *logv1.Transaction { return &logv1.Transaction{Units: []*logv1.Unit{u}} }
 	operation := func(op *logv1.Operation) *logv1.Transaction {
 		return unit(&logv1.Unit{Operations: []*logv1.Operation{op}})
 	}
-	planned := &logv1.Transaction{Moves: []*logv1.ServicePlan{moves}}
+	planned := &logv1.Transaction{Plans: []*logv1.ServicePlan{moves}}
 	for _, tt := range []struct {
 		in proto.Message // gets the field
 		tx *logv1.Transaction

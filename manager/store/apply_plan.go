@@ -41,9 +41,9 @@ func (a *planApplier) move(slot *logv1.SlotPlan) *Conflict {
 		return a.service
 	}
 	undo, changes := a.mark()
-	c := a.updateTasks(slot.GetChoices())
-	if c == nil && slot.GetMake() != nil {
-		c = a.makeTask(slot.GetMake())
+	c := a.updateTasks(slot.GetUpdates())
+	if c == nil && slot.GetCreate() != nil {
+		c = a.makeTask(slot.GetCreate())
 	}
 	if c != nil {
 		a.rollback(undo, changes)
@@ -60,7 +60,7 @@ func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
 		if old.DecidedIndex != u.GetVersion() {
 			return outdated(KindTask, u.GetTask(), old.DecidedIndex, u.GetVersion())
 		}
-		if u.GetForget() {
+		if u.GetDelete() {
 			if bad := a.removeTask(old); bad != nil {
 				return bad
 			}
@@ -93,7 +93,7 @@ func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
 		Attachments: AttachmentsFromProto(m.GetAttachments()),
 	}
 	if featurelevel.OfCluster(a.cluster) >= featurelevel.Second {
-		if bad := a.slotTaken(t, m.GetBeside()); bad != nil {
+		if bad := a.slotTaken(t, m.GetMayRunWith()); bad != nil {
 			return bad
 		}
 	}
@@ -150,7 +150,7 @@ func (a *planApplier) node(number uint32) (id.ID, *Conflict) {
 // mergeReports merges a node's reports of its tasks.
 func (s *state) mergeReports(r *logv1.Reports) {
 	node := asID(r.GetNode())
-	for _, seen := range r.GetSeen() {
+	for _, seen := range r.GetObservations() {
 		st := seen.GetStatus()
 		if st == nil {
 			st = &modelv1.TaskStatus{State: seen.GetState(), AgentAt: r.GetAt() + seen.GetAgentAt(), ExitCode: seen.ExitCode}
@@ -169,11 +169,11 @@ func unknownMoves(plan *logv1.ServicePlan) bool {
 			return true
 		}
 	}
-	for _, slot := range plan.GetMoves() {
-		if len(slot.ProtoReflect().GetUnknown()) > 0 || len(slot.GetMake().ProtoReflect().GetUnknown()) > 0 || unknownAttachments(slot.GetMake().GetAttachments()) {
+	for _, slot := range plan.GetSlots() {
+		if len(slot.ProtoReflect().GetUnknown()) > 0 || len(slot.GetCreate().ProtoReflect().GetUnknown()) > 0 || unknownAttachments(slot.GetCreate().GetAttachments()) {
 			return true
 		}
-		for _, u := range slot.GetChoices() {
+		for _, u := range slot.GetUpdates() {
 			if len(u.ProtoReflect().GetUnknown()) > 0 || unknownAttachments(u.GetAttachments()) {
 				return true
 			}
@@ -192,7 +192,7 @@ func unknownAttachments(all []*modelv1.Attachment) bool {
 
 // unknownReports reports whether r holds a field that this version does not know.
 func unknownReports(r *logv1.Reports) bool {
-	return len(r.ProtoReflect().GetUnknown()) > 0 || slices.ContainsFunc(r.GetSeen(), func(seen *logv1.TaskObservation) bool {
+	return len(r.ProtoReflect().GetUnknown()) > 0 || slices.ContainsFunc(r.GetObservations(), func(seen *logv1.TaskObservation) bool {
 		return len(seen.ProtoReflect().GetUnknown()) > 0 || len(seen.GetStatus().ProtoReflect().GetUnknown()) > 0
 	})
 }

@@ -16,12 +16,12 @@ import (
 // auditedTransaction returns a transaction of one unit with alice as its initiator.
 func auditedTransaction(did string, ops ...*logv1.Operation) *logv1.Transaction {
 	tx := transaction(unit(ops...))
-	tx.Deed = &logv1.Initiator{Who: "user:alice", User: num(600).Bytes(), From: "10.0.0.9", Via: num(2).Bytes(), Did: did}
+	tx.Initiator = &logv1.Initiator{Who: "user:alice", User: num(600).Bytes(), From: "10.0.0.9", Via: num(2).Bytes(), Method: did}
 	return tx
 }
 
 func auditEvent(did, code string, count uint64) *logv1.AuditEvent {
-	return &logv1.AuditEvent{Deed: &logv1.Initiator{Who: "anyone", From: "10.6.6.6", Did: did}, By: num(1).Bytes(), Code: code, Reason: "join token refused", Count: count, First: 5}
+	return &logv1.AuditEvent{Initiator: &logv1.Initiator{Who: "anyone", From: "10.6.6.6", Method: did}, By: num(1).Bytes(), Code: code, Reason: "join token refused", Count: count, First: 5}
 }
 
 func trail(t testing.TB, s *Store) (out []audit.Record) {
@@ -66,7 +66,7 @@ func TestOnlyRequestedChangesAreInTheAuditTrail(t *testing.T) {
 	if errs[0] != nil || errs[1] == nil || errs[2] == nil || errs[3] != nil {
 		t.Fatalf("errors = %v, want the second and third transaction refused", errs)
 	}
-	s.ApplyProto(11, 11e9, []*logv1.Transaction{auditedTransaction("RemoveService", opDelete(KindService, num(50).Bytes())), {Sights: []*logv1.AuditEvent{auditEvent("Enroll", "permission denied", 7), auditEvent("GetUnlockKey", "", 1)}}})
+	s.ApplyProto(11, 11e9, []*logv1.Transaction{auditedTransaction("RemoveService", opDelete(KindService, num(50).Bytes())), {AuditEvents: []*logv1.AuditEvent{auditEvent("Enroll", "permission denied", 7), auditEvent("GetUnlockKey", "", 1)}}})
 	got := trail(t, s)
 	if len(got) != 5 {
 		t.Fatalf("the trail is %+v", got)
@@ -184,7 +184,7 @@ func TestReservedActionsAreRenamedInTheAuditTrail(t *testing.T) {
 	for _, did := range []string{"", audit.Begin, audit.Truncate, audit.Checkpoint, audit.History, "\x00\xff\"}"} {
 		events = append(events, auditEvent(did, "x", 1))
 	}
-	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: append(events, &logv1.AuditEvent{})}})
+	s.ApplyProto(10, 1, []*logv1.Transaction{{AuditEvents: append(events, &logv1.AuditEvent{})}})
 	got := trail(t, s)
 	if len(got) != 8 {
 		t.Fatalf("got %d records, want 8", len(got))
@@ -225,13 +225,13 @@ func TestAnEventHasTheObjectsThatTheCallUsed(t *testing.T) {
 	s := small(t)
 	e := auditEvent("Exec", "", 1)
 	e.Objects = []*logv1.AuditObject{{Kind: "task", Id: num(7).Bytes(), Name: "web.1", Became: "ran sh"}, {Kind: "node", Id: num(8).Bytes(), Name: "dev02"}}
-	s.ApplyProto(10, 1, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{e}}})
+	s.ApplyProto(10, 1, []*logv1.Transaction{{AuditEvents: []*logv1.AuditEvent{e}}})
 	want := []audit.Object{{Kind: "task", ID: num(7).String(), Name: "web.1", Became: "ran sh"}, {Kind: "node", ID: num(8).String(), Name: "dev02"}}
 	if got := trail(t, s); !slices.Equal(got[len(got)-1].Objects, want) || got[len(got)-1].Result != audit.Done {
 		t.Errorf("the record is %+v, want the objects %+v", got[len(got)-1], want)
 	}
 	e.Requested = true
-	s.ApplyProto(11, 2, []*logv1.Transaction{{Sights: []*logv1.AuditEvent{e}}})
+	s.ApplyProto(11, 2, []*logv1.Transaction{{AuditEvents: []*logv1.AuditEvent{e}}})
 	if got := trail(t, s); got[len(got)-1].Result != audit.Requested {
 		t.Errorf("the record of a use that can still fail is %+v, want the result %s", got[len(got)-1], audit.Requested)
 	}
@@ -245,8 +245,8 @@ func TestEveryReplicaHasTheSameTrail(t *testing.T) {
 	for i := range uint64(60) {
 		txs := []*logv1.Transaction{
 			auditedTransaction("UpdateNode", opNode(num(i%7+1))), transaction(unit(opNode(num(90)))),
-			{Sights: []*logv1.AuditEvent{auditEvent("Enroll", "permission denied", i+1)}},
-			{Seal: &logv1.AuditSignature{Cluster: num(500).Bytes(), Seq: i, Hash: make([]byte, 32), Root: make([]byte, 32), Signature: []byte{1}}},
+			{AuditEvents: []*logv1.AuditEvent{auditEvent("Enroll", "permission denied", i+1)}},
+			{AuditSignature: &logv1.AuditSignature{Cluster: num(500).Bytes(), Seq: i, Hash: make([]byte, 32), Root: make([]byte, 32), Signature: []byte{1}}},
 		}
 		one.ApplyProto(10+i, int64(i)*1e9, txs)
 		two.ApplyProto(10+i, int64(i)*1e9, txs)
@@ -289,18 +289,18 @@ func TestTheTrailOfALaterVersionIsUnreadable(t *testing.T) {
 	t.Parallel()
 	later := []byte{0xf8, 0x07, 1} // field 127
 	for name, spoil := range map[string]func(*logv1.Transaction){
-		"deed": func(tx *logv1.Transaction) { tx.GetDeed().ProtoReflect().SetUnknown(later) },
-		"seal": func(tx *logv1.Transaction) { tx.GetSeal().ProtoReflect().SetUnknown(later) },
+		"initiator": func(tx *logv1.Transaction) { tx.GetInitiator().ProtoReflect().SetUnknown(later) },
+		"signature": func(tx *logv1.Transaction) { tx.GetAuditSignature().ProtoReflect().SetUnknown(later) },
 		"object": func(tx *logv1.Transaction) {
 			o := &logv1.AuditObject{Kind: "task"}
 			o.ProtoReflect().SetUnknown(later)
-			tx.GetSights()[0].Objects = []*logv1.AuditObject{o}
+			tx.GetAuditEvents()[0].Objects = []*logv1.AuditObject{o}
 		},
-		"sight": func(tx *logv1.Transaction) { tx.GetSights()[0].GetDeed().ProtoReflect().SetUnknown(later) },
+		"sight": func(tx *logv1.Transaction) { tx.GetAuditEvents()[0].GetInitiator().ProtoReflect().SetUnknown(later) },
 	} {
 		s := New()
 		tx := auditedTransaction("X", opNode(num(1)))
-		tx.Seal, tx.Sights = &logv1.AuditSignature{}, []*logv1.AuditEvent{auditEvent("Enroll", "x", 1)}
+		tx.AuditSignature, tx.AuditEvents = &logv1.AuditSignature{}, []*logv1.AuditEvent{auditEvent("Enroll", "x", 1)}
 		spoil(tx)
 		if err := s.ApplyProto(1, 1, []*logv1.Transaction{tx})[0]; err == nil || s.Snapshot().Index() != 0 {
 			t.Errorf("%s with an unknown field: got error %v, want Unreadable and no change", name, err)
@@ -321,7 +321,7 @@ func TestAnUpdateIsAttributed(t *testing.T) {
 		if !ok {
 			return nil
 		}
-		return &logv1.Initiator{Who: who, Did: "X"}
+		return &logv1.Initiator{Who: who, Method: "X"}
 	})
 	for _, ctx := range []context.Context{t.Context(), context.WithValue(t.Context(), key{}, "user:bob")} {
 		if _, err := db.Update(ctx, nil, func(tx *Tx) error {
@@ -345,7 +345,7 @@ func (f proposerFunc) Propose(ctx context.Context, tx []byte) (uint64, error) { 
 // BenchmarkApplyWithAudit measures an entry that creates 64 services, without and with an
 // initiator.
 func BenchmarkApplyWithAudit(b *testing.B) {
-	for name, deed := range map[string]*logv1.Initiator{"no-initiator": nil, "alice": auditedTransaction("CreateService").GetDeed()} {
+	for name, deed := range map[string]*logv1.Initiator{"no-initiator": nil, "alice": auditedTransaction("CreateService").GetInitiator()} {
 		b.Run(name, func(b *testing.B) {
 			s := New()
 			b.ReportAllocs()
@@ -355,7 +355,7 @@ func BenchmarkApplyWithAudit(b *testing.B) {
 				for range 64 {
 					n++
 					tx := transaction(unit(opService(num(n%100_000+1), fmt.Sprint("s", n%100_000))))
-					tx.Deed = deed
+					tx.Initiator = deed
 					txs = append(txs, tx)
 				}
 				s.apply(s.Snapshot().Index()+1, int64(n), txs)

@@ -126,7 +126,7 @@ func (db *DB) run(req *logv1.Request, fn func(*Tx) error) (*logv1.Unit, uint64, 
 func (db *DB) proposeUnit(ctx context.Context, req *logv1.Request, unit *logv1.Unit) (uint64, error) {
 	tx := &logv1.Transaction{Request: req, Units: []*logv1.Unit{unit}}
 	if db.initiator != nil {
-		tx.Deed = db.initiator(ctx)
+		tx.Initiator = db.initiator(ctx)
 	}
 	data, err := proto.Marshal(tx)
 	if err != nil {

@@ -223,10 +223,10 @@ func TestUnitsAreSplitIntoProposalsAndDroppedByIndex(t *testing.T) {
 	for n := range 3 {
 		p := &logv1.ServicePlan{Service: web.Bytes(), Version: s.Snapshot().Version(store.KindService, web.Bytes())}
 		for i := range 2000 {
-			p.Moves = append(p.Moves, &logv1.SlotPlan{Make: &logv1.TaskCreate{Task: id.New().Bytes(), Revision: 1, Slot: uint64(i + 1)}})
+			p.Slots = append(p.Slots, &logv1.SlotPlan{Create: &logv1.TaskCreate{Task: id.New().Bytes(), Revision: 1, Slot: uint64(i + 1)}})
 		}
 		if n != 1 { // a task that does not exist
-			p.Moves[7].Choices = []*logv1.TaskUpdate{{Task: id.New().Bytes(), Version: 1, Forget: true}}
+			p.Slots[7].Updates = []*logv1.TaskUpdate{{Task: id.New().Bytes(), Version: 1, Delete: true}}
 			want = append(want, n+1)
 		}
 		moves = append(moves, store.PlannedUnit{Moves: p})

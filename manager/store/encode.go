@@ -45,7 +45,7 @@ func (s *Snapshot) Encode(w io.Writer) error {
 		}
 	}
 	each(&e, s.state.answered.all(), func(v *logv1.CompletedRequest) *logv1.Record {
-		return &logv1.Record{Record: &logv1.Record_Answered{Answered: v}}
+		return &logv1.Record{Record: &logv1.Record_CompletedRequest{CompletedRequest: v}}
 	})
 	encodeAddresses(&e, s.state)
 	for _, line := range s.state.trail.After(0) {
@@ -189,8 +189,8 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		for _, a := range AttachmentsFromProto([]*modelv1.Attachment{r.ReleasedAddress.GetAttachment()}) {
 			s.addresses.set(&AddressHolder{Attachment: a, Owner: asID(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})
 		}
-	case *logv1.Record_Answered:
-		s.answered.set(r.Answered)
+	case *logv1.Record_CompletedRequest:
+		s.answered.set(r.CompletedRequest)
 	case *logv1.Record_Audit:
 		s.trail.Load(r.Audit)
 	default:

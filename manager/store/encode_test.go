@@ -71,7 +71,7 @@ func full(t testing.TB) *Store {
 	must(t, s, opDelete(KindTask, num(21).Bytes())) // its address is released
 	tx := transaction(unit(opNode(num(3))))
 	tx.Request = &logv1.Request{Caller: "c", Id: []byte("i"), Hash: []byte("h"), Objects: [][]byte{num(3).Bytes()}}
-	tx.Deed = &logv1.Initiator{Who: "user:alice", Did: "UpdateNode"}
+	tx.Initiator = &logv1.Initiator{Who: "user:alice", Method: "UpdateNode"}
 	if err := s.ApplyProto(s.Snapshot().Index()+1, 0, []*logv1.Transaction{tx})[0]; err != nil {
 		t.Fatal(err)
 	}

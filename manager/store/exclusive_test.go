@@ -103,7 +103,7 @@ func TestALeaseForARestartOutlivesTheRecordOfItsNode(t *testing.T) {
 	for name, forget := range map[string]func(*testing.T, *Store, *modelv1.Cluster){
 		"a compromised node": func(t *testing.T, s *Store, c *modelv1.Cluster) {
 			t.Helper()
-			must(t, s, &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node1.Bytes(), Status: &modelv1.NodeStatus{RestartLease: length}}}})
+			must(t, s, &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node1.Bytes(), Status: &modelv1.NodeStatus{RestartLease: length}}}})
 			c.Condemnation = &modelv1.Condemnation{Nodes: []*modelv1.Condemned{{Node: node1.Bytes(), Remove: true}}}
 			must(t, s, opPutCluster(c), opDelete(KindNode, node1.Bytes()))
 		},

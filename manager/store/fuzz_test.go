@@ -15,8 +15,8 @@ func FuzzApply(f *testing.F) {
 	f.Add(marshal(f, transaction(unit(opNode(node1), opService(web, "web"), opTask(task1, web, node1, 1)))))
 	f.Add(marshal(f, transaction(unit(opDelete(KindService, web.Bytes())), unit(opDelete(KindRevision, RevisionKey(web, 1))))))
 	f.Add(marshal(f, transaction(unit(opClaim("k", "a", web), opMember(3, node2)), unit(opRelease("k", "a", web)))))
-	f.Add(marshal(f, &logv1.Transaction{Moves: []*logv1.ServicePlan{{Service: web.Bytes(), Version: 1, Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: 1}},
-		Moves: []*logv1.SlotPlan{{Choices: []*logv1.TaskUpdate{{Task: task1.Bytes(), Version: 1, Desired: taskstate.Shutdown}}, Make: &logv1.TaskCreate{Task: num(77).Bytes(), Revision: 1, Slot: 1, Node: 1}}}}}}))
+	f.Add(marshal(f, &logv1.Transaction{Plans: []*logv1.ServicePlan{{Service: web.Bytes(), Version: 1, Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: 1}},
+		Slots: []*logv1.SlotPlan{{Updates: []*logv1.TaskUpdate{{Task: task1.Bytes(), Version: 1, Desired: taskstate.Shutdown}}, Create: &logv1.TaskCreate{Task: num(77).Bytes(), Revision: 1, Slot: 1, Node: 1}}}}}}))
 	f.Add([]byte{0xff})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := full(t)

@@ -76,7 +76,7 @@ func opRelease(kind, key string, owner id.ID) *logv1.Operation {
 }
 
 func opSeen(node id.ID, st *modelv1.NodeStatus, d *modelv1.NodeDescription) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Status: st, Description: d}}}
+	return &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.Bytes(), Status: st, Description: d}}}
 }
 
 func unit(ops ...*logv1.Operation) *logv1.Unit { return &logv1.Unit{Operations: ops} }

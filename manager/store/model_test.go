@@ -78,19 +78,19 @@ func (m model) move(index uint64, plan *logv1.ServicePlan, slot *logv1.SlotPlan)
 		return n.GetNode()
 	}
 	decided := map[string]bool{}
-	for _, update := range slot.GetChoices() {
+	for _, update := range slot.GetUpdates() {
 		// A second decision on a task conflicts if the first changed the task's version.
 		// The generated moves avoid that.
 		sound = sound && !decided[string(update.GetTask())] && m.tasks[asID(update.GetTask())].decided != 0
 		decided[string(update.GetTask())] = true
 		u.Expects = append(u.Expects, &logv1.Expect{Kind: KindTask, Key: update.GetTask(), Version: update.GetVersion()})
-		if update.GetForget() {
+		if update.GetDelete() {
 			u.Operations = append(u.Operations, opDelete(KindTask, update.GetTask()))
 			continue
 		}
 		u.Operations = append(u.Operations, opDecide(&logv1.Decide{Task: update.GetTask(), Desired: update.GetDesired(), Node: node(update.GetNode()), Reason: update.Reason}))
 	}
-	if k := slot.GetMake(); k != nil {
+	if k := slot.GetCreate(); k != nil {
 		op := opTask(asID(k.GetTask()), asID(plan.GetService()), asID(node(k.GetNode())), k.GetSlot())
 		u.Operations = append(u.Operations, op)
 	}
@@ -117,7 +117,7 @@ func (m model) operate(index uint64, op *logv1.Operation) bool {
 			m.tasks[x] = t
 		}
 	case *logv1.Operation_Reports:
-		for _, seen := range op.Reports.GetSeen() {
+		for _, seen := range op.Reports.GetObservations() {
 			st := seen.GetStatus()
 			if st == nil {
 				st = &modelv1.TaskStatus{State: seen.GetState()}
@@ -265,9 +265,9 @@ func drawOperation(t *rapid.T) *logv1.Operation {
 	case 8:
 		return opClaim("k", key, service)
 	case 9:
-		reports := &logv1.Reports{Node: maybe.Bytes(), Seen: []*logv1.TaskObservation{{Task: task.Bytes(), State: state, AgentAt: 7}}}
+		reports := &logv1.Reports{Node: maybe.Bytes(), Observations: []*logv1.TaskObservation{{Task: task.Bytes(), State: state, AgentAt: 7}}}
 		if rapid.Bool().Draw(t, "in full") {
-			reports.Seen[0] = &logv1.TaskObservation{Task: task.Bytes(), Status: &modelv1.TaskStatus{State: state, Error: key}}
+			reports.Observations[0] = &logv1.TaskObservation{Task: task.Bytes(), Status: &modelv1.TaskStatus{State: state, Error: key}}
 		}
 		return &logv1.Operation{Op: &logv1.Operation_Reports{Reports: reports}}
 	}
@@ -299,7 +299,7 @@ func drawTransaction(t *rapid.T, m model) *logv1.Transaction {
 		tx.Units = append(tx.Units, u)
 	}
 	if rapid.Bool().Draw(t, "plans") {
-		tx.Moves = append(tx.Moves, drawMoves(t, m))
+		tx.Plans = append(tx.Plans, drawMoves(t, m))
 	}
 	return tx
 }
@@ -326,16 +326,16 @@ func drawMoves(t *rapid.T, m model) *logv1.ServicePlan {
 			}
 			drawn[n] = true
 			x := num(n)
-			slot.Choices = append(slot.Choices, &logv1.TaskUpdate{
+			slot.Updates = append(slot.Updates, &logv1.TaskUpdate{
 				Task: x.Bytes(), Version: stale(m.version(KindTask, x.Bytes())), Desired: rapid.SampledFrom(randomStates).Draw(t, "desired"),
-				Node: rapid.Uint32Range(0, 4).Draw(t, "node"), Forget: rapid.IntRange(0, 4).Draw(t, "forget") == 0,
+				Node: rapid.Uint32Range(0, 4).Draw(t, "node"), Delete: rapid.IntRange(0, 4).Draw(t, "forget") == 0,
 			})
 		}
 		if rapid.Bool().Draw(t, "make") {
 			x := num(rapid.Uint64Range(100, 105).Draw(t, "made"))
-			slot.Make = &logv1.TaskCreate{Task: x.Bytes(), Revision: 1, Slot: 1, Node: rapid.Uint32Range(0, 4).Draw(t, "ground")}
+			slot.Create = &logv1.TaskCreate{Task: x.Bytes(), Revision: 1, Slot: 1, Node: rapid.Uint32Range(0, 4).Draw(t, "ground")}
 		}
-		plan.Moves = append(plan.Moves, slot)
+		plan.Slots = append(plan.Slots, slot)
 	}
 	return plan
 }
@@ -427,8 +427,8 @@ func TestApplyAgreesWithTheSerialModel(t *testing.T) {
 				for _, u := range tx.GetUnits() {
 					count(m.unit(index, u))
 				}
-				for _, plan := range tx.GetMoves() {
-					for _, slot := range plan.GetMoves() {
+				for _, plan := range tx.GetPlans() {
+					for _, slot := range plan.GetSlots() {
 						count(m.move(index, plan, slot))
 					}
 				}

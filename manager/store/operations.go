@@ -38,14 +38,14 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.claim(op.Claim)
 	case *logv1.Operation_Release:
 		return s.release(op.Release)
-	case *logv1.Operation_NodeSeen:
-		s.nodeSeen(op.NodeSeen)
+	case *logv1.Operation_NodeObservation:
+		s.nodeSeen(op.NodeObservation)
 		return nil
 	case *logv1.Operation_NodeRole:
 		s.nodeRole(op.NodeRole)
 		return nil
-	case *logv1.Operation_Note:
-		s.note(Change{Kind: KindNote, Note: op.Note})
+	case *logv1.Operation_Event:
+		s.note(Change{Kind: KindNote, Note: op.Event})
 		return nil
 	case *logv1.Operation_Reports:
 		s.mergeReports(op.Reports)

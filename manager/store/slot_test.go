@@ -19,9 +19,9 @@ func TestASecondTaskForASlotConflicts(t *testing.T) {
 			version := s.Snapshot().Version(KindService, web.Bytes())
 			move := func(task id.ID, beside [][]byte, updates ...*logv1.TaskUpdate) error {
 				snap := s.Snapshot()
-				tx := &logv1.Transaction{Moves: []*logv1.ServicePlan{{
+				tx := &logv1.Transaction{Plans: []*logv1.ServicePlan{{
 					Service: web.Bytes(), Version: version, Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: snap.Version(KindNode, node1.Bytes())}},
-					Moves: []*logv1.SlotPlan{{Choices: updates, Make: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Beside: beside}}},
+					Slots: []*logv1.SlotPlan{{Updates: updates, Create: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, MayRunWith: beside}}},
 				}}}
 				return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{tx})[0]
 			}
@@ -77,10 +77,10 @@ func TestASlotOfARunCompletesOnce(t *testing.T) {
 		must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: 2}))
 		create := func(task id.ID, run uint64) error {
 			snap := s.Snapshot()
-			tx := &logv1.Transaction{Moves: []*logv1.ServicePlan{{
+			tx := &logv1.Transaction{Plans: []*logv1.ServicePlan{{
 				Service: web.Bytes(), Version: snap.Version(KindService, web.Bytes()),
 				Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: snap.Version(KindNode, node1.Bytes())}},
-				Moves: []*logv1.SlotPlan{{Make: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Run: run}}},
+				Slots: []*logv1.SlotPlan{{Create: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Run: run}}},
 			}}}
 			return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{tx})[0]
 		}
@@ -109,20 +109,20 @@ func TestACompletedTaskOfAJobIsNotReplaced(t *testing.T) {
 	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: 2}))
 	move := func(slot *logv1.SlotPlan) error {
 		snap := s.Snapshot()
-		tx := &logv1.Transaction{Moves: []*logv1.ServicePlan{{
+		tx := &logv1.Transaction{Plans: []*logv1.ServicePlan{{
 			Service: web.Bytes(), Version: snap.Version(KindService, web.Bytes()),
 			Nodes: []*logv1.PlacementNode{{Node: node1.Bytes(), Version: snap.Version(KindNode, node1.Bytes())}},
-			Moves: []*logv1.SlotPlan{slot},
+			Slots: []*logv1.SlotPlan{slot},
 		}}}
 		return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{tx})[0]
 	}
 	create := func(x id.ID) *logv1.TaskCreate {
 		return &logv1.TaskCreate{Task: x.Bytes(), Revision: 1, Slot: 1, Node: 1, Run: 7}
 	}
-	if err := move(&logv1.SlotPlan{Make: create(task1)}); err != nil {
+	if err := move(&logv1.SlotPlan{Create: create(task1)}); err != nil {
 		t.Fatal(err)
 	}
-	replace := &logv1.SlotPlan{Make: create(task2), Choices: []*logv1.TaskUpdate{
+	replace := &logv1.SlotPlan{Create: create(task2), Updates: []*logv1.TaskUpdate{
 		{Task: task1.Bytes(), Version: s.Snapshot().Task(task1).DecidedIndex, Desired: taskstate.Shutdown}}}
 	must(t, s, opReport(task1, node1, &modelv1.TaskStatus{State: taskstate.Complete}))
 	var conflict *Conflict

@@ -207,7 +207,7 @@ func (tx *Tx) PutRevision(r *modelv1.Revision) error {
 
 // NodeSeen writes the status and description of a node. It depends on no version.
 func (tx *Tx) NodeSeen(s *logv1.NodeObservation) error {
-	return tx.do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: proto.CloneOf(s)}})
+	return tx.do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: proto.CloneOf(s)}})
 }
 
 // Delete removes the object that tx read, and the claims that it owns. Deleting an absent

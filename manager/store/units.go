@@ -29,7 +29,7 @@ type PlannedUnit struct {
 // Units returns the number of units in p.
 func (p PlannedUnit) Units() int {
 	if p.Moves != nil {
-		return len(p.Moves.GetMoves())
+		return len(p.Moves.GetSlots())
 	}
 	return 1
 }
@@ -37,7 +37,7 @@ func (p PlannedUnit) Units() int {
 // operations returns the minimum number of operations in p.
 func (p PlannedUnit) operations() int {
 	if p.Moves != nil {
-		return len(p.Moves.GetMoves())
+		return len(p.Moves.GetSlots())
 	}
 	return len(p.Unit.GetOperations())
 }
@@ -112,8 +112,8 @@ func (p *proposal) add(number int, u PlannedUnit) {
 		p.units = append(p.units, number)
 		return
 	}
-	p.tx.Moves = append(p.tx.Moves, u.Moves)
-	for range u.Moves.GetMoves() {
+	p.tx.Plans = append(p.tx.Plans, u.Moves)
+	for range u.Moves.GetSlots() {
 		p.moves = append(p.moves, number)
 	}
 }

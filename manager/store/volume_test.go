@@ -30,9 +30,9 @@ func place(s *Store, task id.ID, slot uint64, node, volume id.ID, name string) e
 	plan := &logv1.ServicePlan{
 		Service: web.Bytes(), Version: snap.Service(web).GetMeta().GetVersion(),
 		Nodes: []*logv1.PlacementNode{{Node: node.Bytes(), Version: snap.Node(node).GetMeta().GetVersion()}},
-		Moves: []*logv1.SlotPlan{{Make: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Volumes: []*modelv1.Volume{{Id: volume.Bytes(), Name: name}}}}},
+		Slots: []*logv1.SlotPlan{{Create: &logv1.TaskCreate{Task: task.Bytes(), Revision: 1, Slot: slot, Node: 1, Volumes: []*modelv1.Volume{{Id: volume.Bytes(), Name: name}}}}},
 	}
-	return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{{Moves: []*logv1.ServicePlan{plan}}})[0]
+	return s.ApplyProto(snap.Index()+1, 0, []*logv1.Transaction{{Plans: []*logv1.ServicePlan{plan}}})[0]
 }
 
 func TestTheEntryThatPlacesATaskPinsItsVolume(t *testing.T) {

@@ -173,7 +173,7 @@ func TestAnObserverGetsAllChangesOfAnIndexTogether(t *testing.T) {
 	must(t, s, opTask(task1, web, node1, 1), opNode(node2))
 	must(t, s)
 	must(t, s, opReport(task1, node1, &modelv1.TaskStatus{State: taskstate.Running}))
-	must(t, s, &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "node", Action: "leader"}}})
+	must(t, s, &logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "node", Action: "leader"}}})
 	want := []string{"1 to 2: task node", "3 to 4: task", "4 to 5: note"}
 	if !slices.Equal(o.steps, want) {
 		t.Errorf("observed %q, want %q", o.steps, want)
@@ -185,7 +185,7 @@ func TestANoteOfADroppedUnitIsNotPublished(t *testing.T) {
 	s := small(t)
 	o := &observerLog{}
 	s.Observe(o)
-	note := &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "node", Action: "leader"}}}
+	note := &logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "node", Action: "leader"}}}
 	s.ApplyProto(2, 0, []*logv1.Transaction{{Units: []*logv1.Unit{
 		{Operations: []*logv1.Operation{note, opClaim(ClaimServiceName, "web", web), opClaim(ClaimServiceName, "web", web)}},
 	}}})

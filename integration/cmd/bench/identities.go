@@ -108,7 +108,7 @@ func (m *member) session(counter uint64) attempt {
 		}
 		first, err := stream.Recv()
 		if end := first.GetEnd(); err == nil && end != nil {
-			err = fmt.Errorf("the manager ended the session: %s", end.GetWords())
+			err = fmt.Errorf("the manager ended the session: %s", end.GetMessage())
 		}
 		return func() error { _, err := stream.Recv(); return err }, err
 	}

@@ -105,14 +105,14 @@ func putNode(x id.ID, change func(*modelv1.NodeSpec)) *logv1.Operation {
 }
 
 func seen(x id.ID, name string, state modelv1.NodeState, message string) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	return &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: x.Bytes(), Status: &modelv1.NodeStatus{State: state, Message: message}, Description: &modelv1.NodeDescription{Hostname: name, Version: "v1"},
 	}}}
 }
 
 func twin(x id.ID, message string) *logv1.Operation {
 	op := seen(x, "dev02", ready, message)
-	s := op.GetNodeSeen().GetStatus()
+	s := op.GetNodeObservation().GetStatus()
 	s.ObservedAddress, s.TwinBoot, s.TwinAddress = "10.0.0.1", []byte("other"), "10.0.0.2"
 	return op
 }
@@ -220,7 +220,7 @@ func TestEventsOfASequenceOfChanges(t *testing.T) {
 		{"it becomes a voter", []*logv1.Operation{member(2, dev02, true, "dev02:2377")}, []string{"node promote dev02 address=dev02:2377"}},
 		{"its address changes", []*logv1.Operation{member(2, dev02, true, "new:2377")},
 			[]string{"node update dev02 manager.address.new=new:2377 manager.address.old=dev02:2377"}},
-		{"it becomes leader", []*logv1.Operation{{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "node", Action: "leader", Node: dev02.Bytes(),
+		{"it becomes leader", []*logv1.Operation{{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "node", Action: "leader", Node: dev02.Bytes(),
 			Reason: "dev01 is  gone", Attributes: map[string]string{"leader.old": "dev01"}}}}}, []string{"node leader dev02 leader.old=dev01: dev01 is gone"}},
 		{"it is demoted", []*logv1.Operation{remove(store.KindMember, store.MemberKey(2))}, []string{"node demote dev02 address=new:2377"}},
 		{"a service", []*logv1.Operation{revision(1, "nginx:1"), putService(unchanged)}, []string{"service create web image=nginx:1 mode=replicated replicas=2"}},
@@ -376,7 +376,7 @@ func TestALateReaderGetsANewStart(t *testing.T) {
 	big := strings.Repeat("x", 1000)
 	var many []*logv1.Operation
 	for range 1000 {
-		many = append(many, &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: "note", Reason: big}}})
+		many = append(many, &logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "swarm", Action: "note", Reason: big}}})
 	}
 	for range 20 {
 		w.do(many...)
@@ -430,7 +430,7 @@ func TestReadingInPagesMissesAndRepeatsNothing(t *testing.T) {
 		for i := range rapid.IntRange(1, 6).Draw(r, "indexes") {
 			var ops []*logv1.Operation
 			for k := range rapid.SampledFrom([]int{1, 2, 900, 1100}).Draw(r, "events") {
-				ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Note{Note: &logv1.Event{Type: "swarm", Action: fmt.Sprint(i, ".", k)}}})
+				ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Event{Event: &logv1.Event{Type: "swarm", Action: fmt.Sprint(i, ".", k)}}})
 				want = append(want, fmt.Sprintf("swarm %d.%d ", i, k))
 			}
 			w.do(ops...)

@@ -30,7 +30,7 @@ func TestRunningTask(t *testing.T) {
 			t.Errorf("%s: %v, %v; want task %s", ref, got, err, num(want))
 		}
 	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(),
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(),
 		Description: &modelv1.NodeDescription{Hostname: "dev02.example.com"}}}})
 	for _, ref := range []string{"one.dev02.example.com", "one.dev02.example.com." + num(24).String()} {
 		if got, err := RunningTask(w.Snapshot(), ref); err != nil || got.ID != num(24) {

@@ -100,7 +100,7 @@ func (w *World) Node(n byte, role modelv1.Role) {
 // MarkDown marks node n as Down, with the contact lost at since.
 func (w *World) MarkDown(n byte, since int64) {
 	w.Helper()
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: Num(n).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_DOWN, LostSince: since},
 	}}})
 }
@@ -110,7 +110,7 @@ func (w *World) Observe(n byte, status *modelv1.NodeStatus) {
 	w.Helper()
 	node := w.Snapshot().Node(Num(n))
 	name := cmp.Or(node.GetSpec().GetName(), node.GetDescription().GetHostname(), Num(n).String())
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: Num(n).Bytes(), Status: status,
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: Num(n).Bytes(), Status: status,
 		Description: &modelv1.NodeDescription{Hostname: name, FeatureLevel: 2, WireguardKey: []byte{n}}}}})
 }
 

@@ -102,7 +102,7 @@ func TestExplainNamesTheWayToAPinnedVolume(t *testing.T) {
 				if tt.hasData {
 					d := proto.CloneOf(w.Snapshot().Node(num(1)).GetDescription())
 					d.Volumes = map[string][]byte{"db": num(90).Bytes()}
-					w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
+					w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Description: d}}})
 				}
 				w.Create(constrainedWeb("db", tt.constraints...))
 				w.Settle(nil)

@@ -37,7 +37,7 @@ func (w pinWorld) reportData(n byte) {
 	w.Helper()
 	d := proto.CloneOf(w.Snapshot().Node(num(n)).GetDescription())
 	d.FeatureLevel, d.Volumes = featurelevel.Second, map[string][]byte{"data": w.Snapshot().VolumeByName("data").GetId()}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }
 
 // moveData moves the volume data to dev02.

@@ -46,7 +46,7 @@ func (w pinWorld) pin(name string) []string {
 	}
 	d := proto.CloneOf(w.Snapshot().Node(num(3)).GetDescription())
 	d.Volumes = map[string][]byte{name: resp.GetVolume().GetVolume().GetId()}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(3).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(3).Bytes(), Description: d}}})
 	return resp.GetWarnings()
 }
 

@@ -39,7 +39,7 @@ func newMoveWorld(t *testing.T) *moveWorld {
 	w.world = volumeWorld(t, w.nodes)
 	w.SetCallNode(w.call)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_PutVolume{PutVolume: &modelv1.Volume{Id: num(90).Bytes(), Name: "db", Node: num(1).Bytes(), Used: true}}},
-		&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
+		&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Description: &modelv1.NodeDescription{
 			Hostname: "dev01", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
 	created, err := w.CreateService(w.Ctx(), pinnedService("sql", "db"))
 	if err != nil {
@@ -328,7 +328,7 @@ func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 	w.MarkDown(1, 1)
 	_, err = w.move(request, "dev02")
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "its node dev01 is down", "")
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}},
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}},
 		&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{Task: num(92).Bytes(), Node: num(1).Bytes(), Status: &modelv1.TaskStatus{State: taskstate.Shutdown}}}})
 	if resp, err := w.move(request, "dev02"); err != nil || !resp.GetDone() {
 		t.Fatalf("after the task has stopped: %v, %v, want done", resp, err)
@@ -339,7 +339,7 @@ func TestAMoveWaitsForATaskThatIsMeantToStop(t *testing.T) {
 func TestAMoveOntoAnOldCopyNamesItsRemoval(t *testing.T) {
 	t.Parallel()
 	w := newMoveWorld(t)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: "dev02", FeatureLevel: featurelevel.Second, Volumes: map[string][]byte{"db": num(80).Bytes()}}}}})
 	w.receiveErr = rpc.Errorf(errdefs.ErrAborted, "the node already has another volume db")
 	_, err := w.move(newRequestID(), "dev02")

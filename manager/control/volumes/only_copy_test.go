@@ -41,7 +41,7 @@ func TestTheOnlyCopyOnARejoinedHostIsInUse(t *testing.T) {
 func TestAMoveDoesNotAdviseToDeleteItsResult(t *testing.T) {
 	w := newMoveWorld(t)
 	w.Node(4, modelv1.Role_ROLE_WORKER)
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(4).Bytes(), Description: &modelv1.NodeDescription{
 		Hostname: "dev02", FeatureLevel: 2, Volumes: map[string][]byte{"db": num(90).Bytes()}}}}})
 	w.MarkDown(4, 1)
 	resp, err := w.move(newRequestID(), "dev02")

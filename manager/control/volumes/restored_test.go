@@ -33,7 +33,7 @@ func (w pinWorld) rejoin(x id.ID, nodes ...byte) {
 		if !x.IsZero() {
 			d.Volumes = map[string][]byte{"data": x.Bytes()}
 		}
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d,
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d,
 			Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}}}})
 	}
 }

@@ -57,7 +57,7 @@ func (w searchWorld) call(ctx context.Context, node id.ID, kind dispatchv1.Strea
 		d.Volumes = make(map[string][]byte)
 	}
 	d.Volumes[v.GetName()] = v.GetId()
-	return w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: node.Bytes(), Description: d}}})
+	return w.Raft.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: node.Bytes(), Description: d}}})
 }
 
 // wantPin checks the node of a pinned volume, and that the node has the id beside its data. "" means no pin.
@@ -287,5 +287,5 @@ func (w searchWorld) reportVolumes(n byte) {
 	for _, v := range w.nodes[n] {
 		d.Volumes[v.GetName()] = v.GetId()
 	}
-	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
+	w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n).Bytes(), Description: d}}})
 }

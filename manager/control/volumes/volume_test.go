@@ -37,7 +37,7 @@ func volumeWorld(t *testing.T, agents swarmtest.NodeVolumes) *world {
 	w := newWorld(t, 3)
 	w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Second}}})
 	for n := range byte(3) {
-		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(n + 1).Bytes(),
 			Description: &modelv1.NodeDescription{Hostname: "dev0" + string('1'+n), FeatureLevel: featurelevel.Second}}}})
 	}
 	w.SetCallNode(agents.Call)

@@ -82,7 +82,7 @@ func PutNode(node int) *logv1.Operation {
 
 // SeeNode returns an operation that changes the addresses and the WireGuard key of a node.
 func SeeNode(node int, described, observed string) *logv1.Operation {
-	return &logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+	return &logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 		Node: ID(node).Bytes(), Description: &modelv1.NodeDescription{Address: described, WireguardKey: []byte("key of " + described)}, Status: &modelv1.NodeStatus{ObservedAddress: observed}}}}
 }
 

@@ -31,7 +31,7 @@ func hostnameCluster(t *testing.T, hostname string) (c *clustertest.Cluster, rec
 
 func describeHost(hostname string) *logv1.Operation {
 	op := clustertest.SeeNode(1, "", "10.9.0.1:3456")
-	d := op.GetNodeSeen().GetDescription()
+	d := op.GetNodeObservation().GetDescription()
 	d.Hostname, d.Os, d.Architecture = hostname, "linux", "riscv64"
 	return op
 }

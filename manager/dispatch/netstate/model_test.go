@@ -223,7 +223,7 @@ func drawChange(draw func(what string, from, to int) int, nodes, services, nets 
 		return clustertest.Delete(store.KindTask, task)
 	case 8:
 		op := clustertest.SeeNode(node, address(), address()+":3456")
-		op.GetNodeSeen().Status.Farewell = []modelv1.Farewell{0, 0, modelv1.Farewell_FAREWELL_HOST_DOWN}[draw("farewell", 0, 2)]
+		op.GetNodeObservation().Status.Farewell = []modelv1.Farewell{0, 0, modelv1.Farewell_FAREWELL_HOST_DOWN}[draw("farewell", 0, 2)]
 		return op
 	case 9: // the last node has no number at first
 		return &logv1.Operation{Op: &logv1.Operation_NodeNumber{NodeNumber: &logv1.NodeNumber{Node: clustertest.ID(node).Bytes(), Number: uint32(node)}}}

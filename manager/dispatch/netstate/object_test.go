@@ -81,7 +81,7 @@ func TestOtherHostsKnowNoSecondAddressOfAHostWithAChosenOne(t *testing.T) {
 	c := clustertest.New(t.Fatalf, 1, 0, 1)
 	for chosen, want := range map[bool]string{false: "fd99::1", true: ""} {
 		op := clustertest.SeeNode(1, "fd99::1", "[fd99::1]:3456")
-		op.GetNodeSeen().Description.DataAddress, op.GetNodeSeen().Description.DataAddressChosen = "10.9.0.1", chosen
+		op.GetNodeObservation().Description.DataAddress, op.GetNodeObservation().Description.DataAddressChosen = "10.9.0.1", chosen
 		c.Must(op)
 		got, _ := contentOf(c.Snapshot(), objectKey{kind: kindPeer, number: uint64(c.Snapshot().Node(clustertest.ID(1)).GetNumber())}).(*dispatchv1.NetworkPeer)
 		if got.GetAddress() != "10.9.0.1" || got.GetIpv6Address() != want {
@@ -108,7 +108,7 @@ func TestTasksAreStoppingWhileTheirHostShutsDown(t *testing.T) {
 	check("both hosts run", true, false)
 	for _, farewell := range []modelv1.Farewell{modelv1.Farewell_FAREWELL_HOST_DOWN, modelv1.Farewell_FAREWELL_UNSPECIFIED} {
 		op := clustertest.SeeNode(1, "", "10.9.0.1:3456")
-		op.GetNodeSeen().Status.Farewell = farewell
+		op.GetNodeObservation().Status.Farewell = farewell
 		c.Must(op)
 		down := farewell == modelv1.Farewell_FAREWELL_HOST_DOWN
 		check(farewell.String(), true, down)
@@ -119,7 +119,7 @@ func TestOtherHostsKnowBothWireGuardKeysOfAHost(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t.Fatalf, 1, 0, 0)
 	op := clustertest.SeeNode(1, "10.9.0.1", "")
-	op.GetNodeSeen().Description.WireguardNextKey = []byte("next")
+	op.GetNodeObservation().Description.WireguardNextKey = []byte("next")
 	c.Must(op)
 	got, _ := contentOf(c.Snapshot(), peerKey(1)).(*dispatchv1.NetworkPeer)
 	if string(got.GetWireguardKey()) != "key of 10.9.0.1" || string(got.GetWireguardNextKey()) != "next" {

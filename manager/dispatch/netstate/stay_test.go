@@ -122,7 +122,7 @@ func TestALostNodeDoesNotStay(t *testing.T) {
 	t.Parallel()
 	for name, ops := range map[string][]*logv1.Operation{
 		"removed": {clustertest.Delete(store.KindTask, 101), clustertest.Delete(store.KindNode, 1)},
-		"revoked": {{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{
+		"revoked": {{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
 			Node: clustertest.ID(1).Bytes(), Status: &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_UNKNOWN, ObservedAddress: "10.9.0.1:3456"}}}}},
 	} {
 		c := newStayingCluster(t, false)

@@ -141,7 +141,7 @@ func (rot *Rotator) fetchListed(ctx context.Context, c *modelv1.Cluster) error {
 // that keyring.
 func (rot *Rotator) fetch(ctx context.Context, key uint32) error {
 	return rot.cfg.Fetch(ctx, func(resp *raftv1.RingResponse) error {
-		if !slices.ContainsFunc(resp.GetRing().GetKeys(), func(r *logv1.KeyringEntry) bool { return r.GetId() == key }) {
+		if !slices.ContainsFunc(resp.GetKeyring().GetKeys(), func(r *logv1.KeyringEntry) bool { return r.GetId() == key }) {
 			return rpc.Errorf(errdefs.ErrUnavailable, "the manager does not have data key %d", key)
 		}
 		return rot.storeKeys(resp)
@@ -167,7 +167,7 @@ func (rot *Rotator) storeKeys(resp *raftv1.RingResponse) error {
 	}
 	rot.saving.Lock()
 	defer rot.saving.Unlock()
-	for _, r := range resp.GetRing().GetKeys() {
+	for _, r := range resp.GetKeyring().GetKeys() {
 		if err := rot.cfg.Ring.Add(r.GetId(), sealed.NewSecret(r.GetKey())); err != nil {
 			return err
 		}

@@ -89,7 +89,7 @@ func (tc *testCluster) edit(n byte, change func(*modelv1.Node)) {
 	x := proto.CloneOf(tc.store.Snapshot().Node(id.ID{15: n}))
 	change(x)
 	tc.do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: proto.CloneOf(x)}},
-		&logv1.Operation{Op: &logv1.Operation_NodeSeen{NodeSeen: &logv1.NodeObservation{Node: x.GetId(), Status: x.GetStatus(), Description: x.GetDescription()}}})
+		&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: x.GetId(), Status: x.GetStatus(), Description: x.GetDescription()}}})
 }
 
 // trust lets a node report that it trusts all current roots.

@@ -839,7 +839,7 @@ func (x *TaskReport) GetStatus() *v1.TaskStatus {
 // SessionResponse is a message from the manager. A message can have several fields set.
 type SessionResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
-	Welcome     *SessionParameters     `protobuf:"bytes,1,opt,name=welcome,proto3" json:"welcome,omitempty"`
+	Parameters  *SessionParameters     `protobuf:"bytes,1,opt,name=parameters,proto3" json:"parameters,omitempty"`
 	Assignments *Assignments           `protobuf:"bytes,2,opt,name=assignments,proto3" json:"assignments,omitempty"`
 	// Number of the last heartbeat that the leader has counted, after a quorum confirmed
 	// that it is still the leader. 0: no new confirmation.
@@ -848,7 +848,7 @@ type SessionResponse struct {
 	Reports  uint64           `protobuf:"varint,4,opt,name=reports,proto3" json:"reports,omitempty"`
 	Managers *v12.ManagerList `protobuf:"bytes,5,opt,name=managers,proto3" json:"managers,omitempty"`
 	// The role, certificate and roots that the node must have now.
-	Wish *DesiredNodeState `protobuf:"bytes,6,opt,name=wish,proto3" json:"wish,omitempty"`
+	Desired *DesiredNodeState `protobuf:"bytes,6,opt,name=desired,proto3" json:"desired,omitempty"`
 	// The manager ends the session for this reason. The agent opens a session with another
 	// manager.
 	End *SessionEnd `protobuf:"bytes,7,opt,name=end,proto3" json:"end,omitempty"`
@@ -899,9 +899,9 @@ func (*SessionResponse) Descriptor() ([]byte, []int) {
 	return file_skep_dispatch_v1_dispatch_proto_rawDescGZIP(), []int{9}
 }
 
-func (x *SessionResponse) GetWelcome() *SessionParameters {
+func (x *SessionResponse) GetParameters() *SessionParameters {
 	if x != nil {
-		return x.Welcome
+		return x.Parameters
 	}
 	return nil
 }
@@ -934,9 +934,9 @@ func (x *SessionResponse) GetManagers() *v12.ManagerList {
 	return nil
 }
 
-func (x *SessionResponse) GetWish() *DesiredNodeState {
+func (x *SessionResponse) GetDesired() *DesiredNodeState {
 	if x != nil {
-		return x.Wish
+		return x.Desired
 	}
 	return nil
 }
@@ -1211,7 +1211,7 @@ type SessionEnd struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason SessionEnd_Reason      `protobuf:"varint,1,opt,name=reason,proto3,enum=skep.dispatch.v1.SessionEnd_Reason" json:"reason,omitempty"`
 	// Explanation of the reason, as text.
-	Words         string `protobuf:"bytes,2,opt,name=words,proto3" json:"words,omitempty"`
+	Message       string `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1253,9 +1253,9 @@ func (x *SessionEnd) GetReason() SessionEnd_Reason {
 	return SessionEnd_REASON_UNSPECIFIED
 }
 
-func (x *SessionEnd) GetWords() string {
+func (x *SessionEnd) GetMessage() string {
 	if x != nil {
-		return x.Words
+		return x.Message
 	}
 	return ""
 }
@@ -2399,7 +2399,7 @@ type Liveness struct {
 	// Address of the node's connection, as seen by the manager.
 	ObservedAddress string `protobuf:"bytes,9,opt,name=observed_address,json=observedAddress,proto3" json:"observed_address,omitempty"`
 	// Generation of the certificate with which the node opened the session.
-	Shown uint64 `protobuf:"varint,10,opt,name=shown,proto3" json:"shown,omitempty"`
+	CertificateGeneration uint64 `protobuf:"varint,10,opt,name=certificate_generation,json=certificateGeneration,proto3" json:"certificate_generation,omitempty"`
 	// Difference between the node's clock and this manager's clock at the last heartbeat,
 	// in nanoseconds; positive if the node's clock is ahead. 0: the node did not send its
 	// clock.
@@ -2509,9 +2509,9 @@ func (x *Liveness) GetObservedAddress() string {
 	return ""
 }
 
-func (x *Liveness) GetShown() uint64 {
+func (x *Liveness) GetCertificateGeneration() uint64 {
 	if x != nil {
-		return x.Shown
+		return x.CertificateGeneration
 	}
 	return 0
 }
@@ -2604,7 +2604,7 @@ type RelayResponse struct {
 	// Number of the last RelayRequest whose reports are committed.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// Heartbeats that the leader has counted.
-	Accounted []*HeartbeatAck `protobuf:"bytes,3,rep,name=accounted,proto3" json:"accounted,omitempty"`
+	Acks []*HeartbeatAck `protobuf:"bytes,3,rep,name=acks,proto3" json:"acks,omitempty"`
 	// Requests for agents that have their session with this manager.
 	Dials         []*DialRequest `protobuf:"bytes,4,rep,name=dials,proto3" json:"dials,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2655,9 +2655,9 @@ func (x *RelayResponse) GetSequence() uint64 {
 	return 0
 }
 
-func (x *RelayResponse) GetAccounted() []*HeartbeatAck {
+func (x *RelayResponse) GetAcks() []*HeartbeatAck {
 	if x != nil {
-		return x.Accounted
+		return x.Acks
 	}
 	return nil
 }
@@ -2796,14 +2796,16 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"TaskReport\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x121\n" +
-	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xd4\x04\n" +
-	"\x0fSessionResponse\x12=\n" +
-	"\awelcome\x18\x01 \x01(\v2#.skep.dispatch.v1.SessionParametersR\awelcome\x12?\n" +
+	"\x06status\x18\x02 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"\xe0\x04\n" +
+	"\x0fSessionResponse\x12C\n" +
+	"\n" +
+	"parameters\x18\x01 \x01(\v2#.skep.dispatch.v1.SessionParametersR\n" +
+	"parameters\x12?\n" +
 	"\vassignments\x18\x02 \x01(\v2\x1d.skep.dispatch.v1.AssignmentsR\vassignments\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x18\n" +
 	"\areports\x18\x04 \x01(\x04R\areports\x123\n" +
-	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x126\n" +
-	"\x04wish\x18\x06 \x01(\v2\".skep.dispatch.v1.DesiredNodeStateR\x04wish\x12.\n" +
+	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\x12<\n" +
+	"\adesired\x18\x06 \x01(\v2\".skep.dispatch.v1.DesiredNodeStateR\adesired\x12.\n" +
 	"\x03end\x18\a \x01(\v2\x1c.skep.dispatch.v1.SessionEndR\x03end\x12H\n" +
 	"\x10assignments_part\x18\b \x01(\v2\x1d.skep.dispatch.v1.AssignmentsR\x0fassignmentsPart\x12-\n" +
 	"\x12farewell_committed\x18\t \x01(\bR\x11farewellCommitted\x123\n" +
@@ -2830,11 +2832,11 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"clockAhead\x12\x19\n" +
 	"\bclock_by\x18\v \x01(\fR\aclockBy\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x128\n" +
-	"\awitness\x18\x1e \x01(\v2\x1e.skep.dispatch.v1.WitnessStateR\awitness\"\xd2\x01\n" +
+	"\awitness\x18\x1e \x01(\v2\x1e.skep.dispatch.v1.WitnessStateR\awitness\"\xd6\x01\n" +
 	"\n" +
 	"SessionEnd\x12;\n" +
-	"\x06reason\x18\x01 \x01(\x0e2#.skep.dispatch.v1.SessionEnd.ReasonR\x06reason\x12\x14\n" +
-	"\x05words\x18\x02 \x01(\tR\x05words\"q\n" +
+	"\x06reason\x18\x01 \x01(\x0e2#.skep.dispatch.v1.SessionEnd.ReasonR\x06reason\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\"q\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_STOPPING\x10\x01\x12\x13\n" +
@@ -2937,7 +2939,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x127\n" +
 	"\areports\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.NodeReportsR\areports\x12\x1a\n" +
 	"\bcomplete\x18\x05 \x01(\bR\bcomplete\x12\x14\n" +
-	"\x05clock\x18\x06 \x01(\x03R\x05clock\"\xe3\x03\n" +
+	"\x05clock\x18\x06 \x01(\x03R\x05clock\"\x84\x04\n" +
 	"\bLiveness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\fR\x04boot\x12\x18\n" +
@@ -2947,9 +2949,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x05ended\x18\x06 \x01(\bR\x05ended\x123\n" +
 	"\bfarewell\x18\a \x01(\x0e2\x17.skep.model.v1.FarewellR\bfarewell\x12@\n" +
 	"\vdescription\x18\b \x01(\v2\x1e.skep.model.v1.NodeDescriptionR\vdescription\x12)\n" +
-	"\x10observed_address\x18\t \x01(\tR\x0fobservedAddress\x12\x14\n" +
-	"\x05shown\x18\n" +
-	" \x01(\x04R\x05shown\x12\x1f\n" +
+	"\x10observed_address\x18\t \x01(\tR\x0fobservedAddress\x125\n" +
+	"\x16certificate_generation\x18\n" +
+	" \x01(\x04R\x15certificateGeneration\x12\x1f\n" +
 	"\vclock_ahead\x18\v \x01(\x12R\n" +
 	"clockAhead\x12\x1a\n" +
 	"\bstopping\x18\f \x01(\bR\bstopping\x12@\n" +
@@ -2959,11 +2961,11 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\aapplied\x18\x14 \x01(\x04R\aapplied\"Y\n" +
 	"\vNodeReports\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x126\n" +
-	"\areports\x18\x02 \x03(\v2\x1c.skep.dispatch.v1.TaskReportR\areports\"\xc8\x01\n" +
+	"\areports\x18\x02 \x03(\v2\x1c.skep.dispatch.v1.TaskReportR\areports\"\xbe\x01\n" +
 	"\rRelayResponse\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x1a\n" +
-	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12<\n" +
-	"\taccounted\x18\x03 \x03(\v2\x1e.skep.dispatch.v1.HeartbeatAckR\taccounted\x123\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x122\n" +
+	"\x04acks\x18\x03 \x03(\v2\x1e.skep.dispatch.v1.HeartbeatAckR\x04acks\x123\n" +
 	"\x05dials\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.DialRequestR\x05dials\"\xb6\x01\n" +
 	"\fHeartbeatAck\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x18\n" +
@@ -3089,10 +3091,10 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	36, // 7: skep.dispatch.v1.Open.hello:type_name -> skep.rpc.v1.Hello
 	11, // 8: skep.dispatch.v1.Reports.reports:type_name -> skep.dispatch.v1.TaskReport
 	37, // 9: skep.dispatch.v1.TaskReport.status:type_name -> skep.model.v1.TaskStatus
-	13, // 10: skep.dispatch.v1.SessionResponse.welcome:type_name -> skep.dispatch.v1.SessionParameters
+	13, // 10: skep.dispatch.v1.SessionResponse.parameters:type_name -> skep.dispatch.v1.SessionParameters
 	16, // 11: skep.dispatch.v1.SessionResponse.assignments:type_name -> skep.dispatch.v1.Assignments
 	38, // 12: skep.dispatch.v1.SessionResponse.managers:type_name -> skep.ca.v1.ManagerList
-	14, // 13: skep.dispatch.v1.SessionResponse.wish:type_name -> skep.dispatch.v1.DesiredNodeState
+	14, // 13: skep.dispatch.v1.SessionResponse.desired:type_name -> skep.dispatch.v1.DesiredNodeState
 	15, // 14: skep.dispatch.v1.SessionResponse.end:type_name -> skep.dispatch.v1.SessionEnd
 	16, // 15: skep.dispatch.v1.SessionResponse.assignments_part:type_name -> skep.dispatch.v1.Assignments
 	3,  // 16: skep.dispatch.v1.SessionResponse.dials:type_name -> skep.dispatch.v1.DialRequest
@@ -3131,7 +3133,7 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	8,  // 49: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
 	11, // 50: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
 	36, // 51: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 52: skep.dispatch.v1.RelayResponse.accounted:type_name -> skep.dispatch.v1.HeartbeatAck
+	31, // 52: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
 	3,  // 53: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
 	39, // 54: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
 	7,  // 55: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest

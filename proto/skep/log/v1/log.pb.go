@@ -306,23 +306,23 @@ func (x *Entry) GetNonce() []byte {
 }
 
 // Transaction is a list of units. Managers apply or drop each unit independently. Each
-// SlotPlan in moves is also a unit; these units are numbered after those in units.
+// SlotPlan in plans is also a unit; these units are numbered after those in units.
 type Transaction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the request, so that a retry gets the first result. Absent: no retry is
 	// detected.
 	Request *Request       `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
 	Units   []*Unit        `protobuf:"bytes,2,rep,name=units,proto3" json:"units,omitempty"`
-	Moves   []*ServicePlan `protobuf:"bytes,3,rep,name=moves,proto3" json:"moves,omitempty"`
+	Plans   []*ServicePlan `protobuf:"bytes,3,rep,name=plans,proto3" json:"plans,omitempty"`
 	// The caller that requested the transaction. Absent: the swarm's own work on tasks and
 	// nodes, which is not recorded in the audit trail.
-	Deed *Initiator `protobuf:"bytes,4,opt,name=deed,proto3" json:"deed,omitempty"`
+	Initiator *Initiator `protobuf:"bytes,4,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	// Calls that changed no object but belong in the audit trail.
-	Sights []*AuditEvent `protobuf:"bytes,5,rep,name=sights,proto3" json:"sights,omitempty"`
+	AuditEvents []*AuditEvent `protobuf:"bytes,5,rep,name=audit_events,json=auditEvents,proto3" json:"audit_events,omitempty"`
 	// A signature over a record of the audit trail. It is added to the trail.
-	Seal          *AuditSignature `protobuf:"bytes,6,opt,name=seal,proto3" json:"seal,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AuditSignature *AuditSignature `protobuf:"bytes,6,opt,name=audit_signature,json=auditSignature,proto3" json:"audit_signature,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Transaction) Reset() {
@@ -369,30 +369,30 @@ func (x *Transaction) GetUnits() []*Unit {
 	return nil
 }
 
-func (x *Transaction) GetMoves() []*ServicePlan {
+func (x *Transaction) GetPlans() []*ServicePlan {
 	if x != nil {
-		return x.Moves
+		return x.Plans
 	}
 	return nil
 }
 
-func (x *Transaction) GetDeed() *Initiator {
+func (x *Transaction) GetInitiator() *Initiator {
 	if x != nil {
-		return x.Deed
+		return x.Initiator
 	}
 	return nil
 }
 
-func (x *Transaction) GetSights() []*AuditEvent {
+func (x *Transaction) GetAuditEvents() []*AuditEvent {
 	if x != nil {
-		return x.Sights
+		return x.AuditEvents
 	}
 	return nil
 }
 
-func (x *Transaction) GetSeal() *AuditSignature {
+func (x *Transaction) GetAuditSignature() *AuditSignature {
 	if x != nil {
-		return x.Seal
+		return x.AuditSignature
 	}
 	return nil
 }
@@ -411,7 +411,7 @@ type Initiator struct {
 	// Id of the manager that forwarded the call.
 	Via []byte `protobuf:"bytes,5,opt,name=via,proto3" json:"via,omitempty"`
 	// Name of the method, for example "CreateService".
-	Did           string `protobuf:"bytes,6,opt,name=did,proto3" json:"did,omitempty"`
+	Method        string `protobuf:"bytes,6,opt,name=method,proto3" json:"method,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -481,9 +481,9 @@ func (x *Initiator) GetVia() []byte {
 	return nil
 }
 
-func (x *Initiator) GetDid() string {
+func (x *Initiator) GetMethod() string {
 	if x != nil {
-		return x.Did
+		return x.Method
 	}
 	return ""
 }
@@ -491,8 +491,8 @@ func (x *Initiator) GetDid() string {
 // AuditEvent is a call that a manager refused, that returned a secret, or that uses the
 // container of a task. Equal calls are counted in one event.
 type AuditEvent struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Deed  *Initiator             `protobuf:"bytes,1,opt,name=deed,proto3" json:"deed,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Initiator *Initiator             `protobuf:"bytes,1,opt,name=initiator,proto3" json:"initiator,omitempty"`
 	// Id of the manager that handled the call.
 	By []byte `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
 	// Kind of the error with which the call was refused. Empty: the call succeeded, or see
@@ -543,9 +543,9 @@ func (*AuditEvent) Descriptor() ([]byte, []int) {
 	return file_skep_log_v1_log_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *AuditEvent) GetDeed() *Initiator {
+func (x *AuditEvent) GetInitiator() *Initiator {
 	if x != nil {
-		return x.Deed
+		return x.Initiator
 	}
 	return nil
 }
@@ -845,7 +845,7 @@ type ServicePlan struct {
 	// The nodes on which the plan places tasks. The field node of TaskUpdate and TaskCreate
 	// is a position in this list, starting at 1.
 	Nodes         []*PlacementNode `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Moves         []*SlotPlan      `protobuf:"bytes,4,rep,name=moves,proto3" json:"moves,omitempty"`
+	Slots         []*SlotPlan      `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,9 +901,9 @@ func (x *ServicePlan) GetNodes() []*PlacementNode {
 	return nil
 }
 
-func (x *ServicePlan) GetMoves() []*SlotPlan {
+func (x *ServicePlan) GetSlots() []*SlotPlan {
 	if x != nil {
-		return x.Moves
+		return x.Slots
 	}
 	return nil
 }
@@ -966,8 +966,8 @@ func (x *PlacementNode) GetVersion() uint64 {
 // new task.
 type SlotPlan struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Choices       []*TaskUpdate          `protobuf:"bytes,1,rep,name=choices,proto3" json:"choices,omitempty"`
-	Make          *TaskCreate            `protobuf:"bytes,2,opt,name=make,proto3" json:"make,omitempty"`
+	Updates       []*TaskUpdate          `protobuf:"bytes,1,rep,name=updates,proto3" json:"updates,omitempty"`
+	Create        *TaskCreate            `protobuf:"bytes,2,opt,name=create,proto3" json:"create,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1002,16 +1002,16 @@ func (*SlotPlan) Descriptor() ([]byte, []int) {
 	return file_skep_log_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *SlotPlan) GetChoices() []*TaskUpdate {
+func (x *SlotPlan) GetUpdates() []*TaskUpdate {
 	if x != nil {
-		return x.Choices
+		return x.Updates
 	}
 	return nil
 }
 
-func (x *SlotPlan) GetMake() *TaskCreate {
+func (x *SlotPlan) GetCreate() *TaskCreate {
 	if x != nil {
-		return x.Make
+		return x.Create
 	}
 	return nil
 }
@@ -1028,7 +1028,7 @@ type TaskUpdate struct {
 	Node   uint32  `protobuf:"varint,4,opt,name=node,proto3" json:"node,omitempty"`
 	Reason *string `protobuf:"bytes,5,opt,name=reason,proto3,oneof" json:"reason,omitempty"`
 	// Delete the task. The fields desired, node and reason are then not set.
-	Forget bool `protobuf:"varint,6,opt,name=forget,proto3" json:"forget,omitempty"`
+	Delete bool `protobuf:"varint,6,opt,name=delete,proto3" json:"delete,omitempty"`
 	// Addresses of the task, if node places it. From feature level 2.
 	Attachments []*v1.Attachment `protobuf:"bytes,7,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// As in TaskCreate, if node places the task.
@@ -1102,9 +1102,9 @@ func (x *TaskUpdate) GetReason() string {
 	return ""
 }
 
-func (x *TaskUpdate) GetForget() bool {
+func (x *TaskUpdate) GetDelete() bool {
 	if x != nil {
-		return x.Forget
+		return x.Delete
 	}
 	return false
 }
@@ -1137,7 +1137,7 @@ type TaskCreate struct {
 	// Other tasks of the slot that may run until this one is running. From feature level 2,
 	// managers refuse a new task if its slot has a task that should run and is not listed
 	// here.
-	Beside [][]byte `protobuf:"bytes,6,rep,name=beside,proto3" json:"beside,omitempty"`
+	MayRunWith [][]byte `protobuf:"bytes,6,rep,name=may_run_with,json=mayRunWith,proto3" json:"may_run_with,omitempty"`
 	// Addresses of the task, if node is set. From feature level 2. Managers refuse an address
 	// that another task or service has, or had until a minute ago.
 	Attachments []*v1.Attachment `protobuf:"bytes,7,rep,name=attachments,proto3" json:"attachments,omitempty"`
@@ -1217,9 +1217,9 @@ func (x *TaskCreate) GetReason() string {
 	return ""
 }
 
-func (x *TaskCreate) GetBeside() [][]byte {
+func (x *TaskCreate) GetMayRunWith() [][]byte {
 	if x != nil {
-		return x.Beside
+		return x.MayRunWith
 	}
 	return nil
 }
@@ -1327,7 +1327,7 @@ type Operation struct {
 	//	*Operation_Delete
 	//	*Operation_Claim
 	//	*Operation_Release
-	//	*Operation_NodeSeen
+	//	*Operation_NodeObservation
 	//	*Operation_NodeRole
 	//	*Operation_PutUser
 	//	*Operation_PutToken
@@ -1339,7 +1339,7 @@ type Operation struct {
 	//	*Operation_PutFile
 	//	*Operation_PutVolume
 	//	*Operation_PutNodeFailure
-	//	*Operation_Note
+	//	*Operation_Event
 	//	*Operation_LeaseEnded
 	Op            isOperation_Op `protobuf_oneof:"op"`
 	unknownFields protoimpl.UnknownFields
@@ -1482,10 +1482,10 @@ func (x *Operation) GetRelease() *v1.Claim {
 	return nil
 }
 
-func (x *Operation) GetNodeSeen() *NodeObservation {
+func (x *Operation) GetNodeObservation() *NodeObservation {
 	if x != nil {
-		if x, ok := x.Op.(*Operation_NodeSeen); ok {
-			return x.NodeSeen
+		if x, ok := x.Op.(*Operation_NodeObservation); ok {
+			return x.NodeObservation
 		}
 	}
 	return nil
@@ -1590,10 +1590,10 @@ func (x *Operation) GetPutNodeFailure() *v1.NodeFailure {
 	return nil
 }
 
-func (x *Operation) GetNote() *Event {
+func (x *Operation) GetEvent() *Event {
 	if x != nil {
-		if x, ok := x.Op.(*Operation_Note); ok {
-			return x.Note
+		if x, ok := x.Op.(*Operation_Event); ok {
+			return x.Event
 		}
 	}
 	return nil
@@ -1658,8 +1658,8 @@ type Operation_Release struct {
 	Release *v1.Claim `protobuf:"bytes,11,opt,name=release,proto3,oneof"`
 }
 
-type Operation_NodeSeen struct {
-	NodeSeen *NodeObservation `protobuf:"bytes,12,opt,name=node_seen,json=nodeSeen,proto3,oneof"`
+type Operation_NodeObservation struct {
+	NodeObservation *NodeObservation `protobuf:"bytes,12,opt,name=node_observation,json=nodeObservation,proto3,oneof"`
 }
 
 type Operation_NodeRole struct {
@@ -1706,8 +1706,8 @@ type Operation_PutNodeFailure struct {
 	PutNodeFailure *v1.NodeFailure `protobuf:"bytes,23,opt,name=put_node_failure,json=putNodeFailure,proto3,oneof"`
 }
 
-type Operation_Note struct {
-	Note *Event `protobuf:"bytes,30,opt,name=note,proto3,oneof"`
+type Operation_Event struct {
+	Event *Event `protobuf:"bytes,30,opt,name=event,proto3,oneof"`
 }
 
 type Operation_LeaseEnded struct {
@@ -1736,7 +1736,7 @@ func (*Operation_Claim) isOperation_Op() {}
 
 func (*Operation_Release) isOperation_Op() {}
 
-func (*Operation_NodeSeen) isOperation_Op() {}
+func (*Operation_NodeObservation) isOperation_Op() {}
 
 func (*Operation_NodeRole) isOperation_Op() {}
 
@@ -1760,7 +1760,7 @@ func (*Operation_PutVolume) isOperation_Op() {}
 
 func (*Operation_PutNodeFailure) isOperation_Op() {}
 
-func (*Operation_Note) isOperation_Op() {}
+func (*Operation_Event) isOperation_Op() {}
 
 func (*Operation_LeaseEnded) isOperation_Op() {}
 
@@ -2046,8 +2046,8 @@ type Reports struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the node that reported the states. Empty: the leader has already checked that
 	// each task is placed on the node that reported it.
-	Node []byte             `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Seen []*TaskObservation `protobuf:"bytes,2,rep,name=seen,proto3" json:"seen,omitempty"`
+	Node         []byte             `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Observations []*TaskObservation `protobuf:"bytes,2,rep,name=observations,proto3" json:"observations,omitempty"`
 	// Base for the field agent_at of the observations, Unix nanoseconds.
 	At            int64 `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2091,9 +2091,9 @@ func (x *Reports) GetNode() []byte {
 	return nil
 }
 
-func (x *Reports) GetSeen() []*TaskObservation {
+func (x *Reports) GetObservations() []*TaskObservation {
 	if x != nil {
-		return x.Seen
+		return x.Observations
 	}
 	return nil
 }
@@ -2463,7 +2463,7 @@ type Record struct {
 	//	*Record_Revision
 	//	*Record_Task
 	//	*Record_Claim
-	//	*Record_Answered
+	//	*Record_CompletedRequest
 	//	*Record_End
 	//	*Record_User
 	//	*Record_Token
@@ -2587,10 +2587,10 @@ func (x *Record) GetClaim() *v1.Claim {
 	return nil
 }
 
-func (x *Record) GetAnswered() *CompletedRequest {
+func (x *Record) GetCompletedRequest() *CompletedRequest {
 	if x != nil {
-		if x, ok := x.Record.(*Record_Answered); ok {
-			return x.Answered
+		if x, ok := x.Record.(*Record_CompletedRequest); ok {
+			return x.CompletedRequest
 		}
 	}
 	return nil
@@ -2713,8 +2713,8 @@ type Record_Claim struct {
 	Claim *v1.Claim `protobuf:"bytes,8,opt,name=claim,proto3,oneof"`
 }
 
-type Record_Answered struct {
-	Answered *CompletedRequest `protobuf:"bytes,9,opt,name=answered,proto3,oneof"`
+type Record_CompletedRequest struct {
+	CompletedRequest *CompletedRequest `protobuf:"bytes,9,opt,name=completed_request,json=completedRequest,proto3,oneof"`
 }
 
 type Record_End struct {
@@ -2770,7 +2770,7 @@ func (*Record_Task) isRecord_Record() {}
 
 func (*Record_Claim) isRecord_Record() {}
 
-func (*Record_Answered) isRecord_Record() {}
+func (*Record_CompletedRequest) isRecord_Record() {}
 
 func (*Record_End) isRecord_Record() {}
 
@@ -3423,24 +3423,24 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x14\n" +
 	"\x05clock\x18\x04 \x01(\x03R\x05clock\x12\"\n" +
 	"\ftransactions\x18\x05 \x03(\fR\ftransactions\x12\x14\n" +
-	"\x05nonce\x18\x06 \x01(\fR\x05nonce\"\xa4\x02\n" +
+	"\x05nonce\x18\x06 \x01(\fR\x05nonce\"\xce\x02\n" +
 	"\vTransaction\x12.\n" +
 	"\arequest\x18\x01 \x01(\v2\x14.skep.log.v1.RequestR\arequest\x12'\n" +
 	"\x05units\x18\x02 \x03(\v2\x11.skep.log.v1.UnitR\x05units\x12.\n" +
-	"\x05moves\x18\x03 \x03(\v2\x18.skep.log.v1.ServicePlanR\x05moves\x12*\n" +
-	"\x04deed\x18\x04 \x01(\v2\x16.skep.log.v1.InitiatorR\x04deed\x12/\n" +
-	"\x06sights\x18\x05 \x03(\v2\x17.skep.log.v1.AuditEventR\x06sights\x12/\n" +
-	"\x04seal\x18\x06 \x01(\v2\x1b.skep.log.v1.AuditSignatureR\x04seal\"y\n" +
+	"\x05plans\x18\x03 \x03(\v2\x18.skep.log.v1.ServicePlanR\x05plans\x124\n" +
+	"\tinitiator\x18\x04 \x01(\v2\x16.skep.log.v1.InitiatorR\tinitiator\x12:\n" +
+	"\faudit_events\x18\x05 \x03(\v2\x17.skep.log.v1.AuditEventR\vauditEvents\x12D\n" +
+	"\x0faudit_signature\x18\x06 \x01(\v2\x1b.skep.log.v1.AuditSignatureR\x0eauditSignature\"\x7f\n" +
 	"\tInitiator\x12\x10\n" +
 	"\x03who\x18\x01 \x01(\tR\x03who\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x0e\n" +
 	"\x02on\x18\x03 \x01(\fR\x02on\x12\x12\n" +
 	"\x04from\x18\x04 \x01(\tR\x04from\x12\x10\n" +
-	"\x03via\x18\x05 \x01(\fR\x03via\x12\x10\n" +
-	"\x03did\x18\x06 \x01(\tR\x03did\"\xf2\x01\n" +
+	"\x03via\x18\x05 \x01(\fR\x03via\x12\x16\n" +
+	"\x06method\x18\x06 \x01(\tR\x06method\"\xfc\x01\n" +
 	"\n" +
-	"AuditEvent\x12*\n" +
-	"\x04deed\x18\x01 \x01(\v2\x16.skep.log.v1.InitiatorR\x04deed\x12\x0e\n" +
+	"AuditEvent\x124\n" +
+	"\tinitiator\x18\x01 \x01(\v2\x16.skep.log.v1.InitiatorR\tinitiator\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\fR\x02by\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\tR\x04code\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x14\n" +
@@ -3471,13 +3471,13 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x120\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x1a.skep.log.v1.PlacementNodeR\x05nodes\x12+\n" +
-	"\x05moves\x18\x04 \x03(\v2\x15.skep.log.v1.SlotPlanR\x05moves\"=\n" +
+	"\x05slots\x18\x04 \x03(\v2\x15.skep.log.v1.SlotPlanR\x05slots\"=\n" +
 	"\rPlacementNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"j\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"n\n" +
 	"\bSlotPlan\x121\n" +
-	"\achoices\x18\x01 \x03(\v2\x17.skep.log.v1.TaskUpdateR\achoices\x12+\n" +
-	"\x04make\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x04make\"\xb0\x02\n" +
+	"\aupdates\x18\x01 \x03(\v2\x17.skep.log.v1.TaskUpdateR\aupdates\x12/\n" +
+	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xb0\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3485,26 +3485,26 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\adesired\x18\x03 \x01(\x0e2\x18.skep.model.v1.TaskStateR\adesired\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x1b\n" +
 	"\x06reason\x18\x05 \x01(\tH\x00R\x06reason\x88\x01\x01\x12\x16\n" +
-	"\x06forget\x18\x06 \x01(\bR\x06forget\x12;\n" +
+	"\x06delete\x18\x06 \x01(\bR\x06delete\x12;\n" +
 	"\vattachments\x18\a \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12/\n" +
 	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumesB\t\n" +
-	"\a_reason\"\x94\x02\n" +
+	"\a_reason\"\x9e\x02\n" +
 	"\n" +
 	"TaskCreate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x12\n" +
 	"\x04slot\x18\x03 \x01(\x04R\x04slot\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\rR\x04node\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06beside\x18\x06 \x03(\fR\x06beside\x12;\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12 \n" +
+	"\fmay_run_with\x18\x06 \x03(\fR\n" +
+	"mayRunWith\x12;\n" +
 	"\vattachments\x18\a \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12/\n" +
 	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumes\x12\x10\n" +
 	"\x03run\x18\t \x01(\x04R\x03run\"[\n" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xfe\n" +
-	"\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\x8e\v\n" +
 	"\tOperation\x129\n" +
 	"\vput_cluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\n" +
 	"putCluster\x120\n" +
@@ -3521,8 +3521,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06delete\x18\t \x01(\v2\x13.skep.log.v1.DeleteH\x00R\x06delete\x12,\n" +
 	"\x05claim\x18\n" +
 	" \x01(\v2\x14.skep.model.v1.ClaimH\x00R\x05claim\x120\n" +
-	"\arelease\x18\v \x01(\v2\x14.skep.model.v1.ClaimH\x00R\arelease\x12;\n" +
-	"\tnode_seen\x18\f \x01(\v2\x1c.skep.log.v1.NodeObservationH\x00R\bnodeSeen\x124\n" +
+	"\arelease\x18\v \x01(\v2\x14.skep.model.v1.ClaimH\x00R\arelease\x12I\n" +
+	"\x10node_observation\x18\f \x01(\v2\x1c.skep.log.v1.NodeObservationH\x00R\x0fnodeObservation\x124\n" +
 	"\tnode_role\x18\r \x01(\v2\x15.skep.log.v1.NodeRoleH\x00R\bnodeRole\x120\n" +
 	"\bput_user\x18\x0e \x01(\v2\x13.skep.model.v1.UserH\x00R\aputUser\x127\n" +
 	"\tput_token\x18\x0f \x01(\v2\x18.skep.model.v1.JoinTokenH\x00R\bputToken\x12P\n" +
@@ -3537,8 +3537,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\bput_file\x18\x15 \x01(\v2\x13.skep.model.v1.FileH\x00R\aputFile\x126\n" +
 	"\n" +
 	"put_volume\x18\x16 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\tputVolume\x12F\n" +
-	"\x10put_node_failure\x18\x17 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\x0eputNodeFailure\x12(\n" +
-	"\x04note\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x04note\x12:\n" +
+	"\x10put_node_failure\x18\x17 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\x0eputNodeFailure\x12*\n" +
+	"\x05event\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x05event\x12:\n" +
 	"\vlease_ended\x18\x1f \x01(\v2\x17.skep.log.v1.LeaseEndedH\x00R\n" +
 	"leaseEndedB\x04\n" +
 	"\x02op\")\n" +
@@ -3557,10 +3557,10 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06Report\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x121\n" +
-	"\x06status\x18\x03 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"_\n" +
+	"\x06status\x18\x03 \x01(\v2\x19.skep.model.v1.TaskStatusR\x06status\"o\n" +
 	"\aReports\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\fR\x04node\x120\n" +
-	"\x04seen\x18\x02 \x03(\v2\x1c.skep.log.v1.TaskObservationR\x04seen\x12\x0e\n" +
+	"\x04node\x18\x01 \x01(\fR\x04node\x12@\n" +
+	"\fobservations\x18\x02 \x03(\v2\x1c.skep.log.v1.TaskObservationR\fobservations\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\"\xd3\x01\n" +
 	"\x0fTaskObservation\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12.\n" +
@@ -3592,7 +3592,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"attributes\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaa\a\n" +
 	"\x06Record\x125\n" +
 	"\x06header\x18\x01 \x01(\v2\x1b.skep.log.v1.SnapshotHeaderH\x00R\x06header\x122\n" +
 	"\acluster\x18\x02 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\acluster\x12)\n" +
@@ -3601,8 +3601,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\aservice\x18\x05 \x01(\v2\x16.skep.model.v1.ServiceH\x00R\aservice\x125\n" +
 	"\brevision\x18\x06 \x01(\v2\x17.skep.model.v1.RevisionH\x00R\brevision\x12)\n" +
 	"\x04task\x18\a \x01(\v2\x13.skep.model.v1.TaskH\x00R\x04task\x12,\n" +
-	"\x05claim\x18\b \x01(\v2\x14.skep.model.v1.ClaimH\x00R\x05claim\x12;\n" +
-	"\banswered\x18\t \x01(\v2\x1d.skep.log.v1.CompletedRequestH\x00R\banswered\x12,\n" +
+	"\x05claim\x18\b \x01(\v2\x14.skep.model.v1.ClaimH\x00R\x05claim\x12L\n" +
+	"\x11completed_request\x18\t \x01(\v2\x1d.skep.log.v1.CompletedRequestH\x00R\x10completedRequest\x12,\n" +
 	"\x03end\x18\n" +
 	" \x01(\v2\x18.skep.log.v1.SnapshotEndH\x00R\x03end\x12)\n" +
 	"\x04user\x18\v \x01(\v2\x13.skep.model.v1.UserH\x00R\x04user\x120\n" +
@@ -3760,18 +3760,18 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
 	8,  // 1: skep.log.v1.Transaction.units:type_name -> skep.log.v1.Unit
-	9,  // 2: skep.log.v1.Transaction.moves:type_name -> skep.log.v1.ServicePlan
-	4,  // 3: skep.log.v1.Transaction.deed:type_name -> skep.log.v1.Initiator
-	5,  // 4: skep.log.v1.Transaction.sights:type_name -> skep.log.v1.AuditEvent
-	6,  // 5: skep.log.v1.Transaction.seal:type_name -> skep.log.v1.AuditSignature
-	4,  // 6: skep.log.v1.AuditEvent.deed:type_name -> skep.log.v1.Initiator
+	9,  // 2: skep.log.v1.Transaction.plans:type_name -> skep.log.v1.ServicePlan
+	4,  // 3: skep.log.v1.Transaction.initiator:type_name -> skep.log.v1.Initiator
+	5,  // 4: skep.log.v1.Transaction.audit_events:type_name -> skep.log.v1.AuditEvent
+	6,  // 5: skep.log.v1.Transaction.audit_signature:type_name -> skep.log.v1.AuditSignature
+	4,  // 6: skep.log.v1.AuditEvent.initiator:type_name -> skep.log.v1.Initiator
 	38, // 7: skep.log.v1.AuditEvent.objects:type_name -> skep.log.v1.AuditObject
 	14, // 8: skep.log.v1.Unit.expects:type_name -> skep.log.v1.Expect
 	15, // 9: skep.log.v1.Unit.operations:type_name -> skep.log.v1.Operation
 	10, // 10: skep.log.v1.ServicePlan.nodes:type_name -> skep.log.v1.PlacementNode
-	11, // 11: skep.log.v1.ServicePlan.moves:type_name -> skep.log.v1.SlotPlan
-	12, // 12: skep.log.v1.SlotPlan.choices:type_name -> skep.log.v1.TaskUpdate
-	13, // 13: skep.log.v1.SlotPlan.make:type_name -> skep.log.v1.TaskCreate
+	11, // 11: skep.log.v1.ServicePlan.slots:type_name -> skep.log.v1.SlotPlan
+	12, // 12: skep.log.v1.SlotPlan.updates:type_name -> skep.log.v1.TaskUpdate
+	13, // 13: skep.log.v1.SlotPlan.create:type_name -> skep.log.v1.TaskCreate
 	39, // 14: skep.log.v1.TaskUpdate.desired:type_name -> skep.model.v1.TaskState
 	40, // 15: skep.log.v1.TaskUpdate.attachments:type_name -> skep.model.v1.Attachment
 	41, // 16: skep.log.v1.TaskUpdate.volumes:type_name -> skep.model.v1.Volume
@@ -3789,7 +3789,7 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	18, // 28: skep.log.v1.Operation.delete:type_name -> skep.log.v1.Delete
 	48, // 29: skep.log.v1.Operation.claim:type_name -> skep.model.v1.Claim
 	48, // 30: skep.log.v1.Operation.release:type_name -> skep.model.v1.Claim
-	23, // 31: skep.log.v1.Operation.node_seen:type_name -> skep.log.v1.NodeObservation
+	23, // 31: skep.log.v1.Operation.node_observation:type_name -> skep.log.v1.NodeObservation
 	24, // 32: skep.log.v1.Operation.node_role:type_name -> skep.log.v1.NodeRole
 	49, // 33: skep.log.v1.Operation.put_user:type_name -> skep.model.v1.User
 	50, // 34: skep.log.v1.Operation.put_token:type_name -> skep.model.v1.JoinToken
@@ -3801,12 +3801,12 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	52, // 40: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
 	41, // 41: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
 	53, // 42: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
-	26, // 43: skep.log.v1.Operation.note:type_name -> skep.log.v1.Event
+	26, // 43: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
 	54, // 44: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
 	0,  // 45: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
 	39, // 46: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
 	55, // 47: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 48: skep.log.v1.Reports.seen:type_name -> skep.log.v1.TaskObservation
+	22, // 48: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
 	39, // 49: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
 	55, // 50: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
 	56, // 51: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
@@ -3821,7 +3821,7 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	46, // 60: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
 	47, // 61: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
 	48, // 62: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 63: skep.log.v1.Record.answered:type_name -> skep.log.v1.CompletedRequest
+	31, // 63: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
 	30, // 64: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
 	49, // 65: skep.log.v1.Record.user:type_name -> skep.model.v1.User
 	50, // 66: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
@@ -3860,7 +3860,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_Delete)(nil),
 		(*Operation_Claim)(nil),
 		(*Operation_Release)(nil),
-		(*Operation_NodeSeen)(nil),
+		(*Operation_NodeObservation)(nil),
 		(*Operation_NodeRole)(nil),
 		(*Operation_PutUser)(nil),
 		(*Operation_PutToken)(nil),
@@ -3872,7 +3872,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_PutFile)(nil),
 		(*Operation_PutVolume)(nil),
 		(*Operation_PutNodeFailure)(nil),
-		(*Operation_Note)(nil),
+		(*Operation_Event)(nil),
 		(*Operation_LeaseEnded)(nil),
 	}
 	file_skep_log_v1_log_proto_msgTypes[18].OneofWrappers = []any{}
@@ -3886,7 +3886,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Record_Revision)(nil),
 		(*Record_Task)(nil),
 		(*Record_Claim)(nil),
-		(*Record_Answered)(nil),
+		(*Record_CompletedRequest)(nil),
 		(*Record_End)(nil),
 		(*Record_User)(nil),
 		(*Record_Token)(nil),

@@ -5232,8 +5232,7 @@ type Service struct {
 	Refusal string `protobuf:"bytes,31,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// The runs of a job.
 	Job *JobStatus `protobuf:"bytes,30,opt,name=job,proto3" json:"job,omitempty"`
-	// The tasks that the current update moves to other nodes. It then replaces no other tasks. Empty: the
-	// update replaces the tasks of other revisions.
+	// The tasks that move to other nodes. The field update has the state of the moves. Empty: no task moves.
 	Moves []*TaskMove `protobuf:"bytes,32,rep,name=moves,proto3" json:"moves,omitempty"`
 	// The Cluster.history_index at which a task of the service waited because the managers did not know its
 	// pinned volume. In this history, they do not create volumes for the service: an operator must do that. Only

@@ -379,7 +379,7 @@ func (x *GetStateResponse) GetChunk() []byte {
 type WitnessRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// At most 256 events. The leader sets the field by of each event to the caller.
-	Sights        []*v1.AuditEvent `protobuf:"bytes,1,rep,name=sights,proto3" json:"sights,omitempty"`
+	AuditEvents   []*v1.AuditEvent `protobuf:"bytes,1,rep,name=audit_events,json=auditEvents,proto3" json:"audit_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -414,9 +414,9 @@ func (*WitnessRequest) Descriptor() ([]byte, []int) {
 	return file_skep_raft_v1_raft_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *WitnessRequest) GetSights() []*v1.AuditEvent {
+func (x *WitnessRequest) GetAuditEvents() []*v1.AuditEvent {
 	if x != nil {
-		return x.Sights
+		return x.AuditEvents
 	}
 	return nil
 }
@@ -836,7 +836,7 @@ func (x *JoinRequest) GetAddress() string {
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The data keys of the cluster.
-	Ring    *v1.Keyring `protobuf:"bytes,1,opt,name=ring,proto3" json:"ring,omitempty"`
+	Keyring *v1.Keyring `protobuf:"bytes,1,opt,name=keyring,proto3" json:"keyring,omitempty"`
 	History []byte      `protobuf:"bytes,2,opt,name=history,proto3" json:"history,omitempty"`
 	// The members of the raft group, without the new one.
 	Peers []*Peer `protobuf:"bytes,3,rep,name=peers,proto3" json:"peers,omitempty"`
@@ -878,9 +878,9 @@ func (*JoinResponse) Descriptor() ([]byte, []int) {
 	return file_skep_raft_v1_raft_proto_rawDescGZIP(), []int{15}
 }
 
-func (x *JoinResponse) GetRing() *v1.Keyring {
+func (x *JoinResponse) GetKeyring() *v1.Keyring {
 	if x != nil {
-		return x.Ring
+		return x.Keyring
 	}
 	return nil
 }
@@ -1288,7 +1288,7 @@ func (*RingRequest) Descriptor() ([]byte, []int) {
 type RingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The data keys of the cluster.
-	Ring *v1.Keyring `protobuf:"bytes,1,opt,name=ring,proto3" json:"ring,omitempty"`
+	Keyring *v1.Keyring `protobuf:"bytes,1,opt,name=keyring,proto3" json:"keyring,omitempty"`
 	// Both as in JoinResponse.
 	UnlockKey     []byte `protobuf:"bytes,2,opt,name=unlock_key,json=unlockKey,proto3" json:"unlock_key,omitempty"`
 	UnlockNumber  uint64 `protobuf:"varint,3,opt,name=unlock_number,json=unlockNumber,proto3" json:"unlock_number,omitempty"`
@@ -1326,9 +1326,9 @@ func (*RingResponse) Descriptor() ([]byte, []int) {
 	return file_skep_raft_v1_raft_proto_rawDescGZIP(), []int{24}
 }
 
-func (x *RingResponse) GetRing() *v1.Keyring {
+func (x *RingResponse) GetKeyring() *v1.Keyring {
 	if x != nil {
-		return x.Ring
+		return x.Keyring
 	}
 	return nil
 }
@@ -1468,9 +1468,9 @@ const file_skep_raft_v1_raft_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\">\n" +
 	"\x10GetStateResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"A\n" +
-	"\x0eWitnessRequest\x12/\n" +
-	"\x06sights\x18\x01 \x03(\v2\x17.skep.log.v1.AuditEventR\x06sights\"\x11\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"L\n" +
+	"\x0eWitnessRequest\x12:\n" +
+	"\faudit_events\x18\x01 \x03(\v2\x17.skep.log.v1.AuditEventR\vauditEvents\"\x11\n" +
 	"\x0fWitnessResponse\"\xab\x01\n" +
 	"\rStreamRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x12\n" +
@@ -1492,9 +1492,9 @@ const file_skep_raft_v1_raft_proto_rawDesc = "" +
 	"\vJoinRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12\x17\n" +
 	"\araft_id\x18\x02 \x01(\x04R\x06raftId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xc0\x01\n" +
-	"\fJoinResponse\x12(\n" +
-	"\x04ring\x18\x01 \x01(\v2\x14.skep.log.v1.KeyringR\x04ring\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xc6\x01\n" +
+	"\fJoinResponse\x12.\n" +
+	"\akeyring\x18\x01 \x01(\v2\x14.skep.log.v1.KeyringR\akeyring\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\fR\ahistory\x12(\n" +
 	"\x05peers\x18\x03 \x03(\v2\x12.skep.raft.v1.PeerR\x05peers\x12\x1d\n" +
 	"\n" +
@@ -1517,9 +1517,9 @@ const file_skep_raft_v1_raft_proto_rawDesc = "" +
 	"\fMoveResponse\"\x0e\n" +
 	"\fLeaveRequest\"\x0f\n" +
 	"\rLeaveResponse\"\r\n" +
-	"\vRingRequest\"|\n" +
-	"\fRingResponse\x12(\n" +
-	"\x04ring\x18\x01 \x01(\v2\x14.skep.log.v1.KeyringR\x04ring\x12\x1d\n" +
+	"\vRingRequest\"\x82\x01\n" +
+	"\fRingResponse\x12.\n" +
+	"\akeyring\x18\x01 \x01(\v2\x14.skep.log.v1.KeyringR\akeyring\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x02 \x01(\fR\tunlockKey\x12#\n" +
 	"\runlock_number\x18\x03 \x01(\x04R\funlockNumber\"O\n" +
@@ -1611,15 +1611,15 @@ var file_skep_raft_v1_raft_proto_goTypes = []any{
 }
 var file_skep_raft_v1_raft_proto_depIdxs = []int32{
 	0,  // 0: skep.raft.v1.CompareStateResponse.result:type_name -> skep.raft.v1.CompareStateResponse.Result
-	28, // 1: skep.raft.v1.WitnessRequest.sights:type_name -> skep.log.v1.AuditEvent
+	28, // 1: skep.raft.v1.WitnessRequest.audit_events:type_name -> skep.log.v1.AuditEvent
 	29, // 2: skep.raft.v1.StreamRequest.hello:type_name -> skep.rpc.v1.Hello
 	29, // 3: skep.raft.v1.StreamResponse.hello:type_name -> skep.rpc.v1.Hello
 	29, // 4: skep.raft.v1.PingResponse.hello:type_name -> skep.rpc.v1.Hello
 	29, // 5: skep.raft.v1.JoinRequest.hello:type_name -> skep.rpc.v1.Hello
-	30, // 6: skep.raft.v1.JoinResponse.ring:type_name -> skep.log.v1.Keyring
+	30, // 6: skep.raft.v1.JoinResponse.keyring:type_name -> skep.log.v1.Keyring
 	17, // 7: skep.raft.v1.JoinResponse.peers:type_name -> skep.raft.v1.Peer
 	29, // 8: skep.raft.v1.ReadyRequest.hello:type_name -> skep.rpc.v1.Hello
-	30, // 9: skep.raft.v1.RingResponse.ring:type_name -> skep.log.v1.Keyring
+	30, // 9: skep.raft.v1.RingResponse.keyring:type_name -> skep.log.v1.Keyring
 	9,  // 10: skep.raft.v1.Raft.Stream:input_type -> skep.raft.v1.StreamRequest
 	11, // 11: skep.raft.v1.Raft.Snapshot:input_type -> skep.raft.v1.SnapshotRequest
 	13, // 12: skep.raft.v1.Raft.Ping:input_type -> skep.raft.v1.PingRequest
