@@ -69,6 +69,8 @@ func (e *explainer) replaced(t *store.Task) (before *store.Task, why, command st
 	}
 	service := shortServiceName(e.snap, t)
 	switch {
+	case before.Reason != "" && before.Observed == taskstate.Failed:
+		return before, fmt.Sprintf("on %s: %s; %s", e.nodeName(before.Node), before.Reason, errorText(before)), e.errorCommand(before)
 	case before.Reason != "":
 		return before, before.Reason, "ctl service ps --no-trunc " + service
 	case before.Revision != t.Revision:
