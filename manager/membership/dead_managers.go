@@ -89,9 +89,9 @@ func (s *Server) removeDead(ctx context.Context, snap *store.Snapshot) {
 		return
 	}
 	unheard := (time.Duration(s.unreachableFor[raftID]) * checkInterval).Truncate(time.Second)
-	ctx, stop := context.WithTimeout(ctx, changeTimeout)
+	limited, stop := context.WithTimeout(ctx, changeTimeout)
 	defer stop()
-	err = s.removeMember(ctx, m, fmt.Sprintf("removed from the managers after it had been unreachable for %v", unheard))
+	err = s.removeMember(limited, m, fmt.Sprintf("removed from the managers after it had been unreachable for %v", unheard))
 	s.logResult(ctx, m, err)
 	if err != nil {
 		return

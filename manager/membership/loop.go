@@ -78,8 +78,8 @@ func (s *Server) round(ctx context.Context) (settled bool) {
 			continue
 		}
 		settled = false
-		ctx, stop := context.WithTimeout(ctx, changeTimeout)
-		err := do(s, ctx, m)
+		limited, stop := context.WithTimeout(ctx, changeTimeout)
+		err := do(s, limited, m)
 		stop()
 		s.logResult(ctx, m, err)
 		if err == nil {

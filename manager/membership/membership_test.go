@@ -31,6 +31,8 @@ type group struct {
 	learners  []Learner
 	changes   []string
 	transfers int
+	// promoteErr is the result of Promote, if it is not nil.
+	promoteErr error
 }
 
 func (g *group) Self() uint64 { return g.self }
@@ -54,6 +56,9 @@ func (g *group) AddLearner(ctx context.Context, raftID uint64, _ string, tx []by
 }
 
 func (g *group) Promote(ctx context.Context, raftID uint64, tx []byte) error {
+	if g.promoteErr != nil {
+		return g.promoteErr
+	}
 	g.learners = slices.DeleteFunc(g.learners, func(l Learner) bool { return l.RaftID == raftID })
 	g.voters = append(g.voters, Voter{RaftID: raftID, Active: true})
 	return g.commit(ctx, "promote", tx)
@@ -283,6 +288,21 @@ func TestALearnerThatHasCaughtUpBecomesAVoterAndManager(t *testing.T) {
 	}
 	if v, m := snap.Node(nodeN(2)).GetMeta().GetVersion(), snap.Member(22).GetMeta().GetVersion(); v != m {
 		t.Errorf("role written at %d, vote at %d; want one entry", v, m)
+	}
+}
+
+func TestAFailedChangeIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	var logged strings.Builder
+	f.cfg.Log = slog.New(slog.NewTextHandler(&logged, nil))
+	f.node(2, modelv1.Role_ROLE_MANAGER)
+	f.addLearner(2, 22)
+	f.group.learners[0].CaughtUp, f.group.promoteErr = true, errors.New("no space left on device")
+	f.round(t.Context())
+	f.round(t.Context())
+	if got := strings.Count(logged.String(), "no space left on device"); got != 1 {
+		t.Errorf("the error is %d times in the log, want once:\n%s", got, &logged)
 	}
 }
 
