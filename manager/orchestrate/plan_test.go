@@ -49,6 +49,14 @@ func createdDuringUpdate(t *Task) {
 	t.ObservedAt = epoch.UnixNano() - 20*second
 }
 
+// failedAttempt makes t a task of the update that has failed.
+func failedAttempt(t *Task) {
+	createdDuringUpdate(t)
+	t.Revision, t.Observed = 2, taskstate.Failed
+}
+
+func stoppedJustNow(t *Task) { t.Desired, t.DesiredAt = taskstate.Shutdown, epoch.UnixNano()-second }
+
 // replaced marks a task that ended by itself as replaced.
 func replaced(t *Task) { t.Desired, t.DesiredAt = taskstate.Shutdown, t.ObservedAt+second }
 
@@ -219,6 +227,11 @@ func TestPlan(t *testing.T) {
 		{name: "start-first keeps the old task while the new one has no node", svc: svc(1, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, nowhere)}},
 		{name: "a change to stop-first ends the waiting new tasks, and old ones up to the parallelism", svc: svc(2, updating()), want: "1: stop 1, stop 3; 2: stop 4", tasks: []Task{
 			newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate, nowhere), newTask(4, 2, revision(2), createdDuringUpdate, nowhere)}},
+		{name: "after a change to stop-first, a slot with a failed attempt counts while its old task stops", svc: svc(2, updating(action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))),
+			tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(2, 2), newTask(3, 1, failedAttempt, replaced), newTask(4, 2, failedAttempt, replaced)}},
+		{name: "and while its new task starts", svc: svc(2, updating(action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))), tasks: []Task{
+			newTask(1, 1, stoppedJustNow, observed(taskstate.Shutdown)), newTask(2, 2), newTask(3, 1, failedAttempt, replaced), newTask(4, 2, failedAttempt, replaced),
+			newTask(5, 1, revision(2), observed(taskstate.Starting), func(t *Task) { t.CreatedAt = epoch.UnixNano() })}},
 		{name: "a change to stop-first keeps the old task beside a new one that starts", svc: svc(1, updating()), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
 		{name: "start-first stops the old task when the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "last task is monitored", svc: svc(1, updating(func(c *modelv1.UpdateConfig) { c.Monitor = 30 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, wake: 10},

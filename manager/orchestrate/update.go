@@ -79,12 +79,20 @@ func (p *planner) recordAttempt(s *slot, t *Task) {
 	if !p.hasTargetRevision(t) || t.CreatedAt < p.svc.GetUpdate().GetStartedAt() {
 		return
 	}
-	if s.tried == nil && (t.Observed == taskstate.Running || endedByItself(t)) {
+	if s.tried == nil && (t.Observed == taskstate.Running || endedByItself(t) && !p.endedUnderStartFirst(s, t)) {
 		s.tried, s.triedAt = t, max(t.ObservedAt, 1)
 	}
 	if s.failed == nil && p.failedItself(t) {
 		s.failed = t
 	}
+}
+
+// endedUnderStartFirst reports whether the order is stop-first, and t is from before the old task of its slot was stopped. So
+// after a change of the order, a slot counts towards the parallelism again, although an attempt has failed there.
+func (p *planner) endedUnderStartFirst(s *slot, t *Task) bool {
+	return !p.startFirst() && slices.ContainsFunc(s.tasks, func(old Task) bool {
+		return !p.hasTargetRevision(&old) && old.Desired == taskstate.Shutdown && old.DesiredAt > t.CreatedAt && !endedByItself(&old)
+	})
 }
 
 // endedByItself reports whether t ended before a manager asked it to stop. The state SHUTDOWN
