@@ -73,7 +73,7 @@ func TestADeploymentChangesTheOptionsOfAVolumeOnlyBeforeItsFirstUse(t *testing.T
 	s.write("shop.yml", fmt.Sprintf(file, "one"))
 	check(t, s.run("deploy", "shop", "-d"), 0, "Creating service shop_web\n")
 	v := s.swarm.AddVolume(0, "shop_data", 0, "shop_web").GetVolume()
-	v.Options = map[string]string{"type": "none", "o": "bind", "device": "/srv/one"}
+	v.Options, v.Tasks = map[string]string{"type": "none", "o": "bind", "device": "/srv/one"}, [][]byte{clitest.ID("task")}
 	s.write("shop.yml", fmt.Sprintf(file, "two"))
 	check(t, s.run("deploy", "shop", "-d"), 1, "", "with device=/srv/one, and the service would have device=/srv/two; keep the options")
 	s.wantNoChange()
