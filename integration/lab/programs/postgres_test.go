@@ -25,7 +25,7 @@ const writer = `mkdir /tmp/confirmed && ctl service create -q --name writer --ne
 	`--constraint node.role==manager --update-monitor 1s --stop-grace-period 1s --mount type=bind,source=/tmp/confirmed,target=/confirmed postgres:17 sh -c '
 while sleep 0.1; do
 	yes "INSERT INTO orders DEFAULT VALUES RETURNING id;" |
-		PGPASSWORD=$(cat /run/secrets/db-password) psql -qAt "host=db user=postgres connect_timeout=2 keepalives_idle=1 tcp_user_timeout=2000" >>/confirmed/ids
+		PGPASSWORD=$(cat /run/secrets/db-password) psql -qAt "host=db user=postgres connect_timeout=2 keepalives_idle=1 keepalives_interval=1 tcp_user_timeout=2000" >>/confirmed/ids
 done'`
 
 // writes waits until the database has confirmed further rows.
