@@ -84,8 +84,8 @@ func inTree(processes map[int]processStat, pid, root int) bool {
 	return false
 }
 
-// readProcesses returns all processes of the host.
-func readProcesses() (map[int]processStat, error) {
+// processIDs returns the pids of all processes of the host.
+func processIDs() (pids []int, err error) {
 	proc, err := os.Open("/proc")
 	if err != nil {
 		return nil, err
@@ -95,13 +95,23 @@ func readProcesses() (map[int]processStat, error) {
 	if err != nil {
 		return nil, err
 	}
-	processes := make(map[int]processStat, len(names))
 	for _, name := range names {
-		pid, err := strconv.Atoi(name)
-		if err != nil {
-			continue
+		if pid, err := strconv.Atoi(name); err == nil {
+			pids = append(pids, pid)
 		}
-		stat, err := os.ReadFile("/proc/" + name + "/stat")
+	}
+	return pids, nil
+}
+
+// readProcesses returns all processes of the host.
+func readProcesses() (map[int]processStat, error) {
+	pids, err := processIDs()
+	if err != nil {
+		return nil, err
+	}
+	processes := make(map[int]processStat, len(pids))
+	for _, pid := range pids {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {
 			continue // it has ended
 		}

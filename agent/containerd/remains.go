@@ -84,23 +84,19 @@ func (c *controller) runcState() string {
 
 // killShims kills the shims of the container. runc ends with the shim that runs it.
 func (c *controller) killShims() error {
-	files, err := filepath.Glob("/proc/[0-9]*/cmdline")
+	pids, err := processIDs()
 	if err != nil {
 		return err
 	}
-	for _, file := range files {
-		if !c.isShim(file) {
+	for _, pid := range pids {
+		if !c.isShim(pid) {
 			continue
-		}
-		var pid int
-		if _, err := fmt.Sscanf(file, "/proc/%d/", &pid); err != nil {
-			return err
 		}
 		p, err := detached.Open(pid)
 		if err != nil {
 			continue // it has ended
 		}
-		if c.isShim(file) { // another process can have got the pid
+		if c.isShim(pid) { // another process can have got the pid
 			err = p.Signal(syscall.SIGKILL)
 		}
 		p.Release()
@@ -111,9 +107,9 @@ func (c *controller) killShims() error {
 	return nil
 }
 
-// isShim reports whether a process, given by the file of its command line, is a shim of the container.
-func (c *controller) isShim(cmdline string) bool {
-	data, err := os.ReadFile(cmdline)
+// isShim reports whether a process is a shim of the container.
+func (c *controller) isShim(pid int) bool {
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	return err == nil && isShimOf(strings.Split(string(data), "\x00"), c.cfg.Namespace, c.ContainerID())
 }
 

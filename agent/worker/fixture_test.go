@@ -38,6 +38,7 @@ type fixture struct {
 	stop     context.CancelFunc
 	ran      chan struct{}
 	diskFull atomic.Bool // the runtime cannot remove containers
+	listed   listCounter
 	// readOnly makes the journal of the next started worker read-only.
 	readOnly bool
 
@@ -66,7 +67,7 @@ func (f *fixture) runtime() exec.Runtime {
 	if f.host == nil {
 		f.host = exectest.NewHost()
 	}
-	return fullDisk{f.host.Runtime(f.cluster, f.node), &f.diskFull}
+	return fullDisk{slowLists{f.host.Runtime(f.cluster, f.node), &f.listed}, &f.diskFull}
 }
 
 // fullDisk is a runtime that cannot remove containers while its host's disk is full.

@@ -15,6 +15,10 @@ import (
 const (
 	// sweepPause is the least time between two lists of the containers.
 	sweepPause = 200 * time.Millisecond
+	// pausePerList is the least pause as a multiple of the time that the last list took, up to maxSweepRetry. A list queries
+	// the process of each container, and each removal wakes the sweep. Without the pause, the lists of a node with
+	// hundreds of containers take the processors from the removals.
+	pausePerList = 9
 	// sweepRetry is the pause after the runtime did not answer. It doubles with each
 	// failure up to maxSweepRetry. Long pauses do no harm, because the runners also query
 	// the runtime.
@@ -34,9 +38,10 @@ func (w *Worker) sweepLoop(ctx context.Context) {
 	slots := make(chan struct{}, maxCleanups)
 	pause := sweepRetry
 	for {
+		began, least := time.Now(), sweepPause
 		again, err := w.sweepOnce(ctx, &acts, slots)
 		if err == nil {
-			pause = sweepRetry
+			pause, least = sweepRetry, min(max(sweepPause, pausePerList*time.Since(began)), maxSweepRetry)
 		} else {
 			if pause == sweepRetry && ctx.Err() == nil { // logged once until the runtime answers again
 				w.cfg.Log.LogAttrs(ctx, exec.LogLevel(err), "listing the containers failed, will retry", slog.Any("err", err))
@@ -46,7 +51,7 @@ func (w *Worker) sweepLoop(ctx context.Context) {
 		if err := w.journal.Flush(); err != nil { // journalChanged logs it
 			again = min(again, journalRetry)
 		}
-		if !sleep(ctx, sweepPause) {
+		if !sleep(ctx, least) {
 			return
 		}
 		timer := time.NewTimer(again)
