@@ -488,3 +488,16 @@ func TestBrokenWatchIsReopened(t *testing.T) {
 		t.Errorf("error %v, want nil", err)
 	}
 }
+
+func TestAFailedMoveIsAFaultOnlyOfTheCommandThatBeganIt(t *testing.T) {
+	t.Parallel()
+	for _, moves := range []bool{true, false} {
+		s := service(1, 1, 1, modelv1.UpdateState_UPDATE_STATE_COMPLETED)
+		s.Service.Update.Message = "0 of 1 tasks moved: task x failed"
+		v := progress.NewView(progress.Goal{Update: true, Moves: moves, Version: 7})
+		v.Apply(completeMessage(s, task(1, 1, taskstate.Running, taskstate.Running, "")))
+		if err := v.Report().Fault; (err != nil) != moves {
+			t.Errorf("the goal has moves: %t; fault %v", moves, err)
+		}
+	}
+}

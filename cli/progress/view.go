@@ -30,6 +30,9 @@ type Goal struct {
 	// Rollback reports that the user requested a rollback, so that its completion is a
 	// success.
 	Rollback bool
+	// Moves reports that the update consists of moves of tasks, so that a failed move is a fault. For
+	// other goals, its message is the result of an earlier command.
+	Moves bool
 	// NoRun reports that the runs of a job do not count, because its schedule starts them.
 	NoRun bool
 	// Version is the service version from which messages count.
@@ -144,8 +147,8 @@ func (v *View) Report() Report {
 		r.Converged = false
 	case modelv1.UpdateState_UPDATE_STATE_COMPLETED:
 		r.Monitored = !v.failedSince() // with --update-failure-action continue, an update completes although its tasks fail
-		// A task has failed on its next node, see package orchestrate.
-		if strings.Contains(message, " tasks moved: ") {
+		// A task does not run on its next node, see package orchestrate.
+		if v.goal.Moves && strings.Contains(message, " tasks moved: ") {
 			r.Fault = errors.New(message)
 		}
 	case modelv1.UpdateState_UPDATE_STATE_PAUSED:

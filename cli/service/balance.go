@@ -24,7 +24,7 @@ func balance(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "[SERVICE...]",
 		Description: "After a host returns, its former tasks stay where they are. This command restarts the fewest tasks after which none would have a better place on another node. " +
 			"Each service replaces its tasks as in a rolling update, with its own parallelism, delay and order. If a new task fails, the next one starts on the old node, and the other tasks of its service stay. " +
-			"Without arguments, the command balances all services. Global services, jobs and tasks with data in a volume of their node stay.",
+			"Without arguments, the command balances all services. Global services, jobs and tasks with data in a volume of their node stay. Exclusive services and services with a writable bind mount move only if you name them.",
 		Flags: append([]cli.Flag{
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the moves and change nothing"},
 			&cli.Uint64Flag{Name: "max", Usage: "move at most `NUMBER` tasks (0: no limit)"},
@@ -49,7 +49,7 @@ func awaitMoves(ctx context.Context, c *cli.Context, api *conn.Conn, resp *contr
 	var services []progress.Member
 	for _, m := range resp.GetMoves() { // by service
 		if x := string(m.GetService()); len(services) == 0 || services[len(services)-1].ID != x {
-			services = append(services, progress.Member{ID: x, Name: m.GetServiceName(), Goal: progress.Goal{Update: true, Version: resp.GetVersion()}})
+			services = append(services, progress.Member{ID: x, Name: m.GetServiceName(), Goal: progress.Goal{Update: true, Moves: true, Version: resp.GetVersion()}})
 		}
 	}
 	switch len(services) {

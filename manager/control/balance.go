@@ -71,7 +71,7 @@ func planBalance(snap *store.Snapshot, msg *controlv1.BalanceServicesRequest) (*
 		}
 	}
 	if len(msg.GetServices()) == 0 {
-		resp.Skipped = append(resp.Skipped, unevenExclusive(snap)...)
+		resp.Skipped = append(resp.Skipped, unevenUnlessNamed(snap)...)
 	}
 	c := taskCounter{snap: snap, nodes: make(map[id.ID]map[id.ID]uint64)}
 	for _, m := range moves {
@@ -104,7 +104,7 @@ func movedServices(snap *store.Snapshot, moves []*controlv1.TaskMoveView) (servi
 }
 
 // balancedServices returns the services that a request names. If it names none, these are all that can
-// have several tasks on a node, without the exclusive ones, whose slots have no task during a move.
+// have several tasks on a node, without those that move only if a request names them.
 func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, err error) {
 	if err := lookup.CheckRefs("balance", refs); err != nil {
 		return nil, err
@@ -122,18 +122,35 @@ func balancedServices(snap *store.Snapshot, refs []string) (services []id.ID, er
 		return services, nil
 	}
 	for svc := range snap.Services() {
-		if svc.GetSpec().GetReplicated() != nil && !svc.GetSpec().GetExclusive() && !svc.GetRemoving() {
+		if svc.GetSpec().GetReplicated() != nil && !svc.GetRemoving() && whyOnlyIfNamed(snap, svc) == "" {
 			services = append(services, idOf(svc.GetId()))
 		}
 	}
 	return services, nil
 }
 
-// unevenExclusive returns the exclusive services that have tasks with a better place on another node.
-func unevenExclusive(snap *store.Snapshot) (skipped []*controlv1.SkippedService) {
+// whyOnlyIfNamed returns why the tasks of a service move only if a request names it, or "". The slot of an exclusive service has
+// no task during a move. Only an operator knows whether the source of a bind mount has the same files on each node.
+func whyOnlyIfNamed(snap *store.Snapshot, svc *modelv1.Service) string {
+	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	switch {
+	case slices.ContainsFunc(mounts, isWritableBind):
+		return "it would leave the files of a bind mount behind, and moves only if you name it"
+	case svc.GetSpec().GetExclusive():
+		return "it is exclusive, and moves only if you name it"
+	}
+	return ""
+}
+
+func isWritableBind(m *modelv1.Mount) bool {
+	return m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND && !m.GetReadOnly()
+}
+
+// unevenUnlessNamed returns the services that move only if a request names them, and have tasks with a better place on another node.
+func unevenUnlessNamed(snap *store.Snapshot) (skipped []*controlv1.SkippedService) {
 	var services []id.ID
-	for svc := range snap.ExclusiveServices() {
-		if !svc.GetRemoving() {
+	for svc := range snap.Services() {
+		if !svc.GetRemoving() && whyOnlyIfNamed(snap, svc) != "" {
 			services = append(services, idOf(svc.GetId()))
 		}
 	}
@@ -143,7 +160,8 @@ func unevenExclusive(snap *store.Snapshot) (skipped []*controlv1.SkippedService)
 	moves, _ := reconcile.NewPreview(snap).Balance(services)
 	for i, m := range moves { // by service
 		if i == 0 || m.Task.Service != moves[i-1].Task.Service {
-			skipped = append(skipped, &controlv1.SkippedService{Name: snap.Service(m.Task.Service).GetSpec().GetName(), Reason: "it is exclusive, and moves only if you name it"})
+			svc := snap.Service(m.Task.Service)
+			skipped = append(skipped, &controlv1.SkippedService{Name: svc.GetSpec().GetName(), Reason: whyOnlyIfNamed(snap, svc)})
 		}
 	}
 	return skipped

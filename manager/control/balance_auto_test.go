@@ -35,7 +35,7 @@ func TestAutomaticBalanceNeedsItsFeatureLevel(t *testing.T) {
 }
 
 // runBalancer lets f run beside KeepBalanced, in a swarm of three nodes of which one has none of the six tasks of a service.
-func runBalancer(t *testing.T, on bool, f func(*testing.T, *world)) {
+func runBalancer(t *testing.T, on bool, f func(*testing.T, *world), changes ...func(*controlv1.CreateServiceRequest)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
@@ -44,7 +44,12 @@ func runBalancer(t *testing.T, on bool, f func(*testing.T, *world)) {
 			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		}
 		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_DRAIN)
-		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) { req.Spec.GetReplicated().Replicas = 6 })
+		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
+			req.Spec.GetReplicated().Replicas = 6
+			for _, change := range changes {
+				change(req)
+			}
+		})
 		w.Settle(nil)
 		w.SetAvailability("dev03", modelv1.Availability_AVAILABILITY_ACTIVE)
 		if err := w.setAutoBalance(on); err != nil {
@@ -68,6 +73,17 @@ func (w *world) wantMoves(when string, want int) {
 		possible, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{DryRun: true})
 		w.Errorf("%s: %d moves, want %d; possible: %v, %v", when, got, want, possible, err)
 	}
+}
+
+func TestTheLeaderMovesNoTaskAwayFromTheFilesOfItsBindMount(t *testing.T) {
+	t.Parallel()
+	bind := func(req *controlv1.CreateServiceRequest) {
+		req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: "/srv/web", Target: "/data"}}
+	}
+	runBalancer(t, true, func(_ *testing.T, w *world) {
+		time.Sleep(time.Hour)
+		w.wantMoves("in a calm swarm", 0)
+	}, bind)
 }
 
 // TestANodeWhereAMovedTaskFailedGetsNoOtherForAnHour: otherwise each try would interrupt a task that works.

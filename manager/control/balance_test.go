@@ -1,6 +1,7 @@
 package control
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -107,6 +108,37 @@ func TestExclusiveServicesMoveOnlyIfTheyAreNamed(t *testing.T) {
 	resp, err = w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: []string{"db"}})
 	if err != nil || len(resp.GetMoves()) != 1 || len(resp.GetSkipped()) > 0 {
 		t.Errorf("the named service: %v, %v; want one move", resp, err)
+	}
+}
+
+// TestServicesThatWriteToABindMountMoveOnlyIfTheyAreNamed: a database would start empty on its next node.
+func TestServicesThatWriteToABindMountMoveOnlyIfTheyAreNamed(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		readOnly       bool
+		names          []string
+		moves, skipped int
+	}{
+		{moves: 0, skipped: 1},
+		{names: []string{"web"}, moves: 1},
+		{readOnly: true, moves: 1},
+	} {
+		w, req := newWorld(t, 3), web()
+		w.RaiseToLevelTwo()
+		for n := range byte(3) {
+			w.Observe(n+1, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY}) // with feature level 2
+		}
+		req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_BIND, Source: "/srv/web", Target: "/data", ReadOnly: tt.readOnly}}
+		w.createUneven(req)
+		resp, err := w.BalanceServices(w.Ctx(), &controlv1.BalanceServicesRequest{RequestId: newRequestID(), Services: tt.names})
+		if err != nil || len(resp.GetMoves()) != tt.moves || len(resp.GetSkipped()) != tt.skipped {
+			t.Errorf("%+v: %v, %v", tt, resp, err)
+		}
+		for _, s := range resp.GetSkipped() {
+			if !strings.Contains(s.GetReason(), "bind mount") {
+				t.Errorf("%+v: reason %q, want the bind mount", tt, s.GetReason())
+			}
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,14 +33,14 @@ type move struct {
 
 // advanceMoves takes the place of advanceUpdate while the service has moves. It never pauses or rolls back.
 func (p *planner) advanceMoves() {
-	moves, failed := p.findMoves(), p.tooManyFailures()
-	if p.config().GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
-		failed = nil
-	}
-	halted := failed != nil || p.paused() // leaders of feature level 2 pause after a failure
+	moves := p.findMoves()
+	halted := p.paused() || // leaders of feature level 2 pause after a failure
+		p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE && p.tooManyFailures() != nil
+	var failed *Task
 	moved, ended, last := 0, true, int64(0)
 	p.result.Nodes = make(map[uint64]id.ID, len(moves))
 	for _, m := range moves {
+		failed = cmp.Or(failed, m.failed)
 		if t := p.failedSuccessor(m); t != nil && t.Node != m.moved.Node {
 			m.failedMove = t
 		}
@@ -50,14 +51,14 @@ func (p *planner) advanceMoves() {
 		if m.current == m.moved && m.successor != nil { // start-first
 			m.current, m.outgoing = m.successor, m.moved
 		}
-		if m.failed == nil {
+		if m.failed == nil && m.current != nil && m.current.Node == m.to {
 			moved++
 		}
 		m.mayUpdate, p.result.Nodes[m.number] = p.returns(m.slot), p.nextNode(m)
 		ended, last = ended && p.moveProgress(m.slot) == done, max(last, m.triedAt)
 	}
 	if ended && !p.monitors(last) {
-		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, failed))
+		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, len(moves), failed))
 		return
 	}
 	p.selectUpdates(p.movePace)
@@ -149,14 +150,17 @@ func (p *planner) movePace(s *slot) progress {
 	return p.moveProgress(s)
 }
 
-// movesMessage returns the result of the moves. failed is the task that has halted them, or nil.
-func (p *planner) movesMessage(moved int, failed *Task) string {
+// movesMessage returns the result of the moves. wanted counts those in slots that still exist, and failed is the first task that has
+// failed, or nil. Clients recognize a failure by the colon.
+func (p *planner) movesMessage(moved, wanted int, failed *Task) string {
 	text := fmt.Sprintf("%d of %d tasks moved", moved, len(p.svc.GetMoves()))
 	switch {
 	case failed != nil:
 		return fmt.Sprintf("%s: task %s %s", text, failed.ID, failureText(failed.Observed))
 	case p.paused():
 		return strings.Replace(p.svc.GetUpdate().GetMessage(), "update paused", "tasks not moved", 1)
+	case moved < wanted:
+		return text + ": a task does not run on its next node"
 	}
 	return text
 }

@@ -81,6 +81,12 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		{name: "after a failure no other task moves", svc: movingBoth(), message: "0 of 2 tasks moved: task " + taskN(3).String() + " failed",
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)},
 			state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
+		{name: "a failure is reported also if the moves continue", svc: moving(action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE)), message: "0 of 1 tasks moved: task " + taskN(3).String() + " failed",
+			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)},
+			state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
+		{name: "a failure within the ratio is reported", svc: moving(startFirst, func(c *modelv1.UpdateConfig) { c.MaxFailureRatio = 1 }), want: "1: stop 3",
+			tasks:   []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed))},
+			message: "0 of 1 tasks moved: task " + taskN(3).String() + " failed", state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
 		{name: "a move that an earlier version has paused ends", svc: pausedMove("update paused: task x failed"), message: "tasks not moved: task x failed",
 			tasks: []Task{newTask(1, 1), newTask(2, 2)},
 			state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
@@ -115,6 +121,36 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 		}
 		if m := got.Service.GetUpdate().GetMessage(); tt.message != "" && m != tt.message {
 			t.Errorf("%s: message %q, want %q", tt.name, m, tt.message)
+		}
+	}
+}
+
+func TestOnlyATaskThatRunsOnItsNextNodeCountsAsMoved(t *testing.T) {
+	t.Parallel()
+	const notThere = "0 of 1 tasks moved: a task does not run on its next node"
+	ended := func(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
+	scaledDown := movingBoth()
+	scaledDown.Spec.GetReplicated().Replicas = 1
+	for _, tt := range []struct {
+		name  string
+		svc   *modelv1.Service
+		next  func(*Node)
+		tasks []Task
+		want  string
+	}{
+		{"it runs there", moving(), nil, []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, on(3), createdDuringUpdate)}, "1 of 1 tasks moved"},
+		{"the slot of another move is gone", scaledDown, nil, []Task{newTask(1, 1, ended), newTask(3, 1, on(3), createdDuringUpdate)}, "1 of 2 tasks moved"},
+		{"the disk of the next node fills during the pull", moving(), full,
+			[]Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, on(3), createdDuringUpdate, ended), newTask(4, 1, createdDuringUpdate)}, notThere},
+		{"the next node is lost while the old task stops", moving(), down, []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate)}, notThere},
+		{"the next node is lost before the turn of the task", moving(), down, []Task{newTask(1, 1), newTask(2, 2)}, notThere},
+		{"the successor exits with 0 and gets no restart", neverRestarting(moving()), nil,
+			[]Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, on(3), createdDuringUpdate, observed(taskstate.Complete))}, notThere},
+	} {
+		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(nil, nil, tt.next), Now: epoch,
+			Accepts: func(_ uint64, node id.ID) bool { return tt.next == nil || node != nodeN(3) }})
+		if message := got.Service.GetUpdate().GetMessage(); message != tt.want {
+			t.Errorf("%s: message %q, want %q", tt.name, message, tt.want)
 		}
 	}
 }
@@ -275,6 +311,9 @@ func TestMovesEndAndLeaveTheServiceAsItWas(t *testing.T) {
 		}
 		if want := fmt.Sprintf("%d of %d tasks moved", on[nodeN(3)], moves); !strings.HasPrefix(service.GetUpdate().GetMessage(), want) {
 			t.Errorf("message %q, want %q", service.GetUpdate().GetMessage(), want)
+		}
+		if message := service.GetUpdate().GetMessage(); strings.Contains(message, " tasks moved: ") != (on[nodeN(3)] < moves) {
+			t.Errorf("message %q, want a failed task exactly if a task has not moved", message)
 		}
 		if want := service.GetSpec().GetReplicated().GetReplicas(); uint64(on[nodeN(1)]+on[nodeN(3)]) != want {
 			t.Errorf("running tasks by node: %v, want %d on the old and the next node", on, want)

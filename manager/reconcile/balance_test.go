@@ -130,8 +130,8 @@ func TestTasksStayIfTheirNextNodeIsLostAgain(t *testing.T) {
 		})
 		tc.wantTasks(5, "not restarted", kept)
 		tc.wantTasks(6, "running", tc.tasks(1, running))
-		if s := tc.store.Snapshot().Service(serviceID(1)).GetUpdate(); s.GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || s.GetMessage() != "1 of 2 tasks moved" {
-			t.Errorf("update %v, want that one of two tasks has moved", s)
+		if s := tc.store.Snapshot().Service(serviceID(1)).GetUpdate(); s.GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || s.GetMessage() != "0 of 2 tasks moved: a task does not run on its next node" {
+			t.Errorf("update %v, want that no task has moved", s)
 		}
 	})
 }
