@@ -75,7 +75,9 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 		}
 	}
 	ports := next.State.HasPorts()
-	if len(services) == 0 || !onlyServices || ports != b.State.HasPorts() { // the first port needs more than its own objects
+	// A container can end after its task has left the state. That is a change, but of no object.
+	unchanged := len(services) == 0 && maps.Equal(b.Attached, next.Attached)
+	if unchanged || !onlyServices || ports != b.State.HasPorts() { // the first port needs more than its own objects
 		return before, after, ErrManyChanges
 	}
 	if ports && (b.State.SharesPorts(services) || next.State.SharesPorts(services)) {

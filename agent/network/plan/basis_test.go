@@ -67,6 +67,9 @@ func drawBasis(t *rapid.T, s *state.State, last *Basis) *Basis {
 	for x := range s.Tasks.All() {
 		next.Attached[x] = rapid.IntRange(0, 3).Draw(t, "attached") > 0
 	}
+	if rapid.Bool().Draw(t, "a container without a task") {
+		next.Attached[id.New()] = true
+	}
 	if rapid.IntRange(0, 3).Draw(t, "change of the silent nodes") == 0 {
 		next.Underlay.Silent = map[overlay.Number]time.Time{}
 		if n := overlay.Number(rapid.IntRange(1, 3).Draw(t, "silent node")); n != s.Self {
@@ -156,6 +159,16 @@ func TestOtherChangesNeedAComparisonOfAllObjects(t *testing.T) {
 				t.Errorf("one task and %q have changed: %v", name, err)
 			}
 		}
+	}
+}
+
+func TestTheEndOfAContainerWithoutATaskChangesNoObject(t *testing.T) {
+	s, _ := networktest.Example()
+	now := networktest.Parse(t, s.StateOf(2))
+	last := &Basis{State: now, Underlay: testUnderlay, Attached: map[id.ID]bool{id.New(): true}}
+	before, after, err := last.Difference(&Basis{State: now, Underlay: testUnderlay}, nil)
+	if err != nil || !reflect.DeepEqual(before, after) {
+		t.Errorf("from %v to %v, %v; want equal objects", before, after, err)
 	}
 }
 

@@ -66,14 +66,12 @@ func (l *LocalTasks) HasServed(task id.ID) bool {
 	return served
 }
 
-// Stop returns the state in which a task gets no new connections, and false if an earlier call has done that. The
+// Stop returns the state in which a task gets no new connections, and false if that is so in s. The
 // results of later updates have it as a stopping task, too.
-func (l *LocalTasks) Stop(s *State, task id.ID) (next *State, isNew bool) {
-	if l.stopping[task] {
-		return s, false
-	}
+func (l *LocalTasks) Stop(s *State, task id.ID) (next *State, changed bool) {
 	l.stopping[task] = true
-	return s.stop(l.stopping), true
+	next = s.stop(map[id.ID]bool{task: true})
+	return next, next != s
 }
 
 // mayBePassedOn reports whether a task's node may have passed on connections to it that stay open when it
