@@ -316,6 +316,9 @@ func (w *Worker) applyChange(ctx context.Context, c *change) {
 		if a := w.tasks[t]; a != nil && taskstate.HasContainer(a.status) {
 			w.addEvent(t, a, Removed)
 		}
+		if a := w.tasks[t]; a != nil && a.isExclusive() && !taskstate.Terminal(a.status.GetState()) {
+			w.leftovers = true // now, because the next list can be seconds away
+		}
 		delete(w.tasks, t)
 	}
 	w.applyFiles(c)

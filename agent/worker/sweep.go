@@ -54,7 +54,7 @@ func (w *Worker) sweepLoop(ctx context.Context) {
 		if !sleep(ctx, least) {
 			return
 		}
-		timer := time.NewTimer(again)
+		timer := time.NewTimer(again - least)
 		select {
 		case <-ctx.Done():
 		case <-w.sweep:
@@ -113,6 +113,7 @@ func (w *Worker) planSweep(found []exec.Container, now time.Time) (plan sweepPla
 		case w.removing[c.Task]:
 			leftovers = leftovers || a == nil && c.Running
 		case r != nil:
+			leftovers = leftovers || a == nil && c.Running
 			if r.runner.IsWaiting() && c.Started && !c.Running {
 				plan.recheck = append(plan.recheck, r.runner)
 			}

@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // slowLists is a runtime whose lists take some time.
@@ -49,5 +53,23 @@ func TestSlowListsLeaveTimeForRemovals(t *testing.T) {
 				t.Errorf("%d lists of %v each in a minute, want %d", got, tt.takes, tt.want)
 			}
 		}
+	})
+}
+
+// TestATaskWithAHostPortWaitsForTheContainerOfADroppedTask: a node that was cut off learns of both tasks in one message.
+func TestATaskWithAHostPortWaitsForTheContainerOfADroppedTask(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		former, next := id.New(), id.New()
+		withPort := func(a *dispatchv1.Assignments) *dispatchv1.Assignments {
+			a.Templates[0].Template.HostPorts = []*modelv1.PublishedPort{{Published: 80, Target: 80}}
+			return a
+		}
+		f.apply(withPort(f.complete(5, f.put(former, 4, taskstate.Running))))
+		waitForSweep()
+		f.listed.takes.Store(int64(2 * time.Second))
+		f.apply(withPort(f.complete(9, f.put(next, 8, taskstate.Running))))
+		f.wantContainers("before the next list", former)
+		time.Sleep(time.Minute)
+		f.wantContainers("after the end of the former container", next)
 	})
 }
