@@ -167,21 +167,24 @@ func (a *addition) prepare(ctx context.Context) (fresh []*host, err error) {
 		}
 	}
 	if len(fresh) > 0 && a.role == modelv1.Role_ROLE_WORKER {
-		if err := a.checkVersion(ctx); err != nil {
+		all, err := a.listNodes(ctx)
+		if err == nil {
+			err = checkNewWorkers(all, a.source.version)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
 	return fresh, a.choosePayloads(ctx, a.source, fresh)
 }
 
-// checkVersion returns an error if the new workers would be newer than a manager.
-func (a *addition) checkVersion(ctx context.Context) error {
-	all, err := a.listNodes(ctx)
-	if at := slices.IndexFunc(all, func(n *node) bool { return inRaft(n) && older(versionOf(n), a.source.version) }); at >= 0 {
-		return iostreams.WithHint(fmt.Errorf("the workers would get %s, which is newer than the version of the %s %s; no host was changed", a.source.version, roleOf(all[at]), nameOf(all[at])),
+// checkNewWorkers returns an error if workers with a version would be newer than a manager.
+func checkNewWorkers(all []*node, version string) error {
+	if at := slices.IndexFunc(all, func(n *node) bool { return inRaft(n) && older(versionOf(n), version) }); at >= 0 {
+		return iostreams.WithHint(fmt.Errorf("the workers would get %s, which is newer than the version of the %s %s; no host was changed", version, roleOf(all[at]), nameOf(all[at])),
 			`run "ctl machine upgrade" first, or name the version of the managers with --program`)
 	}
-	return err
+	return nil
 }
 
 // inspect returns an error if the host cannot join. It sets the node of a host that is in the swarm.

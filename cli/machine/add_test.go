@@ -263,9 +263,11 @@ func TestInitLeavesAMemberAlone(t *testing.T) {
 }
 
 func TestANodeThatAppearsWithTheDaemonIsKept(t *testing.T) {
-	inWorld(t, "m1 b", func(w *world) {
-		w.after["b install"] = func() error { w.hosts["b"].state = active; return nil }
-		wantError(t, w.add(worker, w.own(v1), "b"), "it belongs to another swarm")
-		w.wantEvents("", "CreateToken", "join", "leave", "purge")
-	})
+	for _, state := range []string{active, "pending"} {
+		inWorld(t, "m1 b", func(w *world) {
+			w.after["b install"] = func() error { w.hosts["b"].state, w.hosts["b"].member = state, true; return nil }
+			wantError(t, w.add(worker, w.own(v1), "b"), "it belongs to another swarm")
+			w.wantEvents("", "CreateToken", "join", "leave", "purge")
+		})
+	}
 }

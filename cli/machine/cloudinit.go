@@ -92,7 +92,18 @@ func printUserData(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	}
 	data := userData{managers: cluster.GetManagerAddresses(), fips: cluster.GetCluster().GetFips(), unsigned: c.Bool("unsigned")}
 	api.Waiting("the release")
-	if data.url, data.sum, err = findInstallScript(ctx, c, s); err != nil {
+	if data.installer, err = findInstaller(ctx, c, s); err != nil {
+		return err
+	}
+	api.Waiting("the list of nodes")
+	var nodes []*node
+	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListNodesResponse, error) {
+		return conn.Read(ctx, api, controlv1.ControlClient.ListNodes, &controlv1.ListNodesRequest{Page: page})
+	}, func(a *controlv1.ListNodesResponse) { nodes = append(nodes, a.GetNodes()...) })
+	if err == nil {
+		err = checkNewWorkers(nodes, data.version)
+	}
+	if err != nil {
 		return err
 	}
 	api.Waiting("the managers to create the token")
@@ -110,31 +121,43 @@ func printUserData(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	return nil
 }
 
-// findInstallScript checks the release that the flags name. It returns its URL and the SHA-256 of its install.sh.
-func findInstallScript(ctx context.Context, c *cli.Context, s *iostreams.Streams) (url, sum string, err error) {
+// An installer is the install.sh of a release.
+type installer struct {
+	// url and version are those of the release, and sum is the SHA-256 of the script.
+	url, version, sum string
+}
+
+// findInstaller checks the release that the flags name.
+func findInstaller(ctx context.Context, c *cli.Context, s *iostreams.Streams) (installer, error) {
 	src, err := newSource(c, s, "program")
 	if err != nil {
-		return "", "", err
+		return installer{}, err
 	}
 	defer src.close()
 	name := cmp.Or(src.name, src.version)
-	if url, _ = release.Locate(name); !strings.HasPrefix(url, "https://") && !strings.HasPrefix(url, "http://") {
-		return "", "", iostreams.WithHint(iostreams.UsageError("machine cloud-init: the hosts cannot download the release %q", release.Redact(name)),
+	url, _ := release.Locate(name)
+	switch {
+	case !strings.HasPrefix(url, "https://") && !strings.HasPrefix(url, "http://"):
+		return installer{}, iostreams.WithHint(iostreams.UsageError("machine cloud-init: the hosts cannot download the release %q", release.Redact(name)),
 			"copy its folder to a web server, and name it with --program URL")
+	case release.Redact(url) != url:
+		return installer{}, iostreams.WithHint(iostreams.UsageError("machine cloud-init: the URL of the release has a login, which every user of a host could read"),
+			"let the hosts download the release without one")
 	}
 	if err := src.open(ctx, name); err != nil {
-		return "", "", err
+		return installer{}, err
 	}
 	if name == "latest" { // the next release has another install.sh
 		url, _ = release.Locate(src.version)
 	}
-	sum, err = src.release.Sum(installScript)
-	return strings.TrimSuffix(url, "/"), sum, err
+	sum, err := src.release.Sum(installScript)
+	return installer{url: strings.TrimSuffix(url, "/"), version: src.version, sum: sum}, err
 }
 
 // userData is what a new host needs to join.
 type userData struct {
-	url, sum       string
+	installer
+
 	token          ca.Token
 	managers       []string
 	fips, unsigned bool
@@ -165,7 +188,7 @@ retry() {
 	"$@"
 }
 get() {
-	if command -v curl >/dev/null; then curl -fsSL --max-time 60 -o "$2" "$1"; else wget -q -T 60 -O "$2" "$1"; fi
+	if command -v curl >/dev/null; then curl -fsSL --max-time 60 -o "$2" "$1"; else timeout 60 wget -q -O "$2" "$1"; fi
 }
 join() {
 	ctl %s <<'TOKEN'

@@ -105,8 +105,10 @@ func TestUserDataRunsNoChangedInstallScript(t *testing.T) {
 func TestRefusedUserDataLeavesNoToken(t *testing.T) {
 	t.Parallel()
 	h := newGroupHost(t)
+	withLogin := strings.Replace(h.url, "//", "//anna:hunter2@", 1)
 	for args, want := range map[string]string{
 		"--unsigned --program " + h.url:                                   "--from is required",
+		"--from 10.0.0.0/16 --unsigned --program " + withLogin:            "has a login",
 		"--from 10.0.0.0/16 --ttl 1.5d":                                   `--ttl "1.5d"`,
 		"--from 10.0.0.0/16 --ttl 0d":                                     `--ttl "0d"`,
 		"--from 10.0.0.0/16 --program " + h.dir:                           "--program URL",
@@ -116,5 +118,16 @@ func TestRefusedUserDataLeavesNoToken(t *testing.T) {
 		if r := h.userData(args); r.Code == 0 || r.Out != "" || !strings.Contains(r.Err, want) || len(h.swarm.Tokens) > 0 {
 			t.Errorf("%s: exit %d, %d tokens, %s; want %q and no token", args, r.Code, len(h.swarm.Tokens), r.Err, want)
 		}
+	}
+}
+
+func TestUserDataInstallsNoNewerVersionThanTheManagersHave(t *testing.T) {
+	t.Parallel()
+	h := newGroupHost(t)
+	for _, n := range h.swarm.Nodes {
+		n.GetNode().GetDescription().Version = "v0.0.9"
+	}
+	if r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url); r.Code != 1 || r.Out != "" || len(h.swarm.Tokens) > 0 || !strings.Contains(r.Err, "v0.1.0, which is newer") {
+		t.Errorf("exit %d with %d tokens: %s; want a refusal and no token", r.Code, len(h.swarm.Tokens), r.Err)
 	}
 }

@@ -157,6 +157,8 @@ type fakeHost struct {
 	format                    release.Format
 	staged, program, previous string
 	data, blocked             bool
+	// member is true if a pending daemon waits for a manager, and not for approval.
+	member bool
 	// broken is a version whose daemon does not start.
 	broken string
 	// state is that of the daemon; empty while none runs.
@@ -211,7 +213,7 @@ func (h *fakeHost) info() string {
 	}
 	info := daemonInfo{Name: h.name}
 	info.Swarm.LocalNodeState, info.Swarm.NodeID = h.state, idOf(h.node)
-	if h.state == "pending" {
+	if h.state == "pending" && !h.member {
 		info.Swarm.PendingFingerprint = fingerprint(keyOf(h.name))
 	}
 	text, _ := json.Marshal(info)

@@ -179,7 +179,7 @@ func (j *job) install(ctx context.Context, h *host) error {
 // installOnFreeHost is install, and returns an error if the daemon then has a node. It can have one in a directory that only
 // its flags name, and the undoing of a later step would delete that node.
 func (j *job) installOnFreeHost(ctx context.Context, h *host) error {
-	if err := j.install(ctx, h); err != nil || !h.facts.hasNode() || h.facts.daemon.Swarm.LocalNodeState == "pending" {
+	if err := j.install(ctx, h); err != nil || !h.facts.hasNode() || h.facts.daemon.Swarm.PendingFingerprint != "" {
 		return err
 	}
 	h.facts.data = true

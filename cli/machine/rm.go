@@ -115,6 +115,8 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 		steps = append(steps, step{name: "demote", do: func(ctx context.Context) error { return j.demote(ctx, h, id) }})
 	}
 	steps = append(steps, step{name: "drain", do: func(ctx context.Context) error { return j.drain(ctx, h, all) }})
+	// A volume can have moved to the node since the first check.
+	steps = append(steps, step{name: "check the volumes", do: func(ctx context.Context) error { return j.checkVolumes(ctx, h) }})
 	if h.facts.hasNode() {
 		steps = append(steps, step{name: "leave", do: h.leave})
 	}

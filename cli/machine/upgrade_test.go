@@ -253,6 +253,14 @@ func TestNodesThatTheSwarmNeedsAreNotRemoved(t *testing.T) {
 	}
 }
 
+func TestAVolumeThatMovesToANodeDuringItsDrainIsNotPurged(t *testing.T) {
+	inWorld(t, "m1 w1", func(w *world) {
+		w.after["w1 drain"] = func() error { w.pinned = []string{"db"}; return nil }
+		wantError(t, w.remove(w.ctx, []string{"w1"}, true), "has the data of pinned volumes: db")
+		w.wantEvents("", "leave", "purge", "RemoveNode")
+	})
+}
+
 func TestPrintShowsTheCommandsAndRunsNone(t *testing.T) {
 	inWorld(t, "m1 m2 w1 b", func(w *world) {
 		w.print, w.nodes[2].Node.Description.Hostname = true, "w1\nrm x"
