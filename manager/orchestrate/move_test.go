@@ -72,6 +72,8 @@ func TestOnlyMovedTasksAreReplaced(t *testing.T) {
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed))}},
 		{name: "a failed successor is replaced whatever the restart policy says", svc: neverRestarting(moving()), want: "1: make r1, stop 3",
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed))}},
+		{name: "a successor that exits with 0 is replaced, too", svc: neverRestarting(moving()), want: "1: make r1, stop 3",
+			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Complete))}},
 		{name: "the move ends after the replacement has run", svc: moving(), message: "0 of 1 tasks moved: task " + taskN(3).String() + " failed",
 			tasks: []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate, observed(taskstate.Failed), replaced), newTask(4, 1, createdDuringUpdate)},
 			state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
@@ -144,8 +146,6 @@ func TestOnlyATaskThatRunsOnItsNextNodeCountsAsMoved(t *testing.T) {
 			[]Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, on(3), createdDuringUpdate, ended), newTask(4, 1, createdDuringUpdate)}, notThere},
 		{"the next node is lost while the old task stops", moving(), down, []Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, createdDuringUpdate)}, notThere},
 		{"the next node is lost before the turn of the task", moving(), down, []Task{newTask(1, 1), newTask(2, 2)}, notThere},
-		{"the successor exits with 0 and gets no restart", neverRestarting(moving()), nil,
-			[]Task{newTask(1, 1, ended), newTask(2, 2), newTask(3, 1, on(3), createdDuringUpdate, observed(taskstate.Complete))}, notThere},
 	} {
 		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(nil, nil, tt.next), Now: epoch,
 			Accepts: func(_ uint64, node id.ID) bool { return tt.next == nil || node != nodeN(3) }})
@@ -231,7 +231,7 @@ func drawMoves(t *rapid.T) Situation {
 }
 
 // stepMoves applies one plan, and deletes the replaced tasks that it does not need. Then a second passes, in which some
-// tasks change their state. Those on node 3 can fail when they start.
+// tasks change their state. Those on node 3 can fail or exit with 0 when they start.
 func stepMoves(t *rapid.T, s *Situation, made *int) {
 	plan := Plan(*s)
 	s.Tasks = slices.DeleteFunc(slices.Clone(s.Tasks), func(task Task) bool {
@@ -251,7 +251,7 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 		case s.Now.Unix()%3 != 0 && rapid.Bool().Draw(t, "slow"):
 			continue
 		case task.Desired == taskstate.Running && task.Node == nodeN(3) && rapid.Bool().Draw(t, "fails"):
-			task.Observed = taskstate.Failed
+			task.Observed = rapid.SampledFrom([]taskstate.State{taskstate.Failed, taskstate.Complete}).Draw(t, "end")
 		default:
 			task.Observed = task.Desired
 		}

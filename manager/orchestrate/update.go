@@ -109,12 +109,14 @@ func endedByItself(t *Task) bool {
 }
 
 // failedItself reports whether the end of t counts as a failure of the update. If the
-// restart condition is ANY, a task that completes has failed too.
+// restart condition is ANY, a task that completes has failed too. So has a new task during moves, because
+// it replaces one that ran.
 func (p *planner) failedItself(t *Task) bool {
 	if !endedByItself(t) {
 		return false
 	}
-	return t.Observed != taskstate.Complete || p.condition() == modelv1.RestartCondition_RESTART_CONDITION_ANY
+	return t.Observed != taskstate.Complete || p.condition() == modelv1.RestartCondition_RESTART_CONDITION_ANY ||
+		len(p.svc.GetMoves()) > 0 && t.CreatedAt >= p.svc.GetUpdate().GetStartedAt()
 }
 
 // updating reports whether an update or a rollback is in progress.
