@@ -214,10 +214,17 @@ func (w *world) ListTasks(ctx context.Context, q *controlv1.ListTasksRequest, _ 
 	})
 }
 
-func (w *world) ListVolumes(context.Context, *controlv1.ListVolumesRequest, ...option) (*controlv1.ListVolumesResponse, error) {
+func (w *world) ListVolumes(_ context.Context, q *controlv1.ListVolumesRequest, _ ...option) (*controlv1.ListVolumesResponse, error) {
 	resp := &controlv1.ListVolumesResponse{Volumes: []*controlv1.VolumeView{{Volume: &modelv1.NodeVolume{Name: "cache"}}}}
 	for _, name := range w.pinned {
 		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Pinned: true, Volume: &modelv1.NodeVolume{Name: name}})
+	}
+	for name, pinnedElsewhere := range w.copies {
+		v := &modelv1.NodeVolume{Name: name, Id: []byte(name)}
+		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Volume: v})
+		if pinnedElsewhere && len(q.GetFilter().GetNodes()) == 0 {
+			resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Pinned: true, Volume: v})
+		}
 	}
 	return resp, nil
 }

@@ -45,8 +45,10 @@ type world struct {
 	services []*controlv1.ServiceView
 	tasks    []*controlv1.TaskView
 	pinned   []string
-	level    uint32
-	fips     bool
+	// copies are the volumes of each node that a pin has used, with whether that pin still exists on another node.
+	copies map[string]bool
+	level  uint32
+	fips   bool
 	// events has what has changed a host or the swarm, such as "b install" and "AcceptNode".
 	events []string
 	// after runs once after an event, and returns its error.

@@ -42,7 +42,7 @@ func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
 	if err != nil {
 		return err
 	}
-	if err := j.checkRemoval(ctx, hosts, all); err != nil {
+	if err := j.checkRemoval(ctx, hosts, all, purge); err != nil {
 		return err
 	}
 	if sortForRestart(hosts, true); j.print {
@@ -69,7 +69,7 @@ func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
 }
 
 // checkRemoval returns an error if the swarm, or this command, cannot do without the hosts.
-func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node) error {
+func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node, purge bool) error {
 	stays := func(n *node) bool {
 		return roleOf(n) == "manager" && !slices.ContainsFunc(hosts, func(h *host) bool { return sameNode(h.node, n) })
 	}
@@ -80,32 +80,49 @@ func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node) erro
 		if j.isLocal(h.node) && !j.print {
 			return iostreams.WithHint(fmt.Errorf("this command calls the manager of %s, and cannot go on without it", h.name), "run the command on another manager")
 		}
-		if err := j.checkVolumes(ctx, h); err != nil {
+		if err := j.checkVolumes(ctx, h, purge); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkVolumes returns an error if a node has pinned volumes. Their tasks would stop and run nowhere else.
-func (j *job) checkVolumes(ctx context.Context, h *host) error {
-	var pinned []string
-	_, err := conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
-		return j.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: &controlv1.Filter{Nodes: []string{idOf(h.node)}}, Page: page})
+// checkVolumes returns an error if a node has pinned volumes: their tasks would stop and run nowhere else. With purge, it
+// also does for the copy of a volume that is pinned elsewhere. After a restore or a second join, that can be the only data.
+func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
+	pinned, copies, err := j.pinnedVolumes(ctx, &controlv1.Filter{Nodes: []string{idOf(h.node)}})
+	if len(pinned) > 0 {
+		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(pinned, ", ")), `move them first: "ctl volume move"`)
+	}
+	if err != nil || !purge || len(copies) == 0 {
+		return err
+	}
+	elsewhere, _, err := j.pinnedVolumes(ctx, &controlv1.Filter{})
+	if copies = slices.DeleteFunc(copies, func(name string) bool { return !slices.Contains(elsewhere, name) }); len(copies) > 0 {
+		return iostreams.WithHint(fmt.Errorf("%s has copies of pinned volumes, which can be their only data: %s", h.name, strings.Join(copies, ", ")),
+			`leave out --purge, or first delete an old copy with "ctl volume rm NODE/VOLUME"`)
+	}
+	return err
+}
+
+// pinnedVolumes returns the names of the volumes that are pinned to a node of the filter, and of those that a pin has used there.
+func (j *job) pinnedVolumes(ctx context.Context, filter *controlv1.Filter) (pinned, copies []string, err error) {
+	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+		return j.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListVolumesResponse) {
 		for _, v := range a.GetVolumes() {
-			if v.GetPinned() {
+			switch {
+			case v.GetPinned():
 				pinned = append(pinned, v.GetVolume().GetName())
+			case len(v.GetVolume().GetId()) > 0:
+				copies = append(copies, v.GetVolume().GetName())
 			}
 		}
 	})
-	switch {
-	case errdefs.IsNotImplemented(err): // the managers are older than volumes
-		return nil
-	case len(pinned) > 0:
-		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(pinned, ", ")), `move them first: "ctl volume move"`)
+	if errdefs.IsNotImplemented(err) { // the managers are older than volumes
+		err = nil
 	}
-	return err
+	return pinned, copies, err
 }
 
 func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) error {
@@ -116,7 +133,7 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 	}
 	steps = append(steps, step{name: "drain", do: func(ctx context.Context) error { return j.drain(ctx, h, all) }})
 	// A volume can have moved to the node since the first check.
-	steps = append(steps, step{name: "check the volumes", do: func(ctx context.Context) error { return j.checkVolumes(ctx, h) }})
+	steps = append(steps, step{name: "check the volumes", do: func(ctx context.Context) error { return j.checkVolumes(ctx, h, purge) }})
 	if h.facts.hasNode() {
 		steps = append(steps, step{name: "leave", do: h.leave})
 	}

@@ -261,6 +261,17 @@ func TestAVolumeThatMovesToANodeDuringItsDrainIsNotPurged(t *testing.T) {
 	})
 }
 
+func TestTheCopyOfAPinnedVolumeIsNotPurged(t *testing.T) {
+	inWorld(t, "m1 w1 w2", func(w *world) {
+		w.copies = map[string]bool{"db": true, "unpinned": false}
+		wantError(t, w.remove(w.ctx, []string{"w1"}, true), "only data: db")
+		w.wantEvents("")
+		w.must(w.remove(w.ctx, []string{"w1"}, false))
+		w.copies["db"] = false
+		w.must(w.remove(w.ctx, []string{"w2"}, true))
+	})
+}
+
 func TestPrintShowsTheCommandsAndRunsNone(t *testing.T) {
 	inWorld(t, "m1 m2 w1 b", func(w *world) {
 		w.print, w.nodes[2].Node.Description.Hostname = true, "w1\nrm x"
