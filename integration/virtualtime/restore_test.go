@@ -309,6 +309,24 @@ func TestNodeWithCertificateNewerThanBackupRejoinsByToken(t *testing.T) {
 	})
 }
 
+// TestNodesOfAManagerWithoutAQuorumJoinTheRestoredSwarm: they still have their sessions there.
+func TestNodesOfAManagerWithoutAQuorumJoinTheRestoredSwarm(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		w := c.workers(1, ms[0])[0]
+		data := ms[0].mustBackup()
+		ms[1].kill()
+		ms[2].kill()
+		r := c.host("r1")
+		token := r.mustRestore(data, true).GetWorkerToken()
+		time.Sleep(lease)
+		for _, h := range []*host{w, ms[0]} {
+			h.mustJoinAgain(token, r)
+			c.until(lease, h.name+" ready in the restored swarm", func() bool { return r.state(h) == ready })
+		}
+	})
+}
+
 func TestConnectedOrForeignNodeCannotRejoin(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]

@@ -169,8 +169,11 @@ func refuseIfMember(_ context.Context, life *member) error {
 	if life == nil {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is already part of a swarm"),
-		`leave it with "ctl swarm leave" first`)
+	return rpc.Refuse(errMember(), `leave it with "ctl swarm leave" first`)
+}
+
+func errMember() error {
+	return rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is already part of a swarm")
 }
 
 // refuseIfNoManager returns an error if this node has no copy of the cluster's state.

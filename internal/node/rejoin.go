@@ -21,14 +21,17 @@ import (
 const rejoinTimeout = 30 * time.Second
 
 // mayRejoin returns an error if this node may not join. A member may join again only
-// with a token of its own cluster and without a session. This is how an operator gives it
-// the new address of a manager.
+// with a token of its own cluster and while no leader confirms its session. This is how an operator
+// gives it the new address of a manager. A manager without a quorum keeps its sessions open.
 func mayRejoin(ctx context.Context, life *member, token ca.Token) error {
 	if life == nil {
 		return nil
 	}
-	if _, ours := life.node.holder.Get().Roots.Find(token.Digest); !ours || life.agent.Status().Session.Manager != nil {
+	if _, ours := life.node.holder.Get().Roots.Find(token.Digest); !ours {
 		return refuseIfMember(ctx, life)
+	}
+	if life.agent.Status().Session.Confirmed {
+		return rpc.Refuse(errMember(), "it has a leader and needs no join; if the swarm was restored on another host, stop the former managers and repeat the command")
 	}
 	return nil
 }
