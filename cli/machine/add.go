@@ -138,7 +138,8 @@ func (a *addition) add(ctx context.Context) error {
 	}
 	errs := a.each(ctx, a.hosts, func(h *host) error {
 		if !slices.Contains(fresh, h) {
-			return a.run(ctx, h, step{name: "store the address", do: func(ctx context.Context) error { return a.adopt(ctx, h, labels[h]) }})
+			return a.run(ctx, h, step{name: "store the address", do: func(ctx context.Context) error { return a.adopt(ctx, h, labels[h]) }},
+				step{name: "check the node", do: func(ctx context.Context) error { return a.checkReady(ctx, h) }})
 		}
 		return a.run(ctx, h, a.steps(h, labels[h])...)
 	})
@@ -239,6 +240,26 @@ func (a *addition) checkPort(ctx context.Context, h *host) error {
 	return err
 }
 
+// readyTime is the time that the node of a running daemon gets to become ready.
+const readyTime = 15 * time.Second
+
+// checkReady returns an error if a host has a node of the swarm, but no contact to its managers.
+func (a *addition) checkReady(ctx context.Context, h *host) error {
+	limited, stop := context.WithTimeout(ctx, readyTime)
+	defer stop()
+	err := a.await(limited, h, func() (string, error) {
+		if n, err := a.getNode(limited, idOf(h.node)); err != nil || !ready(n) {
+			return "the node is not ready", err
+		}
+		return "", nil
+	})
+	if err != nil && limited.Err() != nil && ctx.Err() == nil {
+		return iostreams.WithHint(fmt.Errorf("it has the node %s, which is not ready", nameOf(h.node)),
+			`after a restore, run the command of "ctl swarm join-token worker" on the host; otherwise "ctl info" there shows why`)
+	}
+	return err
+}
+
 // adopt stores the address of a host that is in the swarm. It replaces no address, because a host could name the node of another one.
 func (a *addition) adopt(ctx context.Context, h *host, labels map[string]string) error {
 	if labelOf(h.node, addressLabel) != "" {
@@ -295,6 +316,9 @@ func (a *addition) report(ctx context.Context, fresh []*host, errs []error) erro
 			printErr = a.s.Println("%s joined the swarm as the %s %s.", h.name, roleOf(h.node), nameOf(h.node))
 		default:
 			printErr = a.s.Println("%s is already in this swarm, as the %s %s.", h.name, roleOf(h.node), nameOf(h.node))
+			if a.role == modelv1.Role_ROLE_MANAGER && roleOf(h.node) != "manager" {
+				a.s.Warn(fmt.Sprintf(`%s keeps its role; "ctl node promote %s" makes it a manager`, h.name, idOf(h.node)))
+			}
 		}
 	}
 	a.cleanUp(ctx, joined)

@@ -202,6 +202,19 @@ func TestAMemberGetsAMissingAddressAndKeepsAnother(t *testing.T) {
 	})
 }
 
+func TestAMemberWithoutContactIsNoSuccess(t *testing.T) {
+	inWorld(t, "m1 w1", func(w *world) {
+		status := w.hosts["w1"].node.GetNode().GetStatus()
+		status.State = modelv1.NodeState_NODE_STATE_DOWN
+		wantError(t, w.add(worker, w.own(v1), "w1"), "it has the node w1, which is not ready", "after a restore")
+		w.later(readyTime/2, "contact", func() { status.State = modelv1.NodeState_NODE_STATE_READY })
+		w.must(w.add(manager, w.own(v1), "w1"))
+		if got := w.err.String(); !strings.Contains(got, "w1 keeps its role") {
+			t.Errorf("got the messages %q, want that the worker stays one", got)
+		}
+	})
+}
+
 func TestASecondAddEndsTheRequestOfAKilledOne(t *testing.T) {
 	inWorld(t, "m1 b", func(w *world) {
 		b := w.hosts["b"]
