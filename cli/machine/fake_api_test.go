@@ -219,6 +219,9 @@ func (w *world) ListVolumes(_ context.Context, q *controlv1.ListVolumesRequest, 
 	for _, name := range w.pinned {
 		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Pinned: true, Volume: &modelv1.NodeVolume{Name: name}})
 	}
+	if w.silent {
+		return &controlv1.ListVolumesResponse{Warnings: []string{"no answer"}}, nil
+	}
 	for name, pinnedElsewhere := range w.copies {
 		v := &modelv1.NodeVolume{Name: name, Id: []byte(name)}
 		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Volume: v})

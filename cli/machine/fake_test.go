@@ -47,6 +47,8 @@ type world struct {
 	pinned   []string
 	// copies are the volumes of each node that a pin has used, with whether that pin still exists on another node.
 	copies map[string]bool
+	// silent is true if no node answers the request for its volumes.
+	silent bool
 	level  uint32
 	fips   bool
 	// events has what has changed a host or the swarm, such as "b install" and "AcceptNode".

@@ -58,6 +58,9 @@ func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
 		if h.facts.identity && h.facts.daemon.Swarm.LocalNodeState == "" {
 			return iostreams.WithHint(errors.New("its daemon does not run, so the node cannot leave"), `start it with "ctl machine restart `+h.name+`"`)
 		}
+		if err == nil && purge { // the first check did not know the host
+			err = j.checkVolumes(ctx, h, purge)
+		}
 		return err
 	})
 	for _, h := range hosts {
@@ -88,41 +91,54 @@ func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node, purg
 }
 
 // checkVolumes returns an error if a node has pinned volumes: their tasks would stop and run nowhere else. With purge, it
-// also does for the copy of a volume that is pinned elsewhere. After a restore or a second join, that can be the only data.
+// also does if the node can have the copy of a volume that is pinned elsewhere. After a restore or a second join, that can be the
+// only data.
 func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
-	pinned, copies, err := j.pinnedVolumes(ctx, &controlv1.Filter{Nodes: []string{idOf(h.node)}})
-	if len(pinned) > 0 {
-		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(pinned, ", ")), `move them first: "ctl volume move"`)
-	}
-	if err != nil || !purge || len(copies) == 0 {
+	here, err := j.listPins(ctx, &controlv1.Filter{Nodes: []string{idOf(h.node)}})
+	switch {
+	case len(here.pinned) > 0:
+		return iostreams.WithHint(fmt.Errorf("%s has the data of pinned volumes: %s", h.name, strings.Join(here.pinned, ", ")), `move them first: "ctl volume move"`)
+	case err != nil, !purge:
 		return err
+	case here.incomplete && h.facts.hasNode(): // a host that has left never answers
+		return iostreams.WithHint(fmt.Errorf("%s does not answer its managers, and can have the only data of a pinned volume", h.name),
+			"leave out --purge, or repeat the command when the node is Ready")
+	case len(here.copies) == 0:
+		return nil
 	}
-	elsewhere, _, err := j.pinnedVolumes(ctx, &controlv1.Filter{})
-	if copies = slices.DeleteFunc(copies, func(name string) bool { return !slices.Contains(elsewhere, name) }); len(copies) > 0 {
+	all, err := j.listPins(ctx, &controlv1.Filter{})
+	if copies := slices.DeleteFunc(here.copies, func(name string) bool { return !slices.Contains(all.pinned, name) }); len(copies) > 0 {
 		return iostreams.WithHint(fmt.Errorf("%s has copies of pinned volumes, which can be their only data: %s", h.name, strings.Join(copies, ", ")),
 			`leave out --purge, or first delete an old copy with "ctl volume rm NODE/VOLUME"`)
 	}
 	return err
 }
 
-// pinnedVolumes returns the names of the volumes that are pinned to a node of the filter, and of those that a pin has used there.
-func (j *job) pinnedVolumes(ctx context.Context, filter *controlv1.Filter) (pinned, copies []string, err error) {
+// A pinList has the names of the volumes that are pinned to some nodes, and of the other ones that a pin has used there.
+type pinList struct {
+	pinned, copies []string
+	// incomplete is true if a node has not answered. Its copies are missing then.
+	incomplete bool
+}
+
+func (j *job) listPins(ctx context.Context, filter *controlv1.Filter) (list pinList, err error) {
 	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
 		return j.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListVolumesResponse) {
+		list.incomplete = list.incomplete || len(a.GetWarnings()) > 0
 		for _, v := range a.GetVolumes() {
 			switch {
 			case v.GetPinned():
-				pinned = append(pinned, v.GetVolume().GetName())
+				list.pinned = append(list.pinned, v.GetVolume().GetName())
 			case len(v.GetVolume().GetId()) > 0:
-				copies = append(copies, v.GetVolume().GetName())
+				list.copies = append(list.copies, v.GetVolume().GetName())
 			}
 		}
 	})
 	if errdefs.IsNotImplemented(err) { // the managers are older than volumes
 		err = nil
 	}
-	return pinned, copies, err
+	return list, err
 }
 
 func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) error {

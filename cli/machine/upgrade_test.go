@@ -272,6 +272,17 @@ func TestTheCopyOfAPinnedVolumeIsNotPurged(t *testing.T) {
 	})
 }
 
+func TestAMemberWhoseVolumesAreUnknownIsNotPurged(t *testing.T) {
+	inWorld(t, "m1 w1 w2", func(w *world) {
+		w.silent = true
+		wantError(t, w.remove(w.ctx, []string{"w1"}, true), "w1 does not answer its managers")
+		w.wantEvents("")
+		w.must(w.remove(w.ctx, []string{"w1"}, false))
+		w.hosts["w2"].state = inactive // an earlier command was interrupted after this step
+		w.must(w.remove(w.ctx, []string{"w2"}, true))
+	})
+}
+
 func TestPrintShowsTheCommandsAndRunsNone(t *testing.T) {
 	inWorld(t, "m1 m2 w1 b", func(w *world) {
 		w.print, w.nodes[2].Node.Description.Hostname = true, "w1\nrm x"
