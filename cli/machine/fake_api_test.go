@@ -223,7 +223,7 @@ func (w *world) ListVolumes(_ context.Context, q *controlv1.ListVolumesRequest, 
 		return &controlv1.ListVolumesResponse{Warnings: []string{"no answer"}}, nil
 	}
 	for name, pinnedElsewhere := range w.copies {
-		v := &modelv1.NodeVolume{Name: name, Id: []byte(name)}
+		v := &modelv1.NodeVolume{Name: name}
 		resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Volume: v})
 		if pinnedElsewhere && len(q.GetFilter().GetNodes()) == 0 {
 			resp.Volumes = append(resp.Volumes, &controlv1.VolumeView{Pinned: true, Volume: v})

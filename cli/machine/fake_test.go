@@ -45,7 +45,7 @@ type world struct {
 	services []*controlv1.ServiceView
 	tasks    []*controlv1.TaskView
 	pinned   []string
-	// copies are the volumes of each node that a pin has used, with whether that pin still exists on another node.
+	// copies are volumes of each node, with whether a pin on another node has their name.
 	copies map[string]bool
 	// silent is true if no node answers the request for its volumes.
 	silent bool

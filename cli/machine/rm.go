@@ -92,7 +92,7 @@ func (j *job) checkRemoval(ctx context.Context, hosts []*host, all []*node, purg
 
 // checkVolumes returns an error if a node has pinned volumes: their tasks would stop and run nowhere else. With purge, it
 // also does if the node can have the copy of a volume that is pinned elsewhere. After a restore or a second join, that can be the
-// only data.
+// only data. Each volume with the name counts as a copy, because only a task marks the data of a pin.
 func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
 	here, err := j.listPins(ctx, &controlv1.Filter{Nodes: []string{idOf(h.node)}})
 	switch {
@@ -103,21 +103,21 @@ func (j *job) checkVolumes(ctx context.Context, h *host, purge bool) error {
 	case here.incomplete && h.facts.hasNode(): // a host that has left never answers
 		return iostreams.WithHint(fmt.Errorf("%s does not answer its managers, and can have the only data of a pinned volume", h.name),
 			"leave out --purge, or repeat the command when the node is Ready")
-	case len(here.copies) == 0:
+	case len(here.others) == 0:
 		return nil
 	}
 	all, err := j.listPins(ctx, &controlv1.Filter{})
-	if copies := slices.DeleteFunc(here.copies, func(name string) bool { return !slices.Contains(all.pinned, name) }); len(copies) > 0 {
+	if copies := slices.DeleteFunc(here.others, func(name string) bool { return !slices.Contains(all.pinned, name) }); len(copies) > 0 {
 		return iostreams.WithHint(fmt.Errorf("%s has copies of pinned volumes, which can be their only data: %s", h.name, strings.Join(copies, ", ")),
 			`leave out --purge, or first delete an old copy with "ctl volume rm NODE/VOLUME"`)
 	}
 	return err
 }
 
-// A pinList has the names of the volumes that are pinned to some nodes, and of the other ones that a pin has used there.
+// A pinList has the names of the volumes that are pinned to some nodes, and of their other volumes.
 type pinList struct {
-	pinned, copies []string
-	// incomplete is true if a node has not answered. Its copies are missing then.
+	pinned, others []string
+	// incomplete is true if a node has not answered. Its other volumes are missing then.
 	incomplete bool
 }
 
@@ -127,11 +127,10 @@ func (j *job) listPins(ctx context.Context, filter *controlv1.Filter) (list pinL
 	}, func(a *controlv1.ListVolumesResponse) {
 		list.incomplete = list.incomplete || len(a.GetWarnings()) > 0
 		for _, v := range a.GetVolumes() {
-			switch {
-			case v.GetPinned():
+			if v.GetPinned() {
 				list.pinned = append(list.pinned, v.GetVolume().GetName())
-			case len(v.GetVolume().GetId()) > 0:
-				list.copies = append(list.copies, v.GetVolume().GetName())
+			} else {
+				list.others = append(list.others, v.GetVolume().GetName())
 			}
 		}
 	})
