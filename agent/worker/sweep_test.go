@@ -24,12 +24,12 @@ type listCounter struct {
 	takes, lists atomic.Int64
 }
 
-func (r slowLists) List(ctx context.Context) ([]exec.Container, error) {
-	r.lists.Add(1)
-	if d := time.Duration(r.takes.Load()); d > 0 && !sleep(ctx, d) {
+func (s slowLists) List(ctx context.Context) ([]exec.Container, error) {
+	s.lists.Add(1)
+	if d := time.Duration(s.takes.Load()); d > 0 && !sleep(ctx, d) {
 		return nil, ctx.Err()
 	}
-	return r.Runtime.List(ctx)
+	return s.Runtime.List(ctx)
 }
 
 // TestSlowListsLeaveTimeForRemovals wakes the sweep without pause for a minute, as the removal of many containers does.
