@@ -60,6 +60,41 @@ func TestThreeManagersVoteWithinThreeSeconds(t *testing.T) {
 	})
 }
 
+// TestADemotionThatIsTakenBackDuringATrialRemovesNobody demotes a follower, and the leader, right after the third manager has got its vote.
+func TestADemotionThatIsTakenBackDuringATrialRemovesNobody(t *testing.T) {
+	for i, name := range []string{"leader", "follower"} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, c *cluster) {
+				ms := c.managers(2, nil)
+				c.host("m3").join(ms[0], asManager)
+				for _, role := range []modelv1.Role{asWorker, asManager} {
+					if err := ms[0].update(ms[i], role, 0); err != nil {
+						t.Fatal(err)
+					}
+					time.Sleep(500 * time.Millisecond)
+				}
+				c.throughout(5*time.Second, "the same leader and the vote of "+ms[i].name, func() bool {
+					nodes := ms[0].nodesIfManager()
+					return nodes[ms[0].name].GetManager().GetLeader() && nodes[ms[i].name].GetManager().GetVoter()
+				})
+			})
+		})
+	}
+}
+
+func TestAManagerLeavesRightAfterAnotherHasJoined(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(2, nil)
+		c.host("m3").join(ms[0], asManager)
+		if err := <-ms[1].leaving(true); err != nil {
+			t.Fatal(err)
+		}
+		if m := ms[0].nodes()[ms[1].name].GetManager(); m != nil {
+			t.Errorf("member of the node that has left: %v, want none", m)
+		}
+	})
+}
+
 // manager returns a manager that answers.
 func (mh *memberHistory) manager() (m *host) {
 	mh.c.until(lease, "a manager that answers", func() bool {

@@ -164,11 +164,12 @@ func (c *Core) checkCaughtUp(peer uint64) error {
 }
 
 // checkTrials returns an error while another voter is on trial. Any further change of the voters makes their number even,
-// and the group could then depend on that voter.
+// and the group could then depend on that voter. [Runner.ChangeMembership] does not wait for a trial: the reason for a change
+// can be gone after it.
 func (c *Core) checkTrials(ch Change) error {
 	for _, v := range c.conf.GetVoters() {
 		if v != ch.RaftID && c.onTrial(v) {
-			return fmt.Errorf("the new voter %016x has not been in contact for 2 s without a gap: %w", v, ErrChangePending)
+			return fmt.Errorf("the new voter %016x has not been in contact for 2 s without a gap: %w", v, ErrRefused)
 		}
 	}
 	return nil

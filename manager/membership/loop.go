@@ -140,8 +140,8 @@ func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
 		return err
 	}
 	if m.GetRaftId() == s.cfg.Group.Self() {
-		if err := s.awaitTrials(ctx); err != nil {
-			return err
+		if s.otherOnTrial(m) { // the next leader would remove this one without regard to the trial
+			return errOnTrial
 		}
 		if err := s.cfg.Group.TransferLeadership(ctx, "it is being demoted"); err != nil {
 			return fmt.Errorf("transfer leadership before leaving the raft group: %w", err)
@@ -155,19 +155,25 @@ func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
 	return nil
 }
 
-// awaitTrials waits up to changeTimeout until no voter is on trial. The next leader would remove this one without that wait.
-func (s *Server) awaitTrials(ctx context.Context) error {
+var errOnTrial = rpc.Errorf(errdefs.ErrUnavailable, "the newest voter has not been in contact for 2 s without a gap")
+
+// otherOnTrial reports whether the removal of a member must wait for the trial of another voter.
+func (s *Server) otherOnTrial(m *modelv1.Member) bool {
+	voters, _ := s.cfg.Group.Members()
+	return m.GetVoter() && slices.ContainsFunc(voters, func(v Voter) bool { return v.OnTrial && v.RaftID != m.GetRaftId() })
+}
+
+// removeOnRequest removes a member whose own node asks for it, and waits up to changeTimeout for the trial of another voter.
+// A round never waits for a trial, because an operator can change the role of the node again in that time.
+func (s *Server) removeOnRequest(ctx context.Context, m *modelv1.Member) error {
 	ctx, stop := context.WithTimeout(ctx, changeTimeout)
 	defer stop()
-	for {
-		voters, _ := s.cfg.Group.Members()
-		if !slices.ContainsFunc(voters, func(v Voter) bool { return v.OnTrial }) {
-			return nil
-		}
+	for s.otherOnTrial(m) {
 		if !wait.Sleep(ctx, checkInterval) {
-			return rpc.Errorf(errdefs.ErrUnavailable, "the newest voter has not been in contact for 2 s without a gap")
+			return errOnTrial
 		}
 	}
+	return s.remove(ctx, m)
 }
 
 // removeMember removes a member from the group and makes its node a worker in one entry.
