@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"syscall"
 	"time"
@@ -42,17 +43,60 @@ func (p *Process) Release() { _ = unix.Close(p.fd) }
 
 // EndsWithin reports whether the process ends within d.
 func (p *Process) EndsWithin(d time.Duration) (bool, error) {
-	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, int(d.Milliseconds()))
-		if errors.Is(err, unix.EINTR) {
-			continue
-		}
-		if err != nil || n == 0 {
-			return false, err
-		}
-		p.reap()
-		return true, nil
+	ctx, stop := context.WithTimeout(context.Background(), d)
+	defer stop()
+	return p.endsBefore(ctx)
+}
+
+// endsBefore reports whether the process ends before ctx. It waits in Go's poller: a blocked system call would keep
+// the scheduler of an idle daemon awake.
+func (p *Process) endsBefore(ctx context.Context) (ended bool, err error) {
+	if ended, err = hasEnded(p.fd); err == nil && !ended && ctx.Err() == nil {
+		ended, err = awaitEnd(ctx, p.fd)
 	}
+	if err != nil {
+		return false, fmt.Errorf("wait for process %d: %w", p.PID, err)
+	}
+	if ended {
+		p.reap()
+	}
+	return ended, nil
+}
+
+// hasEnded reports whether the process of a pidfd has ended. It does not wait.
+func hasEnded(pidfd int) (bool, error) {
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
+		if !errors.Is(err, unix.EINTR) {
+			return n > 0, err
+		}
+	}
+}
+
+// awaitEnd waits on a copy of a pidfd, so that concurrent calls do not share a deadline.
+func awaitEnd(ctx context.Context, pidfd int) (ended bool, err error) {
+	if err := unix.SetNonblock(pidfd, true); err != nil { // otherwise os.NewFile does not use the poller
+		return false, err
+	}
+	fd, err := unix.FcntlInt(uintptr(pidfd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return false, err
+	}
+	file := os.NewFile(uintptr(fd), "pidfd")
+	defer file.Close() // it has no content
+	raw, err := file.SyscallConn()
+	if err != nil {
+		return false, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })() // it fails only after Close
+	waitErr := raw.Read(func(uintptr) bool {
+		ended, err = hasEnded(fd)
+		return ended || err != nil
+	})
+	if errors.Is(waitErr, os.ErrDeadlineExceeded) {
+		return false, nil
+	}
+	return ended, errors.Join(waitErr, err)
 }
 
 // reap collects the exit status of a child, so that it does not stay a zombie. An adopted
@@ -68,19 +112,18 @@ func (p *Process) reap() {
 // Wait returns an error that wraps ErrEnded when the process has ended, and the error of
 // ctx when that has ended.
 func (p *Process) Wait(ctx context.Context) error {
-	for ctx.Err() == nil {
-		done, err := p.EndsWithin(200 * time.Millisecond)
-		if err != nil {
-			return err
-		}
-		if done && p.child != nil {
-			return fmt.Errorf("%w: %v", ErrEnded, p.child.ProcessState)
-		}
-		if done {
-			return ErrEnded
-		}
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
-	return ctx.Err()
+	switch ended, err := p.endsBefore(ctx); {
+	case err != nil:
+		return err
+	case !ended:
+		return ctx.Err()
+	case p.child != nil:
+		return fmt.Errorf("%w: %v", ErrEnded, p.child.ProcessState)
+	}
+	return ErrEnded
 }
 
 // Signal sends a signal. It returns nil if the process has ended.
