@@ -38,13 +38,13 @@ func (l leaderLoop) run(ctx context.Context, s *store.Store, log *slog.Logger) {
 	}
 	w := s.Watch(l.watch...)
 	defer w.Close()
-	for {
+	for began := time.Now(); ; {
 		w.Take() // the changes do not matter: the step reads the state
 		err := l.step(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		pause, changed, signal := l.pause, w.C(), l.signal
+		pause, changed, signal := l.untilNextStep(began), w.C(), l.signal
 		if err != nil {
 			log.LogAttrs(ctx, slog.LevelWarn, "a loop of the leader failed, retrying", slog.String("loop", l.name), slog.Any("err", err))
 			pause, changed, signal = leaderLoopRetry, nil, nil
@@ -57,6 +57,15 @@ func (l leaderLoop) run(ctx context.Context, s *store.Store, log *slog.Logger) {
 		case <-time.After(pause):
 		}
 	}
+}
+
+// untilNextStep returns the time until the next multiple of the pause. All loops begin together, so the process
+// wakes up once for several of them.
+func (l leaderLoop) untilNextStep(began time.Time) time.Duration {
+	if l.pause == 0 {
+		return 0
+	}
+	return l.pause - time.Since(began)%l.pause
 }
 
 // lead runs the leader's loops until ctx ends.
