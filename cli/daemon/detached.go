@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/firstgc"
 )
 
 // A detachedCommand is a hidden command that the daemon starts as a process that outlives it.
@@ -56,6 +57,7 @@ func (d detachedCommand) start(c *cli.Context, s *iostreams.Streams) error {
 	ctx, stop := context.WithCancel(context.WithoutCancel(c.Context))
 	defer stop()
 	toggleDebug(ctx, log, level)
+	firstgc.End()
 	return d.run(c, log, reload, func() {
 		log.Info("process is ready", "name", d.name, "pid", os.Getpid())
 		detached.ReportReady()

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/firstgc"
 	"github.com/skep-project/skep/internal/metrics"
 	"github.com/skep-project/skep/internal/node"
 )
@@ -56,6 +57,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		return startInFIPS()
 	}
 	warnMissingHelpers(log, helpers)
+	firstgc.End()
 	tuneGC(s.Getenv)
 	ctx, stop := context.WithCancel(context.WithoutCancel(c.Context))
 	defer stop()
