@@ -13,6 +13,9 @@ import (
 // of [Expand] and Docker's .ID, .FullID, .Name and .ImageName. The tag is empty if the template has none.
 func LogAttributes(s Spec) (tag string, labels map[string]string, err error) {
 	driver, container := s.Template.GetLogDriver(), s.Template.GetContainer()
+	if driver.GetTag() == "" && len(driver.GetLabels()) == 0 { // most tasks
+		return "", map[string]string{}, nil
+	}
 	tag, err = expand(driver.GetTag(), tagPlaceholders{
 		placeholders: s.placeholderValues(), ID: s.Task.Short(), FullID: s.Task.String(), Name: s.Name(), ImageName: container.GetImage(),
 	})
