@@ -380,7 +380,7 @@ recovery: build runtime ## measure recovery times on lab hosts, TRIALS of each (
 FORMAT ?= table
 
 bench: build runtime ## measure the control plane (as root; FORMAT=json, SCENARIO=deploy,roll; more flags in BENCH)
-	@$(GO) build -trimpath -o bin/bench ./integration/cmd/bench
+	@$(PRODUCT) $(GO) build -o bin/bench ./integration/cmd/bench
 	@bin/bench -format $(FORMAT) -scenario "$(SCENARIO)" $(BENCH)
 
 bench-short: ## run each benchmark once with small sizes, to check that it works

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -49,16 +51,22 @@ func besideRows() map[string]target {
 		direct + requestRate + againstDocker: atLeast(1), direct + streamCPU + againstDocker: atMost(1),
 		throughVIP + requestCPU + againstDirect: atMost(1.1), throughPort + requestCPU + againstDirect: atMost(1.5),
 		skep.row(inProcess + streamRate): none, skep.row(inProcess + streamCPU): atMost(7),
-		listServices + againstDocker: atMost(0.9), listCPU + againstDocker: atMost(0.9), deployAgain + againstDocker: atMost(1),
+		listServices + againstDocker: atMost(0.9), listCPU + againstDocker: atMost(0.9), skep.row(deployAgain): atMost(0.4),
 		idleLeader + againstDocker: atMost(1), skep.row(leaderDark): atMost(1), skep.row(formed): atMost(3),
 	})
 }
 
 // A figure is one measured value. If there is none, absent states why.
 type figure struct {
-	value  float64
-	unit   string
-	absent string
+	value   float64 // the mean of the samples
+	unit    string
+	absent  string
+	samples int
+}
+
+// with returns the figure with one more sample.
+func (f figure) with(sample float64, unit string) figure {
+	return figure{value: f.value + (sample-f.value)/float64(f.samples+1), unit: unit, samples: f.samples + 1}
 }
 
 // noHosts prepares a scenario that makes its own lab hosts.
@@ -69,18 +77,59 @@ func noHosts(_ context.Context, s scenario, o options, res *results) (*environme
 	return &environment{scenario: s, book: res, ctl: o.ctl}, nil
 }
 
-// besideDocker does the same work on a swarm of Docker Engines and then on Skep. Each has new lab hosts.
-func besideDocker(ctx context.Context, env *environment) error {
-	theirs, err := env.measureEngine(ctx, docker)
-	if err != nil {
-		return fmt.Errorf("%s: %w", docker.name, err)
+// besideDocker does the same work on a swarm of Docker Engines and on Skep. Each has its own lab hosts. Both exist all the time and take
+// turns, because the speed of a virtual machine changes within minutes by more than the engines differ.
+func besideDocker(ctx context.Context, env *environment) (err error) {
+	var both rivals
+	for i, e := range []*engine{docker, skep} {
+		if both[i], err = newRival(ctx, env, e); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, both[i].Close()) }()
 	}
-	ours, err := env.measureEngine(ctx, skep)
-	if err != nil {
-		return fmt.Errorf("%s: %w", skep.name, err)
+	steps := []func(context.Context) error{
+		both.inTurn(1, (*rival).start), both.inTurn(1, (*rival).form), both.idle, both.inTurn(turns, (*rival).list),
+		both.inTurn(1, (*rival).startReplicas), both.inTurn(1, (*rival).deployStack), both.inTurn(turns, (*rival).deployAgain),
+		both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns, (*rival).newConnections),
+		both.inTurn(1, (*rival).limitLinks), both.inTurn(turns, (*rival).plainStream), both[1].encryptedStream,
+		both.inTurn(1, (*rival).loseLeader),
 	}
-	env.recordBeside(theirs, ours)
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return errors.Join(err, errors.New(both[0].Logs(2<<10)), errors.New(both[1].Logs(2<<10)))
+		}
+	}
+	env.recordBeside(both[0].figures, both[1].figures)
 	return nil
+}
+
+// rivals are the swarms of Docker and of Skep.
+type rivals [2]*rival
+
+// turns is how often each engine repeats a short measurement. Its figure is the mean.
+const turns = 10
+
+// inTurn returns a step in which each engine does the work n times. They change places after each time.
+func (rs rivals) inTurn(n int, work func(*rival, context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		for i := range n {
+			for _, next := range []*rival{rs[i%2], rs[1-i%2]} {
+				if err := work(next, ctx); err != nil {
+					return fmt.Errorf("%s: %w", next.name, err)
+				}
+			}
+		}
+		return nil
+	}
+}
+
+// idle measures both swarms at the same time.
+func (rs rivals) idle(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, each := range rs {
+		g.Go(func() error { return each.idle(ctx) })
+	}
+	return g.Wait()
 }
 
 // recordBeside records the figures of both engines and their ratios. None is scaled: the other engine is the reference.
@@ -121,41 +170,26 @@ func ratio(f, by figure) figure {
 	return figure{value: f.value / by.value, unit: "×"}
 }
 
-// measureEngine returns all figures of an engine. The last step cuts the power of a host.
-func (env *environment) measureEngine(ctx context.Context, e *engine) (all map[string]figure, err error) {
-	t, err := newTurn(ctx, env, e)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, t.Close()) }()
-	for _, step := range []func(context.Context) error{t.start, t.form, t.idle, t.list, t.startReplicas, t.deployTwice, t.traffic, t.loseLeader} {
-		if err := step(ctx); err != nil {
-			return nil, errors.Join(err, errors.New(t.Logs(2<<10)))
-		}
-	}
-	return t.figures, nil
-}
-
 // idle measures all processes of the leader's host and of a follower's.
-func (t *turn) idle(ctx context.Context) error {
-	leader, follower, err := t.roles(ctx)
+func (r *rival) idle(ctx context.Context) error {
+	leader, follower, err := r.roles(ctx)
 	if err != nil {
 		return err
 	}
-	wait.Sleep(ctx, 4*t.pace.settle) // the daemons free the memory of their start
+	wait.Sleep(ctx, 4*r.pace.settle) // the daemons free the memory of their start
 	began, leaderBefore, followerBefore := time.Now(), hostCPU(leader), hostCPU(follower)
-	wait.Sleep(ctx, 2*t.pace.idle)
+	wait.Sleep(ctx, 2*r.pace.idle)
 	took := time.Since(began)
-	t.set(idleLeader, "%", core(hostCPU(leader)-leaderBefore, took))
-	t.set(idleFollower, "%", core(hostCPU(follower)-followerBefore, took))
+	r.add(idleLeader, "%", core(hostCPU(leader)-leaderBefore, took))
+	r.add(idleFollower, "%", core(hostCPU(follower)-followerBefore, took))
 	return ctx.Err()
 }
 
 // list measures whole processes of the command.
-func (t *turn) list(ctx context.Context) error {
-	n := 5 * t.pace.ones
-	text, err := t.Members[0].Run(ctx, fmt.Sprintf(
-		`%s; bash -ec 'TIMEFORMAT="%%R %%U %%S"; %[2]s service ls >/dev/null; time for ((i=0; i<%[3]d; i++)); do %[2]s service ls >/dev/null; done' 2>&1`, t.variables, t.command, n))
+func (r *rival) list(ctx context.Context) error {
+	n := r.pace.ones
+	text, err := r.Members[0].Run(ctx, fmt.Sprintf(
+		`%s; bash -ec 'TIMEFORMAT="%%R %%U %%S"; %[2]s service ls >/dev/null; time for ((i=0; i<%[3]d; i++)); do %[2]s service ls >/dev/null; done' 2>&1`, r.variables, r.command, n))
 	if err != nil {
 		return err
 	}
@@ -163,34 +197,34 @@ func (t *turn) list(ctx context.Context) error {
 	if _, err := fmt.Sscan(text, &wall, &user, &system); err != nil {
 		return fmt.Errorf("times of %s %q: %w", listServices, text, err)
 	}
-	t.set(listServices, "ms", 1000*wall/float64(n))
-	t.set(listCPU, "ms", 1000*(user+system)/float64(n))
+	r.add(listServices, "ms", 1000*wall/float64(n))
+	r.add(listCPU, "ms", 1000*(user+system)/float64(n))
 	return nil
 }
 
 // idleTask are the last arguments of "service create" for containers that do nothing.
-func (t *turn) idleTask() string { return "--stop-grace-period 1s " + t.image + " sleep 1000000" }
+func (r *rival) idleTask() string { return "--stop-grace-period 1s " + r.image + " sleep 1000000" }
 
 // startReplicas measures a service with a network, on hosts that have its image. The CPU time includes that of the polls.
-func (t *turn) startReplicas(ctx context.Context) error {
-	err := t.do(ctx, "network create -d overlay bench", "service create -d --name first --mode global --network bench "+t.idleTask())
+func (r *rival) startReplicas(ctx context.Context) error {
+	err := r.do(ctx, "network create -d overlay bench", "service create -d --name first --mode global --network bench "+r.idleTask())
 	if err == nil {
-		err = t.awaitRunning(ctx, "first", len(t.Members))
+		err = r.awaitRunning(ctx, "first", len(r.Members))
 	}
 	if err != nil {
 		return err
 	}
-	began, before := time.Now(), hostCPU(t.Members...)
-	if err := t.do(ctx, fmt.Sprintf("service create -d --name many --replicas %d --network bench %s", t.replicas, t.idleTask())); err != nil {
+	began, before := time.Now(), hostCPU(r.Members...)
+	if err := r.do(ctx, fmt.Sprintf("service create -d --name many --replicas %d --network bench %s", r.replicas, r.idleTask())); err != nil {
 		return err
 	}
-	if err := t.awaitRunning(ctx, "many", t.replicas); err != nil {
+	if err := r.awaitRunning(ctx, "many", r.replicas); err != nil {
 		return err
 	}
-	t.set(replicasRun, "s", time.Since(began).Seconds())
-	t.set(replicasCPU, "s", (hostCPU(t.Members...) - before).Seconds())
-	err = t.do(ctx, "service rm many")
-	wait.Sleep(ctx, 3*t.pace.settle) // the containers end
+	r.add(replicasRun, "s", time.Since(began).Seconds())
+	r.add(replicasCPU, "s", (hostCPU(r.Members...) - before).Seconds())
+	err = r.do(ctx, "service rm many")
+	wait.Sleep(ctx, 3*r.pace.settle) // the containers end
 	return err
 }
 
@@ -204,22 +238,31 @@ services:
       replicas: 2
 `
 
-// deployTwice measures the second deployment of a stack whose tasks have run for their monitoring time.
-func (t *turn) deployTwice(ctx context.Context) error {
-	const file, deploy = "/tmp/stack.yml", "stack deploy -c /tmp/stack.yml shop"
-	if err := os.WriteFile(t.Members[0].MachinePath(file), fmt.Appendf(nil, stackFile, t.image), 0o644); err != nil {
+const (
+	stackPath     = "/tmp/stack.yml"
+	deployCommand = "stack deploy -c " + stackPath + " shop"
+)
+
+// deployStack deploys a stack, and returns when its tasks have run for their monitoring time.
+func (r *rival) deployStack(ctx context.Context) error {
+	if err := os.WriteFile(r.Members[0].MachinePath(stackPath), fmt.Appendf(nil, stackFile, r.image), 0o644); err != nil {
 		return err
 	}
-	if err := t.do(ctx, deploy); err != nil {
+	if err := r.do(ctx, deployCommand); err != nil {
 		return err
 	}
-	if err := t.awaitRunning(ctx, "shop_app", 2); err != nil {
+	if err := r.awaitRunning(ctx, "shop_app", 2); err != nil {
 		return err
 	}
-	wait.Sleep(ctx, t.pace.settle)
+	wait.Sleep(ctx, r.pace.settle)
+	return ctx.Err()
+}
+
+// deployAgain measures a further deployment of that stack.
+func (r *rival) deployAgain(ctx context.Context) error {
 	began := time.Now()
-	err := t.do(ctx, deploy)
-	t.set(deployAgain, "s", time.Since(began).Seconds())
+	err := r.do(ctx, deployCommand)
+	r.add(deployAgain, "s", time.Since(began).Seconds())
 	return err
 }
 
@@ -230,8 +273,8 @@ const (
 )
 
 // loseLeader cuts the power of the leader's host, and repeats a command that writes until it succeeds.
-func (t *turn) loseLeader(ctx context.Context) error {
-	leader, follower, err := t.roles(ctx)
+func (r *rival) loseLeader(ctx context.Context) error {
+	leader, follower, err := r.roles(ctx)
 	if err != nil {
 		return err
 	}
@@ -244,9 +287,9 @@ func (t *turn) loseLeader(ctx context.Context) error {
 	err = poll(ctx, electionLimit, 0, func(ctx context.Context) error {
 		ctx, stop := context.WithTimeout(ctx, writeTimeout)
 		defer stop()
-		_, err := t.run(ctx, follower, "node update --label-add written=yes "+follower.Name())
+		_, err := r.run(ctx, follower, "node update --label-add written=yes "+follower.Name())
 		return err
 	})
-	t.set(leaderDark, "s", time.Since(began).Seconds())
+	r.add(leaderDark, "s", time.Since(began).Seconds())
 	return errors.Join(err, <-ended)
 }

@@ -26,7 +26,7 @@ type engine struct {
 	// startDaemon boots a host, and returns when its daemon responds.
 	startDaemon func(context.Context, *fleets.Member) error
 	// namespace returns the file of the network namespace of a service's only container, on its host.
-	namespace func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error)
+	namespace func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error)
 }
 
 // row returns the name of the engine's row of a metric.
@@ -36,8 +36,8 @@ var skep = &engine{
 	name: "Skep", variables: "export CTL_HOST=unix:///run/skep/ctl.sock", command: "ctl", image: "alpine",
 	initFlags: "--data-path-encryption off", inspect: "network inspect",
 	startDaemon: func(ctx context.Context, m *fleets.Member) error { return m.Start(ctx) },
-	namespace: func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error) {
-		task, err := t.run(ctx, on, "service ps -q --no-trunc "+service)
+	namespace: func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error) {
+		task, err := r.run(ctx, on, "service ps -q --no-trunc "+service)
 		return "/run/skep/netns/" + task, err
 	},
 }
@@ -46,8 +46,8 @@ var docker = &engine{
 	name: "Docker", variables: dockerVariables, command: "docker", image: "registry.lab:5000/library/alpine",
 	initFlags: "--default-addr-pool 172.30.0.0/16", inspect: "network inspect -v", // the default pool contains the hosts
 	startDaemon: startDocker,
-	namespace: func(ctx context.Context, t *turn, on *fleets.Member, service string) (string, error) {
-		file, err := t.run(ctx, on, "inspect -f '{{.NetworkSettings.SandboxKey}}' $(docker ps -q -f name="+service+".1)")
+	namespace: func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error) {
+		file, err := r.run(ctx, on, "inspect -f '{{.NetworkSettings.SandboxKey}}' $(docker ps -q -f name="+service+".1)")
 		return strings.TrimPrefix(file, "/var"), err // the link /var/run leads to the /run of this machine
 	},
 }
@@ -78,47 +78,61 @@ func startDocker(ctx context.Context, m *fleets.Member) error {
 	})
 }
 
-// A turn is the swarm of one engine, with the figures that it has so far.
-type turn struct {
+// A rival is the swarm of one engine, with the figures that it has so far.
+type rival struct {
 	*engine
 	*fleets.Fleet
 	pace     pace
 	replicas int
 	figures  map[string]figure
+
+	// startTraffic sets the fields below.
+	pair          pair
+	balances      bool // the engine has addresses of services and published ports
+	stopResponder func() error
 }
 
-// newTurn creates three hosts that are off. The caller must call Close.
-func newTurn(ctx context.Context, env *environment, e *engine) (*turn, error) {
+// Close ends the responder and the hosts.
+func (r *rival) Close() (err error) {
+	if r.stopResponder != nil {
+		err = r.stopResponder()
+	}
+	return errors.Join(err, r.Fleet.Close())
+}
+
+// newRival creates three hosts that are off. The caller must call Close.
+func newRival(ctx context.Context, env *environment, e *engine) (*rival, error) {
 	l, err := lab.New(ctx, lab.Config{Bin: filepath.Dir(env.ctl)})
 	if err != nil {
 		return nil, err
 	}
-	t := &turn{engine: e, Fleet: &fleets.Fleet{Lab: l}, pace: env.pace, replicas: env.replicas, figures: map[string]figure{}}
+	r := &rival{engine: e, Fleet: &fleets.Fleet{Lab: l}, pace: env.pace, replicas: env.replicas, figures: map[string]figure{}}
 	for _, name := range []string{"m1", "m2", "m3"} {
 		h, err := l.Host(name)
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
-		t.Members = append(t.Members, &fleets.Member{Host: h, Manager: true})
+		r.Members = append(r.Members, &fleets.Member{Host: h, Manager: true})
 	}
-	return t, nil
+	return r, nil
 }
 
-func (t *turn) set(metric, unit string, v float64) {
-	progress("  %s: %s %s", t.row(metric), short(v), unit)
-	t.figures[metric] = figure{value: v, unit: unit}
+// add adds a sample to a figure.
+func (r *rival) add(metric, unit string, v float64) {
+	progress("  %s: %s %s", r.row(metric), short(v), unit)
+	r.figures[metric] = r.figures[metric].with(v, unit)
 }
 
 // run runs the engine's command on a host, and returns its output.
-func (t *turn) run(ctx context.Context, on *fleets.Member, arguments string) (string, error) {
-	text, err := on.Run(ctx, t.variables+"; "+t.command+" "+arguments)
+func (r *rival) run(ctx context.Context, on *fleets.Member, arguments string) (string, error) {
+	text, err := on.Run(ctx, r.variables+"; "+r.command+" "+arguments)
 	return strings.TrimSpace(text), err
 }
 
 // do runs commands on the first host, until one fails.
-func (t *turn) do(ctx context.Context, commands ...string) error {
+func (r *rival) do(ctx context.Context, commands ...string) error {
 	for _, arguments := range commands {
-		if _, err := t.run(ctx, t.Members[0], arguments); err != nil {
+		if _, err := r.run(ctx, r.Members[0], arguments); err != nil {
 			return err
 		}
 	}
@@ -126,9 +140,9 @@ func (t *turn) do(ctx context.Context, commands ...string) error {
 }
 
 // start starts the daemons.
-func (t *turn) start(ctx context.Context) error {
-	for _, m := range t.Members {
-		if err := t.startDaemon(ctx, m); err != nil {
+func (r *rival) start(ctx context.Context) error {
+	for _, m := range r.Members {
+		if err := r.startDaemon(ctx, m); err != nil {
 			return err
 		}
 	}
@@ -136,51 +150,51 @@ func (t *turn) start(ctx context.Context) error {
 }
 
 // form creates the swarm, and measures how two managers join, one after the other.
-func (t *turn) form(ctx context.Context) error {
-	first := t.Members[0]
-	if err := t.do(ctx, "swarm init --advertise-addr "+first.Address().String()+" "+t.initFlags); err != nil {
+func (r *rival) form(ctx context.Context) error {
+	first := r.Members[0]
+	if err := r.do(ctx, "swarm init --advertise-addr "+first.Address().String()+" "+r.initFlags); err != nil {
 		return err
 	}
-	token, err := t.run(ctx, first, "swarm join-token -q manager")
+	token, err := r.run(ctx, first, "swarm join-token -q manager")
 	if err != nil {
 		return err
 	}
 	began := time.Now()
-	for _, m := range t.Members[1:] {
-		if _, err := t.run(ctx, m, fmt.Sprintf("swarm join --token %s %s:2377", token, first.Address())); err != nil {
+	for _, m := range r.Members[1:] {
+		if _, err := r.run(ctx, m, fmt.Sprintf("swarm join --token %s %s:2377", token, first.Address())); err != nil {
 			return err
 		}
 	}
-	err = t.awaitLines(ctx, "node ls --format '{{.ManagerStatus}}'", "Reachable", len(t.Members)-1)
-	t.set(formed, "s", time.Since(began).Seconds())
+	err = r.awaitLines(ctx, "node ls --format '{{.ManagerStatus}}'", "Reachable", len(r.Members)-1)
+	r.add(formed, "s", time.Since(began).Seconds())
 	return err
 }
 
 // roles returns the leader and a follower.
-func (t *turn) roles(ctx context.Context) (leader, follower *fleets.Member, err error) {
-	text, err := t.run(ctx, t.Members[0], "node ls --format '{{.Hostname}} {{.ManagerStatus}}'")
+func (r *rival) roles(ctx context.Context) (leader, follower *fleets.Member, err error) {
+	text, err := r.run(ctx, r.Members[0], "node ls --format '{{.Hostname}} {{.ManagerStatus}}'")
 	if err != nil {
 		return nil, nil, err
 	}
-	i := slices.IndexFunc(t.Members, func(m *fleets.Member) bool { return strings.Contains(text, m.Name()+" Leader") })
+	i := slices.IndexFunc(r.Members, func(m *fleets.Member) bool { return strings.Contains(text, m.Name()+" Leader") })
 	if i < 0 {
 		return nil, nil, fmt.Errorf("the swarm has no leader: %q", text)
 	}
-	return t.Members[i], t.Members[(i+1)%len(t.Members)], nil
+	return r.Members[i], r.Members[(i+1)%len(r.Members)], nil
 }
 
 // awaitRunning waits until n tasks of a service run.
-func (t *turn) awaitRunning(ctx context.Context, service string, n int) error {
-	return t.awaitLines(ctx, "service ps --no-trunc --format '{{.CurrentState}} {{.Error}}' "+service, "Running", n)
+func (r *rival) awaitRunning(ctx context.Context, service string, n int) error {
+	return r.awaitLines(ctx, "service ps --no-trunc --format '{{.CurrentState}} {{.Error}}' "+service, "Running", n)
 }
 
 // commandPause is the pause between two commands that poll. Each takes CPU time from the swarm.
 const commandPause = 100 * time.Millisecond
 
 // awaitLines repeats a command until n lines of its output have a prefix.
-func (t *turn) awaitLines(ctx context.Context, arguments, prefix string, n int) error {
+func (r *rival) awaitLines(ctx context.Context, arguments, prefix string, n int) error {
 	return poll(ctx, electionLimit, commandPause, func(ctx context.Context) error {
-		text, err := t.run(ctx, t.Members[0], arguments)
+		text, err := r.run(ctx, r.Members[0], arguments)
 		if err == nil && strings.Count("\n"+text, "\n"+prefix) != n {
 			err = fmt.Errorf("%s: want %d times %s, got %q", arguments, n, prefix, text)
 		}

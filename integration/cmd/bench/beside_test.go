@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -38,6 +39,24 @@ func TestTheTableBesideDockerHasRatiosAndNamesWhatDockerCannotDo(t *testing.T) {
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("no row %q in:\n%s", want, table)
+		}
+	}
+}
+
+func TestTheEnginesChangePlacesAndAFigureIsTheMeanOfItsTurns(t *testing.T) {
+	both := rivals{{engine: docker, figures: map[string]figure{}}, {engine: skep, figures: map[string]figure{}}}
+	var order []string
+	err := both.inTurn(2, func(r *rival, _ context.Context) error {
+		order = append(order, r.name)
+		r.add(listServices, "ms", float64(len(order))) // the machine becomes slower
+		return nil
+	})(t.Context())
+	if want := []string{"Docker", "Skep", "Skep", "Docker"}; err != nil || !slices.Equal(order, want) {
+		t.Errorf("turns %q, error %v; want %q", order, err, want)
+	}
+	for _, r := range both {
+		if got := r.figures[listServices].value; got != 2.5 {
+			t.Errorf("%s: figure %v, want 2.5", r.name, got)
 		}
 	}
 }

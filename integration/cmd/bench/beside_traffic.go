@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"time"
 
 	fleets "github.com/skep-project/skep/integration/internal/cluster"
 )
@@ -14,107 +15,114 @@ import (
 // noIPVS explains the rows that Docker does not have on some kernels.
 const noIPVS = "Docker needs IPVS, which this kernel does not have"
 
-// traffic measures requests and a stream from a container on the second host to one on the third. The stream comes last, because
-// it needs the packet size of a real link.
-func (t *turn) traffic(ctx context.Context) error {
-	_, err := os.Stat(t.Members[0].MachinePath("/proc/1/net/ip_vs")) // Docker has loaded the module, if there is one
-	balances := t.engine == skep || err == nil
+// startTraffic starts a container on the second host, and one on the third that answers its requests until Close.
+func (r *rival) startTraffic(ctx context.Context) (err error) {
+	_, err = os.Stat(r.Members[0].MachinePath("/proc/1/net/ip_vs")) // Docker has loaded the module, if there is one
+	r.balances = r.engine == skep || err == nil
 	flags := "--endpoint-mode dnsrr"
-	if balances {
+	if r.balances {
 		flags = fmt.Sprintf("--publish %d:%s", firstPort, requestPort)
 	}
-	p, err := t.startPair(ctx, "plain", flags)
-	if err != nil {
-		return err
+	if r.pair, err = r.startPair(ctx, "plain", flags); err == nil {
+		r.stopResponder, err = startResponder(r.pair.direct.to)
 	}
-	if err := t.requests(ctx, p, balances); err != nil {
-		return err
-	}
-	for _, m := range t.Members {
+	return err
+}
+
+// limitLinks gives the hosts the packet size and the rate of a real link, which streams need.
+func (r *rival) limitLinks(ctx context.Context) error {
+	for _, m := range r.Members {
 		if err := errors.Join(m.SplitPackets(ctx), m.LimitRate(ctx, wireRate)); err != nil {
 			return err
 		}
 	}
-	if err := t.stream(ctx, direct, p.direct); err != nil || t.engine != skep {
+	return nil
+}
+
+func (r *rival) plainStream(ctx context.Context) error {
+	return r.stream(ctx, direct, r.pair.direct, r.pace.ask/3)
+}
+
+// encryptedStream turns the encryption of Skep on.
+func (r *rival) encryptedStream(ctx context.Context) error {
+	if err := r.do(ctx, "swarm update --data-path-encryption on"); err != nil {
 		return err
 	}
-	if err := t.do(ctx, "swarm update --data-path-encryption on"); err != nil {
+	p, err := r.startPair(ctx, "encrypted", "") // a container keeps its packet size
+	if err != nil {
 		return err
 	}
-	if p, err = t.startPair(ctx, "encrypted", ""); err != nil { // a container keeps its packet size
-		return err
-	}
-	return t.stream(ctx, inProcess, p.direct)
+	return r.stream(ctx, inProcess, p.direct, 2*r.pace.ask)
 }
 
 // startPair starts a sender and a receiver. The service of the receiver gets the flags.
-func (t *turn) startPair(ctx context.Context, name, flags string) (p pair, err error) {
-	from, to := t.Members[1], t.Members[2]
+func (r *rival) startPair(ctx context.Context, name, flags string) (p pair, err error) {
+	from, to := r.Members[1], r.Members[2]
 	p.receiver = name + "-receiver"
-	if p.direct.from, err = t.startContainer(ctx, from, name+"-sender", "--endpoint-mode dnsrr"); err != nil {
+	if p.direct.from, err = r.startContainer(ctx, from, name+"-sender", "--endpoint-mode dnsrr"); err != nil {
 		return p, err
 	}
-	if p.direct.to, err = t.startContainer(ctx, to, p.receiver, flags); err != nil {
+	if p.direct.to, err = r.startContainer(ctx, to, p.receiver, flags); err != nil {
 		return p, err
 	}
 	p.virtual = p.direct
 	return p, poll(ctx, waitTimeout, commandPause, func(ctx context.Context) error {
-		text, err := t.run(ctx, to, t.inspect+` -f '{{with index .Services "`+p.receiver+`"}}{{range .Tasks}}{{.EndpointIP}}{{end}} {{.VIP}}{{end}}' bench`)
+		text, err := r.run(ctx, to, r.inspect+` -f '{{with index .Services "`+p.receiver+`"}}{{range .Tasks}}{{.EndpointIP}}{{end}} {{.VIP}}{{end}}' bench`)
 		p.direct.address, p.virtual.address, _ = strings.Cut(text, " ")
 		return errors.Join(err, check(net.ParseIP(p.direct.address) != nil, "addresses of %s: got %q", p.receiver, text))
 	})
 }
 
 // startContainer creates a service with one container on a host, and returns the file of its network namespace.
-func (t *turn) startContainer(ctx context.Context, on *fleets.Member, service, flags string) (string, error) {
-	if err := t.do(ctx, fmt.Sprintf("service create -d --name %s --network bench --constraint node.hostname==%s %s %s", service, on.Name(), flags, t.idleTask())); err != nil {
+func (r *rival) startContainer(ctx context.Context, on *fleets.Member, service, flags string) (string, error) {
+	if err := r.do(ctx, fmt.Sprintf("service create -d --name %s --network bench --constraint node.hostname==%s %s %s", service, on.Name(), flags, r.idleTask())); err != nil {
 		return "", err
 	}
-	if err := t.awaitRunning(ctx, service, 1); err != nil {
+	if err := r.awaitRunning(ctx, service, 1); err != nil {
 		return "", err
 	}
-	file, err := t.namespace(ctx, t, on, service)
+	file, err := r.namespace(ctx, r, on, service)
 	return on.MachinePath(file), err
 }
 
-// requests measures each way to the receiver. balances is false if the engine has only the direct one.
-func (t *turn) requests(ctx context.Context, p pair, balances bool) (err error) {
-	stop, err := startResponder(p.direct.to)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stop()) }()
-	container := net.JoinHostPort(p.direct.address, requestPort)
-	for _, way := range []struct {
-		path string
-		load requestLoad
-		has  bool
-	}{
-		{direct, requestLoad{from: p.direct.from, address: container}, true},
-		{throughVIP, requestLoad{from: p.direct.from, address: net.JoinHostPort(p.virtual.address, requestPort)}, balances},
-		{throughPort, requestLoad{from: t.Members[1].MachinePath("/proc/1/ns/net"), address: fmt.Sprintf("%s:%d", t.Members[0].Address(), firstPort)}, balances},
-		{newConnection, requestLoad{from: p.direct.from, address: container, reconnect: true}, true}, // last: it fills the table of connections
+// requests measures each way to the receiver.
+func (r *rival) requests(ctx context.Context) error {
+	from := r.pair.direct.from
+	err := r.request(ctx, direct, requestLoad{from: from, address: net.JoinHostPort(r.pair.direct.address, requestPort)})
+	for path, load := range map[string]requestLoad{
+		throughVIP:  {from: from, address: net.JoinHostPort(r.pair.virtual.address, requestPort)},
+		throughPort: {from: r.Members[1].MachinePath("/proc/1/ns/net"), address: fmt.Sprintf("%s:%d", r.Members[0].Address(), firstPort)},
 	} {
-		if !way.has {
-			t.figures[way.path+requestRate], t.figures[way.path+requestCPU] = figure{absent: noIPVS}, figure{absent: noIPVS}
-			continue
+		if !r.balances {
+			r.figures[path+requestRate], r.figures[path+requestCPU] = figure{absent: noIPVS}, figure{absent: noIPVS}
+		} else if err == nil {
+			err = r.request(ctx, path, load)
 		}
-		r, err := way.load.run(ctx, 2*t.pace.ask)
-		if err != nil {
-			return fmt.Errorf("%s: %w", way.path, err)
-		}
-		t.set(way.path+requestRate, perSecond, float64(r.Count)/r.Took.Seconds())
-		t.set(way.path+requestCPU, "µs", micros(r.Used)/float64(r.Count))
 	}
-	return nil
+	return err
 }
 
-func (t *turn) stream(ctx context.Context, path string, x stream) error {
-	received, took, used, err := x.run(ctx, 2*t.pace.ask)
+// newConnections fills the table of connections, so it comes after requests.
+func (r *rival) newConnections(ctx context.Context) error {
+	return r.request(ctx, newConnection, requestLoad{from: r.pair.direct.from, address: net.JoinHostPort(r.pair.direct.address, requestPort), reconnect: true})
+}
+
+func (r *rival) request(ctx context.Context, path string, load requestLoad) error {
+	count, err := load.run(ctx, r.pace.ask/3)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	t.set(path+streamRate, gigabits, 8*float64(received)/1e9/took.Seconds())
-	t.set(path+streamCPU, "s", used.Seconds()*1e9/float64(received))
+	r.add(path+requestRate, perSecond, float64(count.Count)/count.Took.Seconds())
+	r.add(path+requestCPU, "µs", micros(count.Used)/float64(count.Count))
+	return nil
+}
+
+func (r *rival) stream(ctx context.Context, path string, x stream, period time.Duration) error {
+	received, took, used, err := x.run(ctx, period)
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	r.add(path+streamRate, gigabits, 8*float64(received)/1e9/took.Seconds())
+	r.add(path+streamCPU, "s", used.Seconds()*1e9/float64(received))
 	return nil
 }
