@@ -3,6 +3,10 @@ package containerd
 import (
 	"context"
 	"runtime"
+	"sync"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/keylock"
 )
 
 // minSlots is the least number of slots, because some operations may wait for a slow disk or a file
@@ -25,4 +29,24 @@ func (s slots) do(ctx context.Context, f func() error) error {
 	}
 	defer func() { <-s }()
 	return f()
+}
+
+// fairSlots gives free slots to the waiting services in turn, so that a single task does not wait for all tasks of a large service.
+type fairSlots struct {
+	slots slots
+	next  keylock.Locks // by service; only the holder waits for a slot
+}
+
+// do runs f when it is the turn of the service and a slot is free. It returns the error of ctx if that ends before.
+func (s *fairSlots) do(ctx context.Context, service id.ID, f func() error) error {
+	leave, err := s.next.Lock(ctx, service.String())
+	if err != nil {
+		return err
+	}
+	leave = sync.OnceFunc(leave)
+	defer leave()
+	return s.slots.do(ctx, func() error {
+		leave()
+		return f()
+	})
 }

@@ -38,7 +38,7 @@ func (c *controller) createProcess(ctx context.Context, create func() (client.Ta
 	marker := filepath.Join(c.taskDir(c.ContainerID()), creatingFile)
 	// On a full disk, the next attempt still finds the remains of runc.
 	_ = os.WriteFile(marker, nil, 0o600)
-	err = c.launches.do(ctx, func() (err error) {
+	err = c.launches.do(ctx, c.spec.Service, func() (err error) {
 		task, err = create()
 		return err
 	})

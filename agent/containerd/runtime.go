@@ -145,7 +145,7 @@ type Runtime struct {
 	pulls      pullGroup
 	downloads  downloads
 	helpers    chan struct{} // has an element for each running credential helper
-	launches   slots
+	launches   fairSlots
 	limits     rateLimits
 	images     imageLocks
 	started    broadcaster
@@ -184,7 +184,7 @@ func New(cfg Config) (*Runtime, error) {
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", errors.Join(err, conn.Close()))
 	}
-	r := &Runtime{cfg: cfg, host: thisHost(), client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: newSlots(),
+	r := &Runtime{cfg: cfg, host: thisHost(), client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
 		devices: offers, discardLog: newDiscardLog(), cleanupInterval: cleanupInterval, startTimeout: startTimeout}
 	r.former = r.formerProcesses()
 	return r, nil
