@@ -90,7 +90,7 @@ func besideDocker(ctx context.Context, env *environment) (err error) {
 	steps := []func(context.Context) error{
 		both.inTurn(1, (*rival).start), both.inTurn(1, (*rival).form), both.idle, both.inTurn(turns, (*rival).list),
 		both.inTurn(1, (*rival).startReplicas), both.inTurn(1, (*rival).deployStack), both.inTurn(turns, (*rival).deployAgain),
-		both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns, (*rival).newConnections),
+		both.inTurn(1, (*rival).startTraffic), both.inTurn(turns, (*rival).requests), both.inTurn(turns/2, (*rival).newConnections),
 		both.inTurn(1, (*rival).limitLinks), both.inTurn(turns, (*rival).plainStream), both[1].encryptedStream,
 		both.inTurn(1, (*rival).loseLeader),
 	}
@@ -107,7 +107,7 @@ func besideDocker(ctx context.Context, env *environment) (err error) {
 type rivals [2]*rival
 
 // turns is how often each engine repeats a short measurement. Its figure is the mean.
-const turns = 10
+const turns = 20
 
 // inTurn returns a step in which each engine does the work n times. They change places after each time.
 func (rs rivals) inTurn(n int, work func(*rival, context.Context) error) func(context.Context) error {
@@ -187,7 +187,7 @@ func (r *rival) idle(ctx context.Context) error {
 
 // list measures whole processes of the command.
 func (r *rival) list(ctx context.Context) error {
-	n := r.pace.ones
+	n := r.pace.ones / 2
 	text, err := r.Members[0].Run(ctx, fmt.Sprintf(
 		`%s; bash -ec 'TIMEFORMAT="%%R %%U %%S"; %[2]s service ls >/dev/null; time for ((i=0; i<%[3]d; i++)); do %[2]s service ls >/dev/null; done' 2>&1`, r.variables, r.command, n))
 	if err != nil {

@@ -85,21 +85,21 @@ func (r *rival) startContainer(ctx context.Context, on *fleets.Member, service, 
 	return on.MachinePath(file), err
 }
 
-// requests measures each way to the receiver.
+// requests measures each way to the receiver, in a random order.
 func (r *rival) requests(ctx context.Context) error {
 	from := r.pair.direct.from
-	err := r.request(ctx, direct, requestLoad{from: from, address: net.JoinHostPort(r.pair.direct.address, requestPort)})
 	for path, load := range map[string]requestLoad{
+		direct:      {from: from, address: net.JoinHostPort(r.pair.direct.address, requestPort)},
 		throughVIP:  {from: from, address: net.JoinHostPort(r.pair.virtual.address, requestPort)},
 		throughPort: {from: r.Members[1].MachinePath("/proc/1/ns/net"), address: fmt.Sprintf("%s:%d", r.Members[0].Address(), firstPort)},
 	} {
-		if !r.balances {
+		if path != direct && !r.balances {
 			r.figures[path+requestRate], r.figures[path+requestCPU] = figure{absent: noIPVS}, figure{absent: noIPVS}
-		} else if err == nil {
-			err = r.request(ctx, path, load)
+		} else if err := r.request(ctx, path, load); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // newConnections fills the table of connections, so it comes after requests.
@@ -108,7 +108,7 @@ func (r *rival) newConnections(ctx context.Context) error {
 }
 
 func (r *rival) request(ctx context.Context, path string, load requestLoad) error {
-	count, err := load.run(ctx, r.pace.ask/3)
+	count, err := load.run(ctx, r.pace.ask/6)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
