@@ -59,11 +59,14 @@ func (l leaderLoop) run(ctx context.Context, s *store.Store, log *slog.Logger) {
 	}
 }
 
-// untilNextStep returns the time until the next multiple of the pause. All loops begin together, so the process
-// wakes up once for several of them.
+// maxAlignedPause is the longest pause of the loops that wake up together. The step of a slower loop can rely on its whole pause.
+const maxAlignedPause = 2 * time.Second
+
+// untilNextStep returns the pause, or for a frequent loop the time until the next multiple of it. All loops begin together, so the
+// process wakes up once for several of them.
 func (l leaderLoop) untilNextStep(began time.Time) time.Duration {
-	if l.pause == 0 {
-		return 0
+	if l.pause == 0 || l.pause > maxAlignedPause {
+		return l.pause
 	}
 	return l.pause - time.Since(began)%l.pause
 }

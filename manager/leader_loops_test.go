@@ -17,12 +17,15 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-func TestLeaderLoopsThatBeginTogetherWakeUpTogether(t *testing.T) {
+func TestFrequentLeaderLoopsWakeUpTogetherAndOthersGetTheirWholePause(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		time.Sleep(2300 * time.Millisecond) // the steps take time
-		for pause, want := range map[time.Duration]time.Duration{0: 0, time.Second: 700 * time.Millisecond, 3 * time.Second: 700 * time.Millisecond} {
+		time.Sleep(3300 * time.Millisecond) // the steps take time
+		for pause, want := range map[time.Duration]time.Duration{
+			0: 0, time.Second: 700 * time.Millisecond, 2 * time.Second: 700 * time.Millisecond,
+			probeInterval: probeInterval, // its step probes only if the last answer is that old
+		} {
 			if got := (leaderLoop{pause: pause}).untilNextStep(began); got != want {
 				t.Errorf("with a pause of %v, the next step is in %v, want %v", pause, got, want)
 			}
