@@ -68,11 +68,13 @@ func (s *Server) round(ctx context.Context) (settled bool) {
 		return false
 	}
 	defer leave()
-	snap := s.cfg.Store.Snapshot()
-	_, learners := s.cfg.Group.Members()
-	plan := newGroupPlan(snap, learners)
+	plan := s.currentPlan()
 	settled = true
-	for m := range snap.Members() {
+	for listed := range plan.snap.Members() {
+		m := plan.snap.Member(listed.GetRaftId())
+		if m == nil {
+			continue
+		}
 		do := plan.next(m)
 		if do == nil {
 			continue
@@ -85,10 +87,17 @@ func (s *Server) round(ctx context.Context) (settled bool) {
 		if err == nil {
 			return false
 		}
+		plan = s.currentPlan() // a failure can take long, and an operator can change roles in that time
 	}
-	s.removeDead(ctx, snap)
-	s.chooseWitness(ctx, snap, plan)
+	s.removeDead(ctx, plan.snap)
+	s.chooseWitness(ctx, plan.snap, plan)
 	return settled
+}
+
+func (s *Server) currentPlan() groupPlan {
+	snap := s.cfg.Store.Snapshot()
+	_, learners := s.cfg.Group.Members()
+	return newGroupPlan(snap, learners)
 }
 
 // A change is a method that changes one member.
