@@ -43,60 +43,17 @@ func (p *Process) Release() { _ = unix.Close(p.fd) }
 
 // EndsWithin reports whether the process ends within d.
 func (p *Process) EndsWithin(d time.Duration) (bool, error) {
-	ctx, stop := context.WithTimeout(context.Background(), d)
-	defer stop()
-	return p.endsBefore(ctx)
-}
-
-// endsBefore reports whether the process ends before ctx. It waits in Go's poller: a blocked system call would keep
-// the scheduler of an idle daemon awake.
-func (p *Process) endsBefore(ctx context.Context) (ended bool, err error) {
-	if ended, err = hasEnded(p.fd); err == nil && !ended && ctx.Err() == nil {
-		ended, err = awaitEnd(ctx, p.fd)
-	}
-	if err != nil {
-		return false, fmt.Errorf("wait for process %d: %w", p.PID, err)
-	}
-	if ended {
-		p.reap()
-	}
-	return ended, nil
-}
-
-// hasEnded reports whether the process of a pidfd has ended. It does not wait.
-func hasEnded(pidfd int) (bool, error) {
 	for {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, 0)
-		if !errors.Is(err, unix.EINTR) {
-			return n > 0, err
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, int(d.Milliseconds()))
+		if errors.Is(err, unix.EINTR) {
+			continue
 		}
+		if err != nil || n == 0 {
+			return false, err
+		}
+		p.reap()
+		return true, nil
 	}
-}
-
-// awaitEnd waits on a copy of a pidfd, so that concurrent calls do not share a deadline.
-func awaitEnd(ctx context.Context, pidfd int) (ended bool, err error) {
-	if err := unix.SetNonblock(pidfd, true); err != nil { // otherwise os.NewFile does not use the poller
-		return false, err
-	}
-	fd, err := unix.FcntlInt(uintptr(pidfd), unix.F_DUPFD_CLOEXEC, 0)
-	if err != nil {
-		return false, err
-	}
-	file := os.NewFile(uintptr(fd), "pidfd")
-	defer file.Close() // it has no content
-	raw, err := file.SyscallConn()
-	if err != nil {
-		return false, err
-	}
-	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })() // it fails only after Close
-	waitErr := raw.Read(func(uintptr) bool {
-		ended, err = hasEnded(fd)
-		return ended || err != nil
-	})
-	if errors.Is(waitErr, os.ErrDeadlineExceeded) {
-		return false, nil
-	}
-	return ended, errors.Join(waitErr, err)
 }
 
 // reap collects the exit status of a child, so that it does not stay a zombie. An adopted
@@ -112,18 +69,50 @@ func (p *Process) reap() {
 // Wait returns an error that wraps ErrEnded when the process has ended, and the error of
 // ctx when that has ended.
 func (p *Process) Wait(ctx context.Context) error {
-	if ctx.Err() != nil {
-		return ctx.Err()
+	for ctx.Err() == nil {
+		var longest time.Duration
+		if p.awaitEnd(ctx) != nil { // for example, the daemon has no free file descriptor
+			longest = 200 * time.Millisecond
+		}
+		done, err := p.EndsWithin(longest)
+		if err != nil {
+			return err
+		}
+		if done && p.child != nil {
+			return fmt.Errorf("%w: %v", ErrEnded, p.child.ProcessState)
+		}
+		if done {
+			return ErrEnded
+		}
 	}
-	switch ended, err := p.endsBefore(ctx); {
-	case err != nil:
+	return ctx.Err()
+}
+
+// awaitEnd returns nil when the process or ctx has ended. It waits in Go's poller, because a blocked system call keeps the
+// scheduler of an idle daemon awake. It uses a copy of the descriptor, so that concurrent calls do not share a deadline.
+func (p *Process) awaitEnd(ctx context.Context) error {
+	if err := unix.SetNonblock(p.fd, true); err != nil { // otherwise os.NewFile does not use the poller
 		return err
-	case !ended:
-		return ctx.Err()
-	case p.child != nil:
-		return fmt.Errorf("%w: %v", ErrEnded, p.child.ProcessState)
 	}
-	return ErrEnded
+	fd, err := unix.FcntlInt(uintptr(p.fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	file := os.NewFile(uintptr(fd), "pidfd")
+	defer file.Close() // it has no content
+	raw, err := file.SyscallConn()
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Now()) })() // it fails only after Close
+	err = raw.Read(func(uintptr) bool {
+		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+		return n != 0 // after an error, the caller asks again
+	})
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil
+	}
+	return err
 }
 
 // Signal sends a signal. It returns nil if the process has ended.
