@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"math/rand/v2"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -88,14 +91,17 @@ func (r *rival) startContainer(ctx context.Context, on *fleets.Member, service, 
 // requests measures each way to the receiver, in a random order.
 func (r *rival) requests(ctx context.Context) error {
 	from := r.pair.direct.from
-	for path, load := range map[string]requestLoad{
+	loads := map[string]requestLoad{
 		direct:      {from: from, address: net.JoinHostPort(r.pair.direct.address, requestPort)},
 		throughVIP:  {from: from, address: net.JoinHostPort(r.pair.virtual.address, requestPort)},
 		throughPort: {from: r.Members[1].MachinePath("/proc/1/ns/net"), address: fmt.Sprintf("%s:%d", r.Members[0].Address(), firstPort)},
-	} {
+	}
+	paths := slices.Collect(maps.Keys(loads))
+	rand.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
+	for _, path := range paths {
 		if path != direct && !r.balances {
 			r.figures[path+requestRate], r.figures[path+requestCPU] = figure{absent: noIPVS}, figure{absent: noIPVS}
-		} else if err := r.request(ctx, path, load); err != nil {
+		} else if err := r.request(ctx, path, loads[path]); err != nil {
 			return err
 		}
 	}
