@@ -20,9 +20,11 @@ func leave(s *iostreams.Streams) *cli.Command {
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			api.Waiting("the daemon to leave the swarm")
-			if _, err := conn.CallLocal(ctx, api, localv1.LocalClient.Leave, &localv1.LeaveRequest{Force: c.Bool("force")}); err != nil {
+			resp, err := conn.CallLocal(ctx, api, localv1.LocalClient.Leave, &localv1.LeaveRequest{Force: c.Bool("force")})
+			if err != nil {
 				return err
 			}
+			s.Warnings(resp.GetWarnings())
 			return s.Println("Node left the swarm.")
 		}),
 	}

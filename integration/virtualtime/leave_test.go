@@ -1,6 +1,7 @@
 package virtualtime
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -122,4 +123,24 @@ func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
 			t.Errorf("leave with force: %v", err)
 		}
 	})
+}
+
+func TestAForcedLeaveWarnsOnlyIfItsVoteRemains(t *testing.T) {
+	for _, tt := range []struct{ managers, dead, warnings int }{{1, 0, 0}, {3, 0, 0}, {3, 1, 1}} {
+		t.Run(fmt.Sprintf("%d of %d managers are dead", tt.dead, tt.managers), func(t *testing.T) {
+			inBubble(t, func(t *testing.T, c *cluster) {
+				ms := c.managers(tt.managers, nil)
+				for _, m := range ms[:tt.dead] {
+					m.kill()
+				}
+				time.Sleep(5 * time.Second)
+				ctx, stop := c.within(time.Minute)
+				defer stop()
+				resp, err := ms[len(ms)-1].local().Leave(ctx, &localv1.LeaveRequest{Force: true})
+				if err != nil || len(resp.GetWarnings()) != tt.warnings {
+					t.Errorf("warnings %q, error %v; want %d and none", resp.GetWarnings(), err, tt.warnings)
+				}
+			})
+		})
+	}
 }

@@ -92,6 +92,11 @@ func TestAManagerLeavesRightAfterAnotherHasJoined(t *testing.T) {
 		if m := ms[0].nodes()[ms[1].name].GetManager(); m != nil {
 			t.Errorf("member of the node that has left: %v, want none", m)
 		}
+		ctx, stop := c.within(10 * time.Second)
+		defer stop()
+		if _, err := ms[0].control().RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: requestID(), Ref: ms[1].name}); err != nil {
+			t.Errorf("remove the node that has left: %v, want no need for a demotion", err)
+		}
 	})
 }
 

@@ -148,12 +148,17 @@ func (l *local) Leave(ctx context.Context, req *localv1.LeaveRequest) (*localv1.
 	if err := requireLocal(ctx); err != nil {
 		return nil, err
 	}
+	resp := &localv1.LeaveResponse{}
 	c := command{
-		before: func(ctx context.Context, life *member) error {
+		before: func(ctx context.Context, life *member) (err error) {
 			if life == nil {
+				if l.node.hasLog() {
+					resp.Warnings = voteRemains("NODE")
+				}
 				return l.node.mayLeaveStopped(req.GetForce())
 			}
-			return life.prepareLeave(ctx, req.GetForce())
+			resp.Warnings, err = life.prepareLeave(ctx, req.GetForce())
+			return err
 		},
 		do:     func(ctx context.Context) error { return l.node.wipe(ctx, req.GetForce()) },
 		locked: true, stopTasks: !req.GetForce(), skipsGrace: req.GetForce(),
@@ -161,7 +166,7 @@ func (l *local) Leave(ctx context.Context, req *localv1.LeaveRequest) (*localv1.
 	if err := l.node.submit(ctx, c); err != nil {
 		return nil, err
 	}
-	return &localv1.LeaveResponse{}, nil
+	return resp, nil
 }
 
 // refuseIfMember returns an error if this node is in a cluster.

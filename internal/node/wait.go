@@ -119,24 +119,29 @@ const leaveTime = 8 * time.Second
 
 // prepareLeave prepares this node to leave. A manager or the witness asks the others to remove it from
 // the raft group first. A manager leaves only with force, because the others may lose their quorum.
-func (mem *member) prepareLeave(ctx context.Context, force bool) error {
-	v := mem.snapshot()
-	if mem.hasLog() {
-		if !force {
-			return mem.refuseToLeave(v)
-		}
-		mem.leaveRaft(ctx)
+func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []string, err error) {
+	v, isManager := mem.snapshot(), mem.hasLog()
+	if isManager && !force {
+		return nil, mem.refuseToLeave(v)
 	}
-	if mem.node.isWitness() {
-		mem.leaveRaft(ctx)
+	if isManager || mem.node.isWitness() {
+		expected := v.revoked != "" || v.manager != nil && v.manager.Voters() <= 1 // no other manager counts on this one
+		if !mem.leaveRaft(ctx) && !expected {
+			warnings = voteRemains(mem.name())
+		}
 	}
 	mem.setFarewell(modelv1.Farewell_FAREWELL_LEAVING)
-	return nil
+	return warnings, nil
 }
 
-// leaveRaft asks the other managers to remove this one from the raft group. It only logs a
-// failure, because the operator has used --force.
-func (mem *member) leaveRaft(ctx context.Context) {
+// voteRemains returns the warning for a node that leaves without its removal from the raft group.
+func voteRemains(node string) []string {
+	return []string{`other managers may still count on the vote of this node: run "ctl node demote ` + node + `" on one of them`}
+}
+
+// leaveRaft asks the other managers to remove this one from the raft group, and reports whether they have done it. A failure does
+// not stop the node, because the operator has used --force.
+func (mem *member) leaveRaft(ctx context.Context) bool {
 	ctx, stop := context.WithTimeout(ctx, leaveTime)
 	defer stop()
 	err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -146,6 +151,7 @@ func (mem *member) leaveRaft(ctx context.Context) {
 	if err != nil {
 		mem.node.cfg.Log.WarnContext(ctx, "leaving the raft group failed, leaving the swarm anyway", "err", err)
 	}
+	return err == nil
 }
 
 // refuseToLeave returns an error with what the swarm would lose. It suggests a demotion only if this node can learn of one.

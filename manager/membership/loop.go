@@ -144,7 +144,10 @@ func (s *Server) promote(ctx context.Context, m *modelv1.Member) error {
 
 // remove removes a member from the group and makes its node a worker. If the member is
 // this leader, it first transfers leadership, and the new leader removes it.
-func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
+func (s *Server) remove(ctx context.Context, m *modelv1.Member) error { return s.removeFor(ctx, m, "") }
+
+// removeFor is remove with the reason of removeMember.
+func (s *Server) removeFor(ctx context.Context, m *modelv1.Member, reason string) error {
 	if err := s.checkQuorum(m.GetRaftId(), m.GetVoter()); err != nil {
 		return err
 	}
@@ -157,7 +160,7 @@ func (s *Server) remove(ctx context.Context, m *modelv1.Member) error {
 		}
 		return rpc.Errorf(errdefs.ErrUnavailable, "leadership was transferred; the new leader makes the change")
 	}
-	if err := s.removeMember(ctx, m, ""); err != nil {
+	if err := s.removeMember(ctx, m, reason); err != nil {
 		return err
 	}
 	s.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "member removed", slog.String("addr", m.GetAddress()), slog.Bool("witness", store.IsWitness(m)))
@@ -174,7 +177,7 @@ func (s *Server) otherOnTrial(m *modelv1.Member) bool {
 
 // removeOnRequest removes a member whose own node asks for it, and waits up to changeTimeout for the trial of another voter.
 // A round never waits for a trial, because an operator can change the role of the node again in that time.
-func (s *Server) removeOnRequest(ctx context.Context, m *modelv1.Member) error {
+func (s *Server) removeOnRequest(ctx context.Context, m *modelv1.Member, reason string) error {
 	ctx, stop := context.WithTimeout(ctx, changeTimeout)
 	defer stop()
 	for s.otherOnTrial(m) {
@@ -182,11 +185,11 @@ func (s *Server) removeOnRequest(ctx context.Context, m *modelv1.Member) error {
 			return errOnTrial
 		}
 	}
-	return s.remove(ctx, m)
+	return s.removeFor(ctx, m, reason)
 }
 
 // removeMember removes a member from the group and makes its node a worker in one entry.
-// reason is set if no operator requested it.
+// reason is set if no operator has demoted the node, and then ends its desired role too.
 func (s *Server) removeMember(ctx context.Context, m *modelv1.Member, reason string) error {
 	role := putRole(m.GetNode(), modelv1.Role_ROLE_WORKER)
 	role.GetNodeRole().Reason = reason

@@ -232,7 +232,7 @@ func (s *Server) Ready(ctx context.Context, req *raftv1.ReadyRequest) (*raftv1.R
 		}
 		// The node has a new raft id, so its old member will never respond again (see
 		// "Rollback detection" in architecture.md).
-		if err := s.removeOnRequest(ctx, m); err != nil {
+		if err := s.removeOnRequest(ctx, m, ""); err != nil {
 			return nil, fmt.Errorf("join the managers: remove the previous member of node %s: %w", node, err)
 		}
 	}
@@ -342,7 +342,11 @@ func (s *Server) Leave(ctx context.Context, _ *raftv1.LeaveRequest) (*raftv1.Lea
 	if m == nil {
 		return &raftv1.LeaveResponse{}, nil
 	}
-	if err := s.removeOnRequest(ctx, m); err != nil {
+	reason := "removed from the managers because it has left the swarm"
+	if store.IsWitness(m) {
+		reason = ""
+	}
+	if err := s.removeOnRequest(ctx, m, reason); err != nil {
 		return nil, fmt.Errorf("leave the managers: node %s: %w", caller.Node, err)
 	}
 	return &raftv1.LeaveResponse{}, nil

@@ -1669,7 +1669,9 @@ func (x *LeaveRequest) GetForce() bool {
 }
 
 type LeaveResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What an operator still has to do in the swarm.
+	Warnings      []string `protobuf:"bytes,1,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1702,6 +1704,13 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
 	return file_skep_local_v1_local_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *LeaveResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type BackupRequest struct {
@@ -2264,8 +2273,9 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"pendingKey\x12#\n" +
 	"\rpending_until\x18\x05 \x01(\x03R\fpendingUntil\"$\n" +
 	"\fLeaveRequest\x12\x14\n" +
-	"\x05force\x18\x01 \x01(\bR\x05force\"\x0f\n" +
-	"\rLeaveResponse\"%\n" +
+	"\x05force\x18\x01 \x01(\bR\x05force\"+\n" +
+	"\rLeaveResponse\x12\x1a\n" +
+	"\bwarnings\x18\x01 \x03(\tR\bwarnings\"%\n" +
 	"\rBackupRequest\x12\x14\n" +
 	"\x05stale\x18\x01 \x01(\bR\x05stale\"$\n" +
 	"\x0eBackupResponse\x12\x12\n" +
