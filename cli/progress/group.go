@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -19,6 +20,8 @@ type Member struct {
 	ID   string
 	Name string
 	Goal Goal
+	// Unchanged is true if the caller has not changed the service. The time that its tasks have run then counts as monitored.
+	Unchanged bool
 }
 
 // A Failure is a service that will not converge without a change, and the reason.
@@ -42,7 +45,7 @@ type Group struct {
 }
 
 // Wait returns after every service has converged, or will not without a change. It returns the
-// latter. As for a single service, the tasks must stay up for the monitoring time, but the time before the call counts.
+// latter. As for a single service, the tasks must stay up for the monitoring time.
 func (g *Group) Wait(ctx context.Context, members []Member) ([]Failure, error) {
 	var all []*groupMember
 	for _, m := range members {
@@ -145,11 +148,26 @@ func (m *groupMember) update(state *controlv1.WatchServiceResponse, now time.Tim
 	}
 	m.view.Apply(state)
 	m.report = m.view.Report()
-	m.report.Monitored = m.report.Monitored || m.view.hasRunFor(m.view.monitor(), state.GetNow())
+	m.report.Monitored = m.report.Monitored || m.needsNoMonitoring(state.GetNow())
 	_, m.stable = m.stability.update(m.report, m.view.monitor(), now)
 	if m.err = m.report.Fault; m.err != nil {
 		m.stable = false
 	}
+}
+
+// needsNoMonitoring reports whether the time before the wait is enough. now is the clock of the manager that answers, which can be
+// ahead of the leader's. So the age counts only for an unchanged service, and with a margin if one of its tasks has failed.
+func (m *groupMember) needsNoMonitoring(now int64) bool {
+	age := m.view.monitor()
+	for _, t := range m.view.tasks {
+		if !m.Unchanged {
+			return false
+		}
+		if t.GetTask().GetStatus().GetState() == taskstate.Failed {
+			age = m.view.monitor() + rpc.ClockTolerance
+		}
+	}
+	return (m.Unchanged || m.view.service.GetService().GetSpec().GetReplicated() != nil) && m.view.hasRunFor(age, now)
 }
 
 // hasRunFor reports whether no task of the service has changed its state for a time, at the log time now. A service that is

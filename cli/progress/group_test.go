@@ -26,7 +26,13 @@ type groupResult struct {
 
 // waitForGroup waits a minute for the services web and db. state returns their states at a time after
 // the start.
-func waitForGroup(t *testing.T, state func(at time.Duration) map[string]*controlv1.WatchServiceResponse) (r groupResult) {
+func waitForGroup(t *testing.T, state func(at time.Duration) map[string]*controlv1.WatchServiceResponse) groupResult {
+	t.Helper()
+	return waitForMembers(t, true, state)
+}
+
+// waitForMembers is waitForGroup for services that the caller may have changed.
+func waitForMembers(t *testing.T, unchanged bool, state func(at time.Duration) map[string]*controlv1.WatchServiceResponse) (r groupResult) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
@@ -48,7 +54,7 @@ func waitForGroup(t *testing.T, state func(at time.Duration) map[string]*control
 			},
 			OnProgress: func(text string) { r.waiting = text },
 		}
-		r.failures, r.err = g.Wait(ctx, []progress.Member{{ID: "1", Name: "web"}, {ID: "2", Name: "db"}})
+		r.failures, r.err = g.Wait(ctx, []progress.Member{{ID: "1", Name: "web", Unchanged: unchanged}, {ID: "2", Name: "db", Unchanged: unchanged}})
 		r.printed, r.took = b.String(), time.Since(begin)
 	})
 	return r
@@ -162,5 +168,43 @@ func TestTheTimeThatTasksHaveRunCountsAsMonitored(t *testing.T) {
 		if r.err != nil || len(r.failures) > 0 || r.took != c.want {
 			t.Errorf("%s: waited %v, got %v, %v; want success after %v", name, r.took, r.failures, r.err, c.want)
 		}
+	}
+}
+
+func TestAManagerWhoseClockIsAheadHidesNoCrash(t *testing.T) {
+	const begin = int64(time.Hour)
+	earlier := task(1, 1, taskstate.Shutdown, taskstate.Failed, "exit 1")
+	earlier.Task.Status.At, earlier.Task.CreatedIndex = begin-int64(5*time.Second), 1
+	for name, c := range map[string]struct {
+		unchanged bool
+		ahead     time.Duration
+		tasks     []*controlv1.TaskView
+	}{
+		"a new service":                 {false, time.Minute, nil},
+		"a service that crashed before": {true, 4 * time.Second, []*controlv1.TaskView{earlier}},
+	} {
+		r := waitForMembers(t, c.unchanged, func(at time.Duration) map[string]*controlv1.WatchServiceResponse {
+			v := task(1, 1, taskstate.Running, taskstate.Running, "")
+			if v.Task.Status.At = begin; at >= 2*time.Second {
+				v.Task.Status.State = taskstate.Failed
+			}
+			m := completeMessage(service(1, 1, 1, 0), append(c.tasks, v)...)
+			m.Now = begin + int64(at+c.ahead)
+			return map[string]*controlv1.WatchServiceResponse{"1": m, "2": m}
+		})
+		if r.err == nil && len(r.failures) == 0 {
+			t.Errorf("%s: success after %v, want none for a task that crashes after 2 s", name, r.took)
+		}
+	}
+}
+
+func TestANewServiceWithoutReplicasIsNotMonitored(t *testing.T) {
+	m := completeMessage(service(0, 1, 1, 0))
+	m.Now = int64(time.Hour)
+	r := waitForMembers(t, false, func(time.Duration) map[string]*controlv1.WatchServiceResponse {
+		return map[string]*controlv1.WatchServiceResponse{"1": m, "2": m}
+	})
+	if r.err != nil || len(r.failures) > 0 || r.took != 0 {
+		t.Errorf("waited %v, got %v, %v; want success at once", r.took, r.failures, r.err)
 	}
 }

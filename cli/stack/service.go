@@ -47,7 +47,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		return action{}, err
 	}
 	if len(u.differences) == 0 && !u.hasPassword && auth == nil {
-		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal})
+		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
 		return action{}, nil
 	}
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, old, auth) }}, differences: u.differences}
@@ -117,7 +117,7 @@ func (d *deployment) updateService(ctx context.Context, s stackspec.Service, old
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version = resp.GetVersion()
-			d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: s.Spec.GetName(), Goal: u.goal})
+			d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
