@@ -7,8 +7,8 @@
 // packages store and rotate the keys.
 //
 // Invariant: each AEAD key is derived with HKDF from 128 new random bits and the use of
-// the data. So two terms, files or blobs never share a key. The AEAD itself generates the
-// nonces.
+// the data. So two terms or files never share a key, and blobs only if they are from one
+// [Wrapper]. The AEAD itself generates the nonces.
 package sealed
 
 import (
