@@ -32,6 +32,17 @@ func (m *Manager) updateUnreachable(s consensus.Status) {
 	}
 }
 
+// OtherReachableVoters returns the number of the other voters that respond.
+func (m *Manager) OtherReachableVoters() (n int) {
+	s := m.raft.Status()
+	for _, v := range s.Voters {
+		if v != s.RaftID && (raftAdapter{m}).responds(v) {
+			n++
+		}
+	}
+	return n
+}
+
 // update updates a member and returns when it stopped responding, the zero time if it
 // responds.
 func (u *unreachable) update(raftID uint64, answers bool) time.Time {

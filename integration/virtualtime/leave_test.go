@@ -126,7 +126,7 @@ func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
 }
 
 func TestAForcedLeaveWarnsOnlyIfItsVoteRemains(t *testing.T) {
-	for _, tt := range []struct{ managers, dead, warnings int }{{1, 0, 0}, {3, 0, 0}, {3, 1, 1}} {
+	for _, tt := range []struct{ managers, dead, warnings int }{{1, 0, 0}, {3, 0, 0}, {3, 1, 2}} {
 		t.Run(fmt.Sprintf("%d of %d managers are dead", tt.dead, tt.managers), func(t *testing.T) {
 			inBubble(t, func(t *testing.T, c *cluster) {
 				ms := c.managers(tt.managers, nil)
@@ -143,4 +143,34 @@ func TestAForcedLeaveWarnsOnlyIfItsVoteRemains(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestALeaveThatWouldEndTheQuorumIsRefusedWithTheNumbers(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		refuse := func(want string) {
+			time.Sleep(5 * time.Second)
+			for _, m := range ms[:2] { // the leader and a follower
+				if err := <-m.leaving(false); err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("%s leaves: %v, want %q", m.name, err, want)
+				}
+			}
+		}
+		refuse("2 would remain")
+		ms[2].kill()
+		refuse("the swarm has no leader without it: of the others, 1 can be reached and 2 are needed")
+	})
+}
+
+func TestAManagerThatLeavesIsNotChosenAsTheWitness(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		w := c.workers(1, ms[0])[0]
+		ms[1].updateSettings(&modelv1.ClusterSpec{Witness: modelv1.WitnessMode_WITNESS_MODE_AUTO})
+		time.Sleep(5 * time.Second)
+		if err := <-ms[0].leaving(true); err != nil {
+			t.Fatal(err)
+		}
+		c.until(10*time.Second, "the worker as the witness", func() bool { return ms[1].nodes()[w.name].GetNode().GetSpec().GetWitness() })
+	})
 }

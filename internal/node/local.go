@@ -152,7 +152,7 @@ func (l *local) Leave(ctx context.Context, req *localv1.LeaveRequest) (*localv1.
 	c := command{
 		before: func(ctx context.Context, life *member) (err error) {
 			if life == nil {
-				if l.node.hasLog() {
+				if l.node.hasLog() || l.node.isWitness() {
 					resp.Warnings = voteRemains("NODE")
 				}
 				return l.node.mayLeaveStopped(req.GetForce())

@@ -136,7 +136,10 @@ func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []str
 
 // voteRemains returns the warning for a node that leaves without its removal from the raft group.
 func voteRemains(node string) []string {
-	return []string{`other managers may still count on the vote of this node: run "ctl node demote ` + node + `" on one of them`}
+	return []string{
+		`other managers may still count on the vote of this node: run "ctl node demote ` + node + `" on one of them`,
+		`if they have no leader, first start the missing managers; if those are lost, run "ctl swarm init --force-new-cluster" on one that remains`,
+	}
 }
 
 // leaveRaft asks the other managers to remove this one from the raft group, and reports whether they have done it. A failure does
@@ -169,6 +172,11 @@ func (mem *member) refuseToLeave(v view) error {
 	}
 	total := v.manager.Voters()
 	left := total - 1
+	if reachable := v.manager.OtherReachableVoters(); reachable <= left/2 {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
+			"this node is one of %d managers, and the swarm has no leader without it: of the others, %d can be reached and %d are needed", total, reachable, left/2+1),
+			`start the other managers, or demote those that are lost with "ctl node demote"`)
+	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
 		"this node is one of %d managers: %d would remain, which tolerate the loss of %d", total, left, (left-1)/2),
 		`demote it first with "ctl node demote", or leave with "ctl swarm leave --force"`)

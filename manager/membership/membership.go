@@ -327,6 +327,9 @@ func refusePublishedPort(ctx context.Context, snap *store.Snapshot, node id.ID, 
 	return nil
 }
 
+// leftReason is the reason for the role of a former manager that leaves the swarm. Its node is still ready for a moment.
+const leftReason = "removed from the managers because it has left the swarm"
+
 // Leave removes the caller from the group because it leaves the swarm.
 func (s *Server) Leave(ctx context.Context, _ *raftv1.LeaveRequest) (*raftv1.LeaveResponse, error) {
 	caller, ok := rpc.FromContext(ctx)
@@ -342,7 +345,7 @@ func (s *Server) Leave(ctx context.Context, _ *raftv1.LeaveRequest) (*raftv1.Lea
 	if m == nil {
 		return &raftv1.LeaveResponse{}, nil
 	}
-	reason := "removed from the managers because it has left the swarm"
+	reason := leftReason
 	if store.IsWitness(m) {
 		reason = ""
 	}

@@ -118,7 +118,7 @@ func bestWitness(snap *store.Snapshot, failed map[id.ID]bool) *modelv1.Node {
 
 // mayBeWitness reports whether a node is a worker without faults that supports a witness.
 func mayBeWitness(snap *store.Snapshot, n *modelv1.Node) bool {
-	return n.GetSpec().GetRole() == modelv1.Role_ROLE_WORKER && n.GetRole() == modelv1.Role_ROLE_WORKER && !isWitnessNode(n) &&
+	return n.GetSpec().GetRole() == modelv1.Role_ROLE_WORKER && n.GetRole() == modelv1.Role_ROLE_WORKER && !isWitnessNode(n) && n.GetRoleReason() != leftReason &&
 		n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && len(n.GetStatus().GetConditions()) == 0 && len(n.GetStatus().GetTwinBoot()) == 0 &&
 		n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN && n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_UNSPECIFIED &&
 		featurelevel.OfNode(n.GetDescription()) >= featurelevel.Second && (n.GetDescription().GetFips() || !snap.Cluster().GetFips())
