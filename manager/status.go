@@ -10,9 +10,6 @@ import (
 // RaftID returns the raft id of this member.
 func (m *Manager) RaftID() uint64 { return m.raft.Status().RaftID }
 
-// Voters returns the number of voters.
-func (m *Manager) Voters() int { return len(m.raft.Status().Voters) }
-
 // AwaitLeadership returns when this manager is the leader and ready to serve as one.
 func (m *Manager) AwaitLeadership(ctx context.Context) error {
 	return m.await(ctx, raftAdapter{m}.IsLeader)

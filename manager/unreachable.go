@@ -32,15 +32,31 @@ func (m *Manager) updateUnreachable(s consensus.Status) {
 	}
 }
 
-// OtherReachableVoters returns the number of the other voters that respond.
-func (m *Manager) OtherReachableVoters() (n int) {
+// VoterCounts describes the voters of the raft group, as one member sees them.
+type VoterCounts struct {
+	// Self is true if that member votes.
+	Self bool
+	// Others is the number of the other voters. Managers counts them without the witness, and Reachable those that respond.
+	Others, Managers, Reachable int
+}
+
+// Voters counts the voters.
+func (m *Manager) Voters() (c VoterCounts) {
 	s := m.raft.Status()
 	for _, v := range s.Voters {
-		if v != s.RaftID && (raftAdapter{m}).responds(v) {
-			n++
+		if v == s.RaftID {
+			c.Self = true
+			continue
+		}
+		c.Others++
+		if !m.isWitness(v) {
+			c.Managers++
+		}
+		if (raftAdapter{m}).responds(v) {
+			c.Reachable++
 		}
 	}
-	return n
+	return c
 }
 
 // update updates a member and returns when it stopped responding, the zero time if it

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager"
 	caservice "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -125,7 +126,7 @@ func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []str
 		return nil, mem.refuseToLeave(v)
 	}
 	if isManager || mem.node.isWitness() {
-		expected := v.revoked != "" || v.manager != nil && v.manager.Voters() <= 1 // no other manager counts on this one
+		expected := v.revoked != "" || v.manager != nil && v.manager.Voters() == manager.VoterCounts{Self: true} // no other manager counts on this one
 		if !mem.leaveRaft(ctx) && !expected {
 			warnings = voteRemains(mem.name())
 		}
@@ -137,8 +138,8 @@ func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []str
 // voteRemains returns the warning for a node that leaves without its removal from the raft group.
 func voteRemains(node string) []string {
 	return []string{
-		`other managers may still count on the vote of this node: run "ctl node demote ` + node + `" on one of them`,
-		`if they have no leader, first start the missing managers; if those are lost, run "ctl swarm init --force-new-cluster" on one that remains`,
+		`other managers may still count on the vote of this node; if they have no leader, start the missing ones ("ctl swarm init --force-new-cluster" only if their disks are lost)`,
+		`when they have a leader, run "ctl node demote ` + node + `" on one of them`,
 	}
 }
 
@@ -162,22 +163,36 @@ func (mem *member) refuseToLeave(v view) error {
 	onlyForce := func(format string, args ...any) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), `leave anyway with "ctl swarm leave --force"`)
 	}
+	var voters manager.VoterCounts
+	if v.manager != nil {
+		voters = v.manager.Voters()
+	}
 	switch {
-	case v.manager != nil && v.manager.Voters() <= 1:
+	case voters.Self && voters.Managers == 0:
 		return onlyForce("this node is the last manager: if it leaves, the swarm's state is lost")
 	case v.revoked != "":
 		return onlyForce("this node still has the state of a manager, but the managers refuse it: %s", v.revoked)
 	case v.manager == nil:
 		return onlyForce("this node is a manager that does not run now: if it is the last one and leaves, the swarm's state is lost")
 	}
-	total := v.manager.Voters()
-	left := total - 1
-	if reachable := v.manager.OtherReachableVoters(); reachable <= left/2 {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
-			"this node is one of %d managers, and the swarm has no leader without it: of the others, %d can be reached and %d are needed", total, reachable, left/2+1),
-			`start the other managers, or demote those that are lost with "ctl node demote"`)
+	return refuseMemberToLeave(voters)
+}
+
+// refuseMemberToLeave returns the error for a running manager that is not the last one.
+func refuseMemberToLeave(c manager.VoterCounts) error {
+	refuse := func(hint, format string, args ...any) error {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, format, args...), hint)
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
-		"this node is one of %d managers: %d would remain, which tolerate the loss of %d", total, left, (left-1)/2),
-		`demote it first with "ctl node demote", or leave with "ctl swarm leave --force"`)
+	const demote = `demote it first with "ctl node demote", or leave with "ctl swarm leave --force"`
+	switch {
+	case !c.Self:
+		return refuse(demote, "this node is a manager that has no vote yet")
+	case c.Reachable < (c.Others+1)/2:
+		return refuse(`start the other managers and try again, or leave anyway with "ctl swarm leave --force"`,
+			"this node is a manager that reaches no quorum now: %d of the %d other voters respond", c.Reachable, c.Others)
+	case c.Reachable <= c.Others/2:
+		return refuse(`start the other managers, or demote those that are lost with "ctl node demote"`,
+			"this node is one of %d managers, and the swarm has no leader without it: of the others, %d can be reached and %d are needed", c.Managers+1, c.Reachable, c.Others/2+1)
+	}
+	return refuse(demote, "this node is one of %d managers: %d would remain, which tolerate the loss of %d", c.Managers+1, c.Managers, (c.Others-1)/2)
 }

@@ -328,6 +328,7 @@ func refusePublishedPort(ctx context.Context, snap *store.Snapshot, node id.ID, 
 }
 
 // leftReason is the reason for the role of a former manager that leaves the swarm. Its node is still ready for a moment.
+// The choice of the witness compares the stored text, so it must not change.
 const leftReason = "removed from the managers because it has left the swarm"
 
 // Leave removes the caller from the group because it leaves the swarm.
