@@ -20,7 +20,7 @@ import (
 func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
 	p := newPublication(t)
 	p.only(t, p.t2)
-	entries := map[string]int{"10.99.0.11:8080": 40001, "10.99.0.12:8080": 40002, "[fd99::12]:8080": 40003}
+	entries := map[string]int{"10.99.0.11:8080": 20001, "10.99.0.12:8080": 20002, "[fd99::12]:8080": 20003} // the kernel chooses none of them for another connection
 	for address, port := range entries {
 		c, err := dialFrom(p.w.Outside, port, address)
 		must(t, err)
@@ -45,6 +45,28 @@ func TestAClientThatUsesAPortAgainReachesATaskThatRuns(t *testing.T) {
 			t.Errorf("%s: answer %q, %v; want one of c3", address, answer, err)
 		}
 	}
+}
+
+// TestTheConnectionsOfAContainerEndIfItsLinkGoesDuringAnUpdate: the update still finds the namespace of the container, but not its route.
+func TestTheConnectionsOfAContainerEndIfItsLinkGoesDuringAnUpdate(t *testing.T) {
+	p := newPublication(t)
+	p.only(t, p.t2)
+	const port = 20002
+	c, err := dialFrom(p.w.Outside, port, "10.99.0.12:8080")
+	must(t, err)
+	_, err = io.ReadAll(c)
+	must(t, err)
+	closeSilently(t, c)
+	p.h2.applied()
+	p.h2.stop()
+	must(t, p.h2.manager.router.Disconnect(networktest.TaskID(p.t2)))
+	p.Tasks, p.PortsOnly[2], p.t3.Ready = p.Tasks[1:], true, true
+	p.set(p.h2)
+	p.h2.applyHere()
+	router, err := netns.Open(p.h2.manager.RouterNamespace())
+	must(t, err)
+	defer router.Close()
+	must(t, forgotten(router, port))
 }
 
 // TestTheLastContainerCanEndTogetherWithTheRouter: one update finds that the container and the last network are gone.

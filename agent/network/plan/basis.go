@@ -45,18 +45,17 @@ func (b *Basis) HasHostOf(other *Basis) bool {
 	return b.Underlay.equal(other.Underlay) && reflect.DeepEqual(b.IPv6, other.IPv6)
 }
 
-// Detached returns the addresses of the containers that are not attached any more. The kernel has deleted their routes with
-// their links, so a comparison does not find them.
-func (b *Basis) Detached(attached map[id.ID]bool) map[netip.Addr]none {
-	gone := map[netip.Addr]none{}
+// LocalAddresses returns the addresses of the attached containers.
+func (b *Basis) LocalAddresses() map[netip.Addr]none {
+	all := map[netip.Addr]none{}
 	for x := range b.Attached {
-		if t, has := b.State.Tasks.Find(x); has && !attached[x] {
+		if t, has := b.State.Tasks.Find(x); has {
 			for _, address := range t.Addresses() {
-				gone[address] = none{}
+				all[address] = none{}
 			}
 		}
 	}
-	return gone
+	return all
 }
 
 // ErrManyChanges means that all objects must be compared.

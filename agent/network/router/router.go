@@ -85,6 +85,8 @@ type Router struct {
 	// flows were deleted; nil: unknown.
 	ready    map[netip.Addr]none
 	udpPorts map[uint16]none
+	// local contains the addresses of this node's containers at the last update that succeeded.
+	local map[netip.Addr]none
 	// last is what the kernel's objects match; nil: unknown.
 	last *plan.Basis
 	// compared is when all objects were last compared with the kernel.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skep-project/skep/agent/network/diff"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/agent/network/state"
@@ -35,21 +36,28 @@ type Target struct {
 // services differ from the last state, it changes only their objects, so the cost of a change depends on the size
 // of these services. At least every 30 s, it compares all objects with the kernel. Call [Router.Complete] next.
 func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) {
-	last := r.last
+	last, local := r.last, (&plan.Basis{State: t.State, Attached: t.Attached}).LocalAddresses()
 	r.last, r.key, r.silent = nil, t.Key, t.Silent
 	if last != nil && time.Since(r.compared) < CheckInterval {
 		results, err := r.updateServices(ctx, last, t.State, t.Index, t.Attached, t.Waiting)
 		if err == nil {
+			r.local = local
 			return results, nil
 		}
 		r.cfg.Log.LogAttrs(ctx, slog.LevelDebug, "comparing all objects of the container network", slog.Any("reason", err))
 	}
 	_ = r.Finish() // without it, apply needs nft to delete unused balancers; it corrects what has failed
 	results, err := r.apply(ctx, t.State, t.Index, t.Attached)
-	if last != nil && err == nil && t.State.NeedsRouter() { // otherwise the flows are gone with the router
-		r.cleanup = &cleanup{gone: last.Detached(t.Attached)}
+	if err != nil {
+		return results, err
 	}
-	return results, err
+	if t.State.NeedsRouter() { // otherwise the flows are gone with the router
+		// The kernel deletes the route of a container with its link, so the comparison may not have found it.
+		_, gone := diff.Maps(local, r.local)
+		r.cleanup = &cleanup{gone: gone}
+	}
+	r.local = local
+	return results, nil
 }
 
 // Invalidate makes the next update compare all objects with the kernel.
