@@ -255,25 +255,6 @@ func TestUnmountedServiceReturnsNotManager(t *testing.T) {
 	}
 }
 
-// TestStartingManagerReturnsUnavailable checks that a starting manager returns Unavailable,
-// which clients retry.
-func TestStartingManagerReturnsUnavailable(t *testing.T) {
-	t.Parallel()
-	_, cc := socket(t, Config{Starting: func() bool { return true }}, func(context.Context) error { return nil })
-	api := controlv1.NewControlClient(cc)
-	_, err := api.RemoveNode(t.Context(), &controlv1.RemoveNodeRequest{})
-	if !errdefs.IsUnavailable(err) || RefusalOf(err).GetNotManager() != nil {
-		t.Errorf("a call: %v, want unavailable", err)
-	}
-	watch, err := api.WatchService(t.Context(), &controlv1.WatchServiceRequest{})
-	if err == nil {
-		_, err = watch.Recv()
-	}
-	if !errdefs.IsUnavailable(err) {
-		t.Errorf("a stream: %v, want unavailable", err)
-	}
-}
-
 // failingControl returns the same error for every call.
 type failingControl struct {
 	controlv1.UnimplementedControlServer

@@ -73,7 +73,7 @@ type Config struct {
 	// Managers returns the manager addresses to name in that error. May be nil.
 	Managers func() []string
 	// Starting reports whether this node is a manager that is starting or restarting. Calls
-	// then fail with Unavailable, which clients retry. May be nil.
+	// then fail with Unavailable, which clients retry; those on a socket wait for it first. May be nil.
 	Starting func() bool
 	// Unavailable returns a more specific error for a node that serves no manager calls now, for
 	// example because it is locked. May be nil, and may return nil.
@@ -131,6 +131,7 @@ type Server struct {
 	streams     streamRegistry
 	stats       callStats
 	auditBuffer auditBuffer
+	stopped     atomic.Bool
 
 	mu      sync.Mutex // guards the fields below; held for memory only
 	methods map[string]*method
@@ -239,6 +240,7 @@ func (s *Server) serve(g *grpc.Server, l net.Listener) error {
 // Stop ends open streams at once and waits for calls in progress until ctx is over. Then
 // it cancels them. It returns when the server has stopped.
 func (s *Server) Stop(ctx context.Context) {
+	s.stopped.Store(true)
 	s.streams.cancelAll(Errorf(errUnavailable, "the daemon is stopping"))
 	var wg sync.WaitGroup
 	wg.Go(s.tls.GracefulStop)

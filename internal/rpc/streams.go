@@ -72,6 +72,7 @@ func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	defer func() {
 		err = toStatus(s.handlePanic(recover(), info.FullMethod, err))
 	}()
+	s.mountOf(info.FullMethod).awaitManager(ss.Context())
 	c, err := s.admitCall(ss.Context(), info.FullMethod)
 	if err != nil {
 		return err
