@@ -350,6 +350,46 @@ func TestConnectedOrForeignNodeCannotRejoin(t *testing.T) {
 	})
 }
 
+// TestAJoinThatIsRepeatedAtOnceIsRefused: the first heartbeats of the second and third node wait for their confirmation.
+func TestAJoinThatIsRepeatedAtOnceIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		ctx, stop := c.within(5 * time.Second)
+		defer stop()
+		token, err := m.control().GetJoinToken(ctx, &controlv1.GetJoinTokenRequest{Role: asWorker})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, name := range []string{"w1", "w2", "w3"} {
+			w := c.host(name)
+			w.join(m, asWorker)
+			if _, err := w.joinAgain(token.GetToken(), m); !errdefs.IsFailedPrecondition(err) {
+				t.Errorf("repeated join of %s: %v, want failed precondition", name, err)
+			}
+			w.restart(false)
+			if _, err := w.joinAgain(token.GetToken(), m); !errdefs.IsFailedPrecondition(err) {
+				t.Errorf("repeated join of %s after its restart: %v, want failed precondition", name, err)
+			}
+		}
+	})
+}
+
+// TestAManagerAnswersAsSoonAsItsSocketListens: systemd reports the daemon as started at that time.
+func TestAManagerAnswersAsSoonAsItsSocketListens(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		for range 5 {
+			m.restart(false)
+			ctx, stop := c.within(5 * time.Second)
+			_, err := m.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
+			stop()
+			if err != nil {
+				t.Errorf("the first call after a restart: %v", err)
+			}
+		}
+	})
+}
+
 func TestBackupWithoutQuorumNeedsStale(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(2, nil)

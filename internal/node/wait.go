@@ -58,8 +58,8 @@ func (mem *member) awaitLeadership(ctx context.Context) (token, address string, 
 	}
 }
 
-// sessionWait limits how long "swarm init" waits for the node's own session. The manager
-// works without one, and "ctl info" shows why it is missing.
+// sessionWait limits how long "swarm init" and a repeated "swarm join" wait for the node's own session.
+// A manager works without one, and "ctl info" shows why it is missing.
 const sessionWait = 2 * time.Second
 
 // awaitSession waits up to sessionWait until a manager answers this node's session, so that "ctl
