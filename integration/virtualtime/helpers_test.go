@@ -54,6 +54,7 @@ func (c *cluster) managers(n int, spec *modelv1.ClusterSpec) []*host {
 		}
 		ms = append(ms, h)
 	}
+	ms[0].awaitReady(ms)
 	return ms
 }
 
@@ -66,7 +67,16 @@ func (c *cluster) workers(n int, via *host) []*host {
 		h.join(via, asWorker)
 		ws = append(ws, h)
 	}
+	via.awaitReady(ws)
 	return ws
+}
+
+// awaitReady waits until the new nodes can get tasks. A join ends when a manager answers, which is before the leader has stored that.
+func (h *host) awaitReady(joined []*host) {
+	h.c.t.Helper()
+	h.c.until(lease, "the new nodes ready", func() bool {
+		return !slices.ContainsFunc(joined, func(n *host) bool { return h.state(n) != ready })
+	})
 }
 
 // until waits until ok holds and returns how long that took. It fails the test if it

@@ -54,6 +54,8 @@ func TestSiteWithManagerAndWorkersComesBack(t *testing.T) {
 			return true
 		}
 		before := started()
+		// Every node sends a heartbeat. The leader does not count a second opening of a session without one.
+		time.Sleep(lease)
 
 		split(true)
 		if _, err := ms[0].create(5*time.Second, replicated("late", 18)); err != nil {
