@@ -12,19 +12,29 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	skepversion "github.com/skep-project/skep/internal/version"
 )
 
-// A release is a released commit.
-type release string
+// A release is a released version.
+type release struct {
+	version string // as the program reports it
+	commit  string
+	level   uint32 // its highest feature level
+}
 
-// releases are the released commits, the oldest first.
-var releases = []release{"5b875d3d6151917b179594a5ee92b958edff34cf", "dafcc25133d748d9637c52b97c63c47af9e281c9"}
-
-// version returns the version that the released program reports.
-func (r release) version() string { return string(r[:7]) }
+// releases are the released versions, the oldest first.
+var releases = []release{
+	{"5b875d3", "5b875d3d6151917b179594a5ee92b958edff34cf", 1},
+	{"dafcc25", "dafcc25133d748d9637c52b97c63c47af9e281c9", 2},
+	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
+}
 
 // hasNetworks reports whether the released program connects containers to networks.
-func (r release) hasNetworks() bool { return r != releases[0] }
+func (r release) hasNetworks() bool { return r.level > 1 }
+
+// hasLatestLevel reports whether the released program opens everything that the new one stores.
+func (r release) hasLatestLevel() bool { return r.level == skepversion.FeatureLevel }
 
 // ctl returns the path of the released ctl. It builds the program if the cache
 // does not contain it.
@@ -34,14 +44,14 @@ func (r release) ctl(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(cache, "skep", "release-"+string(r))
+	dir := filepath.Join(cache, "skep", "release-"+r.commit)
 	ctl := filepath.Join(dir, "ctl")
 	if _, err := os.Stat(ctl); err == nil {
 		return ctl
 	}
 	source, err := r.source(t)
 	if err != nil {
-		t.Fatalf("get the source of release %s: %v\nfetch the history of the repository with git fetch --unshallow", r.version(), err)
+		t.Fatalf("get the source of release %s: %v\nfetch the history of the repository with git fetch --unshallow", r.version, err)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -51,10 +61,10 @@ func (r release) ctl(t *testing.T) string {
 	// complete.
 	partial := fmt.Sprintf("%s.%d", ctl, os.Getpid())
 	build := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-trimpath",
-		"-ldflags", "-s -w -X github.com/skep-project/skep/internal/version.Version="+r.version(), "-o", partial, "./cmd/ctl")
+		"-ldflags", "-s -w -X github.com/skep-project/skep/internal/version.Version="+r.version, "-o", partial, "./cmd/ctl")
 	build.Dir, build.Env = source, append(os.Environ(), "CGO_ENABLED=0", "GOFIPS140=certified", "GOWORK=off")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build release %s: %v\n%s", r.version(), err, out)
+		t.Fatalf("build release %s: %v\n%s", r.version, err, out)
 	}
 	if err := os.Rename(partial, ctl); err != nil {
 		t.Fatal(err)
@@ -68,13 +78,13 @@ func (r release) source(t *testing.T) (string, error) {
 	t.Helper()
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "source.tar")
-	_, err := run(t.Context(), "../../..", "git", "archive", "-o", archive, string(r))
+	_, err := run(t.Context(), "../../..", "git", "archive", "-o", archive, r.commit)
 	if err == nil {
 		_, err = run(t.Context(), dir, "tar", "xf", archive)
 		return dir, err
 	}
 	// The command must run outside this module, which has the same name.
-	out, proxyErr := run(t.Context(), dir, "go", "mod", "download", "-json", "github.com/skep-project/skep@"+string(r))
+	out, proxyErr := run(t.Context(), dir, "go", "mod", "download", "-json", "github.com/skep-project/skep@"+r.commit)
 	if proxyErr != nil {
 		return "", errors.Join(err, proxyErr)
 	}

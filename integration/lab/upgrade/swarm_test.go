@@ -122,7 +122,7 @@ func (s *swarm) install(v version, host string) {
 	s.must(s.AwaitReady(s.Context(), waitLimit))
 	runs, err := m.Run(s.Context(), "ctl version --format '{{.Server.Version}}'")
 	s.must(err)
-	if runs = strings.TrimSpace(runs); (runs == s.from.version()) != (v == oldVersion) {
+	if runs = strings.TrimSpace(runs); (runs == s.from.version) != (v == oldVersion) {
 		s.Errorf("the daemon of %s is version %s after the %s one was installed", host, runs, v)
 	}
 	s.Logf("== %s: %s version (%s), all nodes ready after %v", host, v, runs, time.Since(began).Round(time.Millisecond))

@@ -4,16 +4,19 @@ package upgrade
 
 import "testing"
 
-// TestARunningSwarmIsUpgradedHostByHost upgrades a swarm of each released version, both at the same time, because
+// TestARunningSwarmIsUpgradedHostByHost upgrades a swarm of each released version, at the same time, because
 // most of the test waits. It upgrades the managers, with leaders of each
 // version among followers of the other, and then the workers. It downgrades a manager and
 // a worker and upgrades them again. Between these steps, it creates, updates and removes
-// services. After the feature level is raised, a downgrade must fail, and the swarm can have
-// networks.
+// services. After the feature level is raised, a downgrade to a lower level must fail, and the
+// swarm can have networks.
 func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
-		t.Run(r.version(), func(t *testing.T) {
+		t.Run(r.version, func(t *testing.T) {
+			if testing.Short() && r.hasLatestLevel() {
+				t.Skip("make lab-long runs it")
+			}
 			t.Parallel()
 			upgrade(newSwarm(t, r))
 		})
@@ -59,7 +62,12 @@ func upgrade(s *swarm) {
 
 	s.mustRun(s.member("m1"), "ctl swarm update --feature-level latest")
 	s.checkWrites("feature-level-raised")
-	s.checkDowngradeRefused("m2", "this version is too old for this log; install the version the other managers run")
+	if s.from.hasLatestLevel() {
+		s.install(oldVersion, "m2")
+		s.checkWrites("back-at-the-latest-level")
+	} else {
+		s.checkDowngradeRefused("m2", "this version is too old for this log; install the version the other managers run")
+	}
 	s.install(newVersion, "m2")
 	s.checkWrites("forward-at-last")
 	s.checkContainers(containers)
