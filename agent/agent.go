@@ -77,9 +77,9 @@ type Config struct {
 	Description *modelv1.NodeDescription
 	// OnDesiredState receives the desired state of this node. It must not block.
 	OnDesiredState func(*dispatchv1.DesiredNodeState)
-	// OnRevoked receives a manager's message that this node is not part of the cluster
+	// OnRevoked receives a manager's answer that this node is not part of the cluster
 	// any more. It must not block.
-	OnRevoked func(message string)
+	OnRevoked func(refusal error)
 	// OnManagers receives each newer list of managers. It must not block.
 	OnManagers func(*cav1.ManagerList)
 	// OnNetworks receives the complete network state of the node from the managers, and the

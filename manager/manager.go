@@ -64,6 +64,9 @@ type Config struct {
 	// Managers returns the newest list of managers that this node's agent has received from
 	// another manager. This manager then accepts those that joined while it was off.
 	Managers func() *cav1.ManagerList
+	// IsRemoved reports whether another manager has told this node's agent that the node was removed. Raft does
+	// not tell a member that was off at that time. May be nil.
+	IsRemoved func() bool
 	// Dial opens connections to other managers. Nil means a net.Dialer.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// ResolveImage asks an image's registry for its digest. If nil, the API does not

@@ -103,6 +103,12 @@ func errLogFailed(failed error) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "%v", failed), "run the command on another manager", &rpcv1.NoQuorum{})
 }
 
+// errRemoved returns the error of a manager that was removed while it was off. The others may have a leader.
+func errRemoved() error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this node was removed from the swarm, so the other managers refuse it"),
+		`run the command on another manager; to use this host again: "ctl swarm leave --force", then "ctl swarm join"`, &rpcv1.NoQuorum{})
+}
+
 // noLeader returns the error of a call without a leader. It names the managers that do
 // not respond.
 func (a raftAdapter) noLeader() error {
@@ -114,6 +120,9 @@ func (a raftAdapter) noLeader() error {
 	s := a.raft.Status()
 	if s.Failed != nil {
 		return errLogFailed(s.Failed)
+	}
+	if a.cfg.IsRemoved != nil && a.cfg.IsRemoved() {
+		return errRemoved()
 	}
 	var unreachable []string
 	reachable := 0

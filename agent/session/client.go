@@ -68,10 +68,10 @@ type Config struct {
 	Hello *rpcv1.Hello
 	// OnDesiredState receives the desired state of this node. It must not block.
 	OnDesiredState func(*dispatchv1.DesiredNodeState)
-	// OnRevoked receives a manager's message that this node was removed from the cluster
+	// OnRevoked receives a manager's answer that this node was removed from the cluster
 	// or that its certificate is refused. It must not block. The client continues to try
-	// other managers; the next call of OnDesiredState revokes the message.
-	OnRevoked func(message string)
+	// other managers; the next call of OnDesiredState ends the refusal.
+	OnRevoked func(refusal error)
 	// OnManagers receives each newer list of managers. It must not block.
 	OnManagers func(*cav1.ManagerList)
 	// OnLease receives each new lease for exclusive services. It must not block.
@@ -115,7 +115,7 @@ func New(cfg Config) (*Client, error) {
 		cfg.OnDesiredState = func(*dispatchv1.DesiredNodeState) {}
 	}
 	if cfg.OnRevoked == nil {
-		cfg.OnRevoked = func(string) {}
+		cfg.OnRevoked = func(error) {}
 	}
 	if cfg.OnManagers == nil {
 		cfg.OnManagers = func(*cav1.ManagerList) {}

@@ -336,7 +336,7 @@ func withFixture(t *testing.T, n int, test func(t *testing.T, f *fixture)) {
 			OnDesiredState: func(desired *dispatchv1.DesiredNodeState) {
 				f.record(func() { f.desired = append(f.desired, desired) })
 			},
-			OnRevoked: func(message string) { f.record(func() { f.revoked = append(f.revoked, message) }) },
+			OnRevoked: func(refusal error) { f.record(func() { f.revoked = append(f.revoked, refusal.Error()) }) },
 			OnLease:   func(l exec.Lease) { f.record(func() { f.leases = append(f.leases, l) }) },
 			Log: slog.New(slog.NewMultiHandler(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}),
 				slog.NewTextHandler(&f.log, nil))),

@@ -170,7 +170,7 @@ func (ms *managerStream) receive(ctx context.Context, s stream, late *time.Timer
 			return errors.New("the manager closed the session")
 		case err != nil:
 			if isRefusal(err) {
-				ms.reportRevoked(err.Error())
+				ms.reportRevoked(err)
 			}
 			return err
 		}
@@ -194,9 +194,9 @@ func (ms *managerStream) receive(ctx context.Context, s stream, late *time.Timer
 
 // reportRevoked reports that the manager refuses this node, unless the node has renewed its
 // certificate since it opened the stream: the next stream shows whether the new one is valid.
-func (ms *managerStream) reportRevoked(message string) {
+func (ms *managerStream) reportRevoked(refusal error) {
 	if ms.certificate == ms.client.certificate() {
-		ms.client.cfg.OnRevoked(message)
+		ms.client.cfg.OnRevoked(refusal)
 	}
 }
 
@@ -301,7 +301,7 @@ func (ms *managerStream) handle(ctx context.Context, m *dispatchv1.SessionRespon
 	}
 	if end := m.GetEnd(); end != nil {
 		if end.GetReason() == dispatchv1.SessionEnd_REASON_REVOKED {
-			ms.reportRevoked(end.GetMessage())
+			ms.reportRevoked(errors.New(end.GetMessage()))
 		}
 		return endError{end}
 	}

@@ -96,6 +96,24 @@ func TestDaemonStoppedDuringLeaveKeepsIdentity(t *testing.T) {
 	})
 }
 
+// returnAfterRemoval kills a manager, removes its node, and starts it again.
+func (h *host) returnAfterRemoval(leader *host) {
+	c := h.c
+	c.t.Helper()
+	h.kill()
+	if err := leader.update(h, asWorker, 0); err != nil {
+		c.t.Fatal(err)
+	}
+	c.until(time.Minute, "the former manager removed", func() bool {
+		ctx, stop := c.within(10 * time.Second)
+		defer stop()
+		_, err := leader.control().RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: requestID(), Ref: h.id.String(), Force: true})
+		return err == nil
+	})
+	h.start()
+	c.until(time.Minute, "the host aware of its removal", func() bool { return strings.Contains(h.info().GetError(), "was removed from the swarm") })
+}
+
 func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms := c.managers(3, nil)
@@ -103,24 +121,44 @@ func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
 		if err := <-gone.leaving(false); err == nil || !strings.Contains(err.Error(), "one of 3 managers") || !strings.Contains(rpc.HintOf(err), "ctl node demote") {
 			t.Fatalf("a manager leaves: %v, hint %q; want a refusal that suggests a demotion", err, rpc.HintOf(err))
 		}
-		gone.kill()
-		if err := ms[0].update(gone, asWorker, 0); err != nil {
-			t.Fatal(err)
-		}
-		c.until(time.Minute, "the former manager removed", func() bool {
-			ctx, stop := c.within(10 * time.Second)
-			defer stop()
-			_, err := ms[0].control().RemoveNode(ctx, &controlv1.RemoveNodeRequest{RequestId: requestID(), Ref: gone.id.String(), Force: true})
-			return err == nil
-		})
-		gone.start()
-		c.until(time.Minute, "the host aware of its removal", func() bool { return strings.Contains(gone.info().GetError(), "was removed from the swarm") })
+		gone.returnAfterRemoval(ms[0])
+		checkNoRecoveryAfterRemoval(gone)
 		err := <-gone.leaving(false)
 		if hint := rpc.HintOf(err); err == nil || !strings.Contains(err.Error(), "was removed from the swarm") || hint != `leave anyway with "ctl swarm leave --force"` {
 			t.Errorf("a removed manager leaves: %v, hint %q; want its removal, and only --force as the way out", err, hint)
 		}
 		if err := <-gone.leaving(true); err != nil {
 			t.Errorf("leave with force: %v", err)
+		}
+	})
+}
+
+// checkNoRecoveryAfterRemoval checks that a removed manager does not report a lost quorum, and does not recover from one.
+func checkNoRecoveryAfterRemoval(gone *host) {
+	gone.c.t.Helper()
+	ctx, stop := gone.c.within(time.Minute)
+	defer stop()
+	_, read := gone.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
+	_, change := gone.create(5*time.Second, replicated("web", 1))
+	_, recovery := gone.local().Init(ctx, &localv1.InitRequest{ForceNewCluster: true})
+	for what, err := range map[string]error{"read": read, "change": change, "recovery": recovery} {
+		if err == nil || !strings.Contains(err.Error(), "was removed from the swarm") || !strings.Contains(rpc.HintOf(err), "ctl swarm leave --force") {
+			gone.c.t.Errorf("%s on a removed manager: %v, hint %q; want its removal and how to leave", what, err, rpc.HintOf(err))
+		}
+	}
+}
+
+func TestARemovedManagerRecoversTheSwarmAfterTheOthersAreLost(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		ms[2].returnAfterRemoval(ms[0])
+		ms[0].kill()
+		ms[1].kill()
+		ms[2].restart(false)
+		ctx, stop := c.within(time.Minute)
+		defer stop()
+		if _, err := ms[2].local().Init(ctx, &localv1.InitRequest{ForceNewCluster: true}); err != nil {
+			t.Errorf("recovery after a restart of the daemon: %v", err)
 		}
 	})
 }

@@ -181,7 +181,7 @@ func errMember() error {
 	return rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is already part of a swarm")
 }
 
-// refuseIfNoManager returns an error if this node has no copy of the cluster's state.
+// refuseIfNoManager returns an error if this node has no copy of the cluster's state, or was removed.
 func refuseIfNoManager(_ context.Context, life *member) error {
 	if life == nil {
 		return errInactive()
@@ -193,6 +193,10 @@ func refuseIfNoManager(_ context.Context, life *member) error {
 	if !life.hasLog() {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is not a manager: it has no copy of the swarm's state to start from"),
 			"run the command on the node that was the last manager")
+	}
+	if life.isRemoved() {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node was removed from the swarm, which other managers continue: a second swarm would run every task twice"),
+			`use "ctl swarm leave --force", then "ctl swarm join"; if all other managers have been lost since, restart this daemon and repeat the command`)
 	}
 	return nil
 }

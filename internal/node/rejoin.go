@@ -36,7 +36,8 @@ func mayRejoin(ctx context.Context, life *member, token ca.Token) error {
 		return refuseIfMember(ctx, life)
 	}
 	if life.hasLeader(ctx) {
-		return rpc.Refuse(errMember(), "it has a leader and needs no join; if the swarm was restored on another host, stop the former managers and repeat the command")
+		return rpc.Refuse(errMember(), `it has a leader and needs no join ("ctl node promote" makes it a manager); `+
+			"only if the swarm was restored on another host, stop the former managers and repeat the command")
 	}
 	return nil
 }

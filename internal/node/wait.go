@@ -193,6 +193,9 @@ func refuseMemberToLeave(c manager.VoterCounts) error {
 	case c.Reachable <= c.Others/2:
 		return refuse(`start the other managers, or demote those that are lost with "ctl node demote"`,
 			"this node is one of %d managers, and the swarm has no leader without it: of the others, %d can be reached and %d are needed", c.Managers+1, c.Reachable, c.Others/2+1)
+	case c.Reachable < c.Others:
+		return refuse(demote, "this node is one of %d managers: %d would remain, but %d of the other voters cannot be reached, so they tolerate the loss of %d more",
+			c.Managers+1, c.Managers, c.Others-c.Reachable, c.Reachable-(c.Others/2+1))
 	}
 	return refuse(demote, "this node is one of %d managers: %d would remain, which tolerate the loss of %d", c.Managers+1, c.Managers, (c.Others-1)/2)
 }

@@ -19,7 +19,7 @@ func TestTheRefusalOfALeaveSaysWhatTheSwarmWouldLose(t *testing.T) {
 		"two, one is dead":    {manager.VoterCounts{Self: true, Others: 1, Managers: 1}, "reaches no quorum", "--force"},
 		"two and the witness": {manager.VoterCounts{Self: true, Others: 2, Managers: 1, Reachable: 2}, "one of 2 managers: 1 would remain", "demote it first"},
 		"three, one is dead":  {manager.VoterCounts{Self: true, Others: 2, Managers: 2, Reachable: 1}, "1 can be reached and 2 are needed", "demote those"},
-		"four, one is dead":   {manager.VoterCounts{Self: true, Others: 3, Managers: 3, Reachable: 2}, "3 would remain", "demote it first"},
+		"four, one is dead":   {manager.VoterCounts{Self: true, Others: 3, Managers: 3, Reachable: 2}, "3 would remain, but 1 of the other voters cannot be reached, so they tolerate the loss of 0 more", "demote it first"},
 		"four, two are dead":  {manager.VoterCounts{Self: true, Others: 3, Managers: 3, Reachable: 1}, "reaches no quorum", "--force"},
 		"five, two are dead":  {manager.VoterCounts{Self: true, Others: 4, Managers: 4, Reachable: 2}, "2 can be reached and 3 are needed", "demote those"},
 	} {
