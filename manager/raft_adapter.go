@@ -105,9 +105,11 @@ func errLogFailed(failed error) error {
 
 // errRemoved returns the error of a manager that was removed while it was off. The others may have a leader.
 func errRemoved() error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this node was removed from the swarm, so the other managers refuse it"),
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "%s", rpc.Removed),
 		`run the command on another manager; to use this host again: "ctl swarm leave --force", then "ctl swarm join"`, &rpcv1.NoQuorum{})
 }
+
+func (a raftAdapter) isRemoved() bool { return a.cfg.IsRemoved != nil && a.cfg.IsRemoved() }
 
 // noLeader returns the error of a call without a leader. It names the managers that do
 // not respond.
@@ -121,7 +123,7 @@ func (a raftAdapter) noLeader() error {
 	if s.Failed != nil {
 		return errLogFailed(s.Failed)
 	}
-	if a.cfg.IsRemoved != nil && a.cfg.IsRemoved() {
+	if a.isRemoved() {
 		return errRemoved()
 	}
 	var unreachable []string
@@ -210,7 +212,11 @@ func (a raftAdapter) InContact() bool { return a.raft.Status().InContact }
 
 // StaleOK returns nil while this manager may answer stale reads.
 func (a raftAdapter) StaleOK(context.Context) error {
-	if f := a.Freshness(); f.Silence > maxStaleness {
+	f := a.Freshness()
+	if f.Removed {
+		return errRemoved()
+	}
+	if f.Silence > maxStaleness {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this manager has been out of contact with the quorum for %v, and answers stale reads for only %v",
 			f.Silence.Round(time.Second), maxStaleness), "bring managers back, or start a new cluster from this one: ctl swarm init --force-new-cluster")
 	}
@@ -220,7 +226,7 @@ func (a raftAdapter) StaleOK(context.Context) error {
 // Freshness returns how current this replica is.
 func (a raftAdapter) Freshness() rpc.Freshness {
 	s := a.raft.Status()
-	return rpc.Freshness{Applied: s.Applied, InContact: s.InContact, Silence: a.contactLoss.duration(s.InContact)}
+	return rpc.Freshness{Applied: s.Applied, InContact: s.InContact, Silence: a.contactLoss.duration(s.InContact), Removed: !s.InContact && a.isRemoved()}
 }
 
 // Self returns the raft id of this member.

@@ -2,6 +2,10 @@ package manager
 
 import (
 	"context"
+	"fmt"
+	"time"
+
+	"github.com/containerd/errdefs"
 
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -55,6 +59,10 @@ func (m *Manager) Describe(out *localv1.InfoResponse) {
 			name, since := a.unreachablePeer(v)
 			out.UnreachableManagers = append(out.UnreachableManagers, name)
 			out.UnreachableSince = append(out.UnreachableSince, since.UnixNano())
+			if s.InContact && time.Since(since) >= refusalTime && m.refusesMembership(v) {
+				out.Error = fmt.Sprintf(`two swarms run: this node has a quorum, but %s belongs to one without it; `+
+					`keep one swarm, and on the managers of the other run "ctl swarm leave --force", then "ctl swarm join"`, name)
+			}
 		}
 	}
 	timing := m.raft.Timing()
@@ -62,4 +70,13 @@ func (m *Manager) Describe(out *localv1.InfoResponse) {
 	if s.Failed != nil {
 		out.State, out.Error = localv1.State_STATE_ERROR, s.Failed.Error()
 	}
+}
+
+// refusalTime is longer than the time in which a manager loses contact with the quorum after its demotion.
+const refusalTime = 5 * time.Second
+
+// refusesMembership reports whether a voter answers that this manager is no member. A manager says so only after
+// its own quorum has confirmed its state; the witness cannot.
+func (m *Manager) refusesMembership(voter uint64) bool {
+	return !m.isWitness(voter) && errdefs.IsPermissionDenied(m.transport.LastError(voter))
 }

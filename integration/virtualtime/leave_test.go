@@ -6,6 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -123,6 +126,8 @@ func TestARemovedManagerIsToldToLeaveWithForce(t *testing.T) {
 		}
 		gone.returnAfterRemoval(ms[0])
 		checkNoRecoveryAfterRemoval(gone)
+		gone.restart(false)
+		checkNoRecoveryAfterRemoval(gone)
 		err := <-gone.leaving(false)
 		if hint := rpc.HintOf(err); err == nil || !strings.Contains(err.Error(), "was removed from the swarm") || hint != `leave anyway with "ctl swarm leave --force"` {
 			t.Errorf("a removed manager leaves: %v, hint %q; want its removal, and only --force as the way out", err, hint)
@@ -138,13 +143,18 @@ func checkNoRecoveryAfterRemoval(gone *host) {
 	gone.c.t.Helper()
 	ctx, stop := gone.c.within(time.Minute)
 	defer stop()
+	_, recovery := gone.local().Init(ctx, &localv1.InitRequest{ForceNewCluster: true})
 	_, read := gone.control().ListNodes(ctx, &controlv1.ListNodesRequest{})
 	_, change := gone.create(5*time.Second, replicated("web", 1))
-	_, recovery := gone.local().Init(ctx, &localv1.InitRequest{ForceNewCluster: true})
 	for what, err := range map[string]error{"read": read, "change": change, "recovery": recovery} {
 		if err == nil || !strings.Contains(err.Error(), "was removed from the swarm") || !strings.Contains(rpc.HintOf(err), "ctl swarm leave --force") {
 			gone.c.t.Errorf("%s on a removed manager: %v, hint %q; want its removal and how to leave", what, err, rpc.HintOf(err))
 		}
+	}
+	var header metadata.MD
+	_, err := gone.control().ListNodes(rpc.Stale(ctx), &controlv1.ListNodesRequest{}, grpc.Header(&header))
+	if f, _ := rpc.FreshnessOf(header); err != nil || !f.Removed {
+		gone.c.t.Errorf("stale read on a removed manager: %v, %+v; want an answer that is marked", err, f)
 	}
 }
 

@@ -182,7 +182,7 @@ func errMember() error {
 }
 
 // refuseIfNoManager returns an error if this node has no copy of the cluster's state, or was removed.
-func refuseIfNoManager(_ context.Context, life *member) error {
+func refuseIfNoManager(ctx context.Context, life *member) error {
 	if life == nil {
 		return errInactive()
 	}
@@ -194,9 +194,10 @@ func refuseIfNoManager(_ context.Context, life *member) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is not a manager: it has no copy of the swarm's state to start from"),
 			"run the command on the node that was the last manager")
 	}
+	life.awaitAnswer(ctx)
 	if life.isRemoved() {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node was removed from the swarm, which other managers continue: a second swarm would run every task twice"),
-			`use "ctl swarm leave --force", then "ctl swarm join"; if all other managers have been lost since, restart this daemon and repeat the command`)
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s; a second swarm beside the other managers would run every task twice", rpc.Removed),
+			`use "ctl swarm leave --force", then "ctl swarm join"; only to continue from this node's state: stop all other managers for good, restart this daemon and repeat the command`)
 	}
 	return nil
 }

@@ -10,20 +10,16 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/wait"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 )
 
-const (
-	// rejoinTimeout limits an attempt to rejoin.
-	rejoinTimeout = 30 * time.Second
-	// confirmationPoll is the pause between two looks at a session that no leader has confirmed.
-	confirmationPoll = 50 * time.Millisecond
-)
+// rejoinTimeout limits an attempt to rejoin.
+const rejoinTimeout = 30 * time.Second
 
 // mayRejoin returns an error if this node may not join. A member may join again only
 // with a token of its own cluster and while no leader confirms its session. This is how an operator
@@ -35,24 +31,12 @@ func mayRejoin(ctx context.Context, life *member, token ca.Token) error {
 	if _, ours := life.node.holder.Get().Roots.Find(token.Digest); !ours {
 		return refuseIfMember(ctx, life)
 	}
-	if life.hasLeader(ctx) {
-		return rpc.Refuse(errMember(), `it has a leader and needs no join ("ctl node promote" makes it a manager); `+
+	// A node that has just joined or started has no confirmation yet.
+	if life.awaitStatus(ctx, func(s session.Status) bool { return s.Confirmed }).Confirmed {
+		return rpc.Refuse(errMember(), `it has a leader and needs no join ("ctl node promote" makes a worker a manager); `+
 			"only if the swarm was restored on another host, stop the former managers and repeat the command")
 	}
 	return nil
-}
-
-// hasLeader reports whether a leader confirms this node's session. A node that has just joined or started has no
-// confirmation yet, so it waits up to sessionWait for one, unless it has tried all managers in vain.
-func (mem *member) hasLeader(ctx context.Context) bool {
-	ctx, stop := context.WithTimeout(ctx, sessionWait)
-	defer stop()
-	for {
-		s := mem.agent.Status().Session
-		if s.Confirmed || s.Disconnected.Err != nil || !wait.Sleep(ctx, confirmationPoll) {
-			return s.Confirmed
-		}
-	}
 }
 
 // rejoin finds a manager of this node's own cluster at one of the remotes, renews the

@@ -7,7 +7,9 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
+	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager"
 	caservice "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -58,7 +60,7 @@ func (mem *member) awaitLeadership(ctx context.Context) (token, address string, 
 	}
 }
 
-// sessionWait limits how long "swarm init" and a repeated "swarm join" wait for the node's own session.
+// sessionWait limits how long "swarm init" and "swarm join" wait for the node's own session.
 // A manager works without one, and "ctl info" shows why it is missing.
 const sessionWait = 2 * time.Second
 
@@ -74,6 +76,28 @@ func (mem *member) awaitSession(ctx context.Context) {
 		case <-v.changed:
 		}
 	}
+}
+
+// statusPoll is the pause between two looks at the status of the session.
+const statusPoll = 50 * time.Millisecond
+
+// awaitStatus waits up to sessionWait until done accepts the status of this node's session, or the agent has
+// tried all managers in vain. It returns the last status.
+func (mem *member) awaitStatus(ctx context.Context, done func(session.Status) bool) session.Status {
+	ctx, stop := context.WithTimeout(ctx, sessionWait)
+	defer stop()
+	for {
+		s := mem.agent.Status().Session
+		if done(s) || s.Disconnected.Err != nil || !wait.Sleep(ctx, statusPoll) {
+			return s
+		}
+	}
+}
+
+// awaitAnswer waits until a manager has accepted or refused this node. A daemon that has just started does not
+// know yet whether it was removed.
+func (mem *member) awaitAnswer(ctx context.Context) {
+	mem.awaitStatus(ctx, func(s session.Status) bool { return s.Manager != nil || mem.isRemoved() })
 }
 
 // awaitJoin waits until a manager answers this node's session. If the node is to be a
@@ -123,7 +147,8 @@ const leaveTime = 8 * time.Second
 func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []string, err error) {
 	v, isManager := mem.snapshot(), mem.hasLog()
 	if isManager && !force {
-		return nil, mem.refuseToLeave(v)
+		mem.awaitAnswer(ctx)
+		return nil, mem.refuseToLeave(mem.snapshot())
 	}
 	if isManager || mem.node.isWitness() {
 		expected := v.revoked != "" || v.manager != nil && v.manager.Voters() == manager.VoterCounts{Self: true} // no other manager counts on this one

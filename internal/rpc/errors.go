@@ -20,6 +20,9 @@ import (
 const NoLeader = "The swarm does not have a leader. It's possible that too few managers are online. " +
 	"Make sure more than half of the managers are online."
 
+// Removed is the error text of a manager that was removed while it was off.
+const Removed = "this node was removed from the swarm, or joined it after the backup that was restored"
+
 // kindError is an error with its own text and an errdefs kind.
 type kindError struct {
 	kind error

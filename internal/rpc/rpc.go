@@ -14,6 +14,7 @@ package rpc
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/metadata"
@@ -149,10 +150,19 @@ type Freshness struct {
 	InContact bool
 	// Silence is the time since the last quorum contact; 0 if InContact is true.
 	Silence time.Duration
+	// Removed is true if this manager knows that its node was removed from the swarm.
+	Removed bool
 }
 
+// removedSuffix ends the header of a removed manager. Older clients ignore it.
+const removedSuffix = " removed"
+
 func (f Freshness) header() metadata.MD {
-	return metadata.Pairs(mdFresh, fmt.Sprintf("%t %d %t %d", f.Stale, f.Applied, f.InContact, int64(f.Silence)))
+	text := fmt.Sprintf("%t %d %t %d", f.Stale, f.Applied, f.InContact, int64(f.Silence))
+	if f.Removed {
+		text += removedSuffix
+	}
+	return metadata.Pairs(mdFresh, text)
 }
 
 // FreshnessOf reads the freshness from the response header of a read. ok is false if the
@@ -163,5 +173,6 @@ func FreshnessOf(header metadata.MD) (f Freshness, ok bool) {
 		return Freshness{}, false
 	}
 	n, err := fmt.Sscanf(v[0], "%t %d %t %d", &f.Stale, &f.Applied, &f.InContact, &f.Silence)
+	f.Removed = strings.HasSuffix(v[0], removedSuffix)
 	return f, err == nil && n == 4
 }

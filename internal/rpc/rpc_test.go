@@ -94,7 +94,7 @@ func TestErrorStatusRoundTrip(t *testing.T) {
 
 func TestFreshnessRoundTrip(t *testing.T) {
 	t.Parallel()
-	want := Freshness{Stale: true, Applied: 7, InContact: true, Silence: 3 * time.Second}
+	want := Freshness{Stale: true, Applied: 7, InContact: true, Silence: 3 * time.Second, Removed: true}
 	if got, ok := FreshnessOf(want.header()); !ok || got != want {
 		t.Errorf("%+v parsed as %+v, %v", want, got, ok)
 	}

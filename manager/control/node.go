@@ -363,7 +363,7 @@ func checkRemoval(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.RemoveNo
 	}
 	if !msg.GetForce() {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "node %s is not down and can't be removed", ref),
-			"run \"ctl swarm leave\" on it first, or use --force")
+			"run \"ctl swarm leave\" on it first, or use --force; if its host is dead, wait until it is Down")
 	}
 	if snap.CountByNode(x) > 0 {
 		warnings = append(warnings, fmt.Sprintf("node %s was not down: its tasks are replaced now, and its old containers may keep running", ref))

@@ -2,6 +2,7 @@ package state
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -121,6 +122,9 @@ func listNodes(ctx context.Context, m conn.Manager) *answer {
 	fresh, known := rpc.FreshnessOf(header)
 	if a.fresh = fresh; !known {
 		a.fresh.InContact = true
+	}
+	if fresh.Removed { // it would show the other managers as lost
+		a.err = errors.New(rpc.Removed)
 	}
 	return a
 }

@@ -116,6 +116,7 @@ func TestTheLastStateStaysWhenManagersFail(t *testing.T) {
 		want   state.Contact
 	}{
 		"one is alone":             {func(m *uitest.Manager) { m.Silence = 2 * time.Second }, 2500 * time.Millisecond, state.NoLeader},
+		"one was removed":          {func(m *uitest.Manager) { m.Silence, m.Removed = time.Minute, true }, 6 * time.Second, state.NoAnswer},
 		"one is alone and refuses": {func(m *uitest.Manager) { m.Err = noQuorum }, 6 * time.Second, state.NoLeader},
 		"all have no power":        {func(m *uitest.Manager) { m.Off = true }, 6 * time.Second, state.NoAnswer},
 	} {

@@ -32,6 +32,8 @@ type Manager struct {
 	Err error
 	// Silence is the time since its last contact with the quorum. 0: it has contact.
 	Silence time.Duration
+	// Removed is true if it knows that its node was removed.
+	Removed bool
 
 	swarm *Swarm
 }
@@ -62,7 +64,7 @@ func (m *Manager) ListNodes(ctx context.Context, _ *controlv1.ListNodesRequest, 
 	return call(ctx, m, "ListNodes", func(s *Swarm) *controlv1.ListNodesResponse {
 		for _, o := range opts {
 			if h, ok := o.(grpc.HeaderCallOption); ok { // as rpc.FreshnessOf reads it
-				*h.HeaderAddr = metadata.Pairs("skep-freshness", fmt.Sprintf("true 1 %t %d", m.Silence == 0, m.Silence))
+				*h.HeaderAddr = metadata.Pairs("skep-freshness", m.freshness())
 			}
 		}
 		for _, n := range s.Nodes {
@@ -334,4 +336,12 @@ func (m *Manager) ReadServiceLogs(ctx context.Context, q *controlv1.ReadServiceL
 		read = len(s.Lines)
 		return resp
 	})
+}
+
+func (m *Manager) freshness() string {
+	text := fmt.Sprintf("true 1 %t %d", m.Silence == 0, m.Silence)
+	if m.Removed {
+		text += " removed"
+	}
+	return text
 }

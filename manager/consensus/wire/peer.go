@@ -54,6 +54,7 @@ type peer struct {
 	appends []*raftpb.Message
 	bytes   int
 	up      bool
+	err     error // why the last stream ended; nil while one is up
 }
 
 func newPeer(t *Transport, id uint64, address string) *peer {
@@ -199,15 +200,25 @@ func (p *peer) frame() ([][]byte, error) {
 	return out, nil
 }
 
-// setUp marks the peer's stream as up or down. If it is down, the queued messages are
-// dropped.
-func (p *peer) setUp(up bool) {
+// setUp marks the peer's stream as up.
+func (p *peer) setUp() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.up = up
-	if !up {
-		p.urgent, p.appends, p.bytes = nil, nil, 0
-	}
+	p.up, p.err = true, nil
+}
+
+// setDown marks the peer's stream as down, and drops the queued messages.
+func (p *peer) setDown(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.up, p.err = false, err
+	p.urgent, p.appends, p.bytes = nil, nil, 0
+}
+
+func (p *peer) lastError() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.err
 }
 
 // run keeps a stream to the peer open until ctx ends or the peer is removed.
@@ -218,7 +229,7 @@ func (p *peer) run(ctx context.Context, h consensus.Handler) {
 	defer probe.Wait()
 	for ctx.Err() == nil {
 		wasUp, err := p.stream(ctx)
-		p.setUp(false)
+		p.setDown(err)
 		if ctx.Err() != nil || p.isLeaving() {
 			p.stop() // stops the goroutine that sends snapshots
 			return
@@ -309,7 +320,7 @@ func (p *peer) stream(ctx context.Context) (up bool, err error) {
 	if err := p.exchangeHello(s, cancel); err != nil {
 		return false, err
 	}
-	p.setUp(true)
+	p.setUp()
 	wait.Notify(p.wake)
 	select {
 	case <-p.reachable: // discard signals from before this stream

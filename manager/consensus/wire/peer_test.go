@@ -300,7 +300,7 @@ func TestHeartbeatsAreSentFirstAndQueuesAreBounded(t *testing.T) {
 	if h.unreachable != 1 {
 		t.Error("a message to a peer without a stream was not reported")
 	}
-	p.setUp(true)
+	p.setUp()
 	for range 30 {
 		p.send(app, h)
 	}

@@ -216,6 +216,17 @@ func (t *Transport) Connected(raftID uint64) bool {
 	return p != nil && p.isUp()
 }
 
+// LastError returns why the last stream to a peer ended, or nil while one is up.
+func (t *Transport) LastError(raftID uint64) error {
+	t.mu.Lock()
+	p := t.peers[raftID]
+	t.mu.Unlock()
+	if p == nil {
+		return nil
+	}
+	return p.lastError()
+}
+
 // SilentAt reports whether the last frame of leader named raftID as a member that does not respond.
 func (t *Transport) SilentAt(leader, raftID uint64) bool {
 	t.mu.Lock()
