@@ -103,12 +103,6 @@ func errLogFailed(failed error) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "%v", failed), "run the command on another manager", &rpcv1.NoQuorum{})
 }
 
-// errRemoved returns the error of a manager that was removed while it was off. The others may have a leader.
-func errRemoved() error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "%s", rpc.Removed),
-		`run the command on another manager; to use this host again: "ctl swarm leave --force", then "ctl swarm join"`, &rpcv1.NoQuorum{})
-}
-
 func (a raftAdapter) isRemoved() bool { return a.cfg.IsRemoved != nil && a.cfg.IsRemoved() }
 
 // noLeader returns the error of a call without a leader. It names the managers that do
@@ -124,7 +118,7 @@ func (a raftAdapter) noLeader() error {
 		return errLogFailed(s.Failed)
 	}
 	if a.isRemoved() {
-		return errRemoved()
+		return rpc.RefuseRemoved()
 	}
 	var unreachable []string
 	reachable := 0
@@ -214,7 +208,7 @@ func (a raftAdapter) InContact() bool { return a.raft.Status().InContact }
 func (a raftAdapter) StaleOK(context.Context) error {
 	f := a.Freshness()
 	if f.Removed {
-		return errRemoved()
+		return rpc.RefuseRemoved()
 	}
 	if f.Silence > maxStaleness {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "this manager has been out of contact with the quorum for %v, and answers stale reads for only %v",

@@ -60,7 +60,7 @@ func (m *Manager) Describe(out *localv1.InfoResponse) {
 			out.UnreachableManagers = append(out.UnreachableManagers, name)
 			out.UnreachableSince = append(out.UnreachableSince, since.UnixNano())
 			if s.InContact && time.Since(since) >= refusalTime && m.refusesMembership(v) {
-				out.Error = fmt.Sprintf(`two swarms run: this node has a quorum, but %s belongs to one without it; `+
+				out.Error = fmt.Sprintf(`two swarms run: this node has a quorum, but %s belongs to another swarm, in which this node is no manager; `+
 					`keep one swarm, and on the managers of the other run "ctl swarm leave --force", then "ctl swarm join"`, name)
 			}
 		}

@@ -94,6 +94,18 @@ func RefuseNoLeader(unreachable []string, needed, reachable int) error {
 		Unreachable: unreachable, Needed: uint32(max(0, needed)), Reachable: uint32(max(0, reachable))})
 }
 
+// RefuseRemoved returns the error of a manager that was removed while it was off. It has no quorum, so clients
+// try the other managers.
+func RefuseRemoved() error {
+	return Refuse(Errorf(errdefs.ErrUnavailable, "%s", Removed),
+		`run the command on another manager; to use this host again: "ctl swarm leave --force", then "ctl swarm join"`, &rpcv1.NoQuorum{})
+}
+
+// IsRemoved reports whether err comes from RefuseRemoved. Unlike other errors without a quorum, it says nothing about the swarm.
+func IsRemoved(err error) bool {
+	return RefusalOf(err).GetNoQuorum() != nil && strings.Contains(err.Error(), Removed)
+}
+
 // OnManager returns the end of a hint that names a command for a manager: "on a manager", with
 // the addresses of the known ones.
 func OnManager(addresses []string) string {

@@ -2,7 +2,6 @@ package state
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -124,7 +123,7 @@ func listNodes(ctx context.Context, m conn.Manager) *answer {
 		a.fresh.InContact = true
 	}
 	if fresh.Removed { // it would show the other managers as lost
-		a.err = errors.New(rpc.Removed)
+		a.err = rpc.RefuseRemoved()
 	}
 	return a
 }
@@ -138,7 +137,7 @@ func (f *facts) setContact(best *answer, failures []Failure) {
 		if best.fresh.InContact {
 			f.contact = Live
 		}
-	case slices.ContainsFunc(failures, func(e Failure) bool { return rpc.RefusalOf(e.Err).GetNoQuorum() != nil }):
+	case slices.ContainsFunc(failures, func(e Failure) bool { return rpc.RefusalOf(e.Err).GetNoQuorum() != nil && !rpc.IsRemoved(e.Err) }):
 		f.contact = NoLeader // a manager refuses remote users when its state is five minutes old
 	default:
 		f.contact = NoAnswer

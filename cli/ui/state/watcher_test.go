@@ -117,6 +117,7 @@ func TestTheLastStateStaysWhenManagersFail(t *testing.T) {
 	}{
 		"one is alone":             {func(m *uitest.Manager) { m.Silence = 2 * time.Second }, 2500 * time.Millisecond, state.NoLeader},
 		"one was removed":          {func(m *uitest.Manager) { m.Silence, m.Removed = time.Minute, true }, 6 * time.Second, state.NoAnswer},
+		"a removed one refuses":    {func(m *uitest.Manager) { m.Err = rpc.RefuseRemoved() }, 6 * time.Second, state.NoAnswer},
 		"one is alone and refuses": {func(m *uitest.Manager) { m.Err = noQuorum }, 6 * time.Second, state.NoLeader},
 		"all have no power":        {func(m *uitest.Manager) { m.Off = true }, 6 * time.Second, state.NoAnswer},
 	} {
