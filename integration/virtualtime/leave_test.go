@@ -151,9 +151,6 @@ func checkNoRecoveryAfterRemoval(gone *host) {
 			gone.c.t.Errorf("%s on a removed manager: %v, hint %q; want its removal and how to leave", what, err, rpc.HintOf(err))
 		}
 	}
-	if !rpc.IsRemoved(read) {
-		gone.c.t.Errorf("clients do not recognize %v as a removal", read)
-	}
 	var header metadata.MD
 	_, err := gone.control().ListNodes(rpc.Stale(ctx), &controlv1.ListNodesRequest{}, grpc.Header(&header))
 	if f, _ := rpc.FreshnessOf(header); err != nil || !f.Removed {

@@ -101,11 +101,6 @@ func RefuseRemoved() error {
 		`run the command on another manager; to use this host again: "ctl swarm leave --force", then "ctl swarm join"`, &rpcv1.NoQuorum{})
 }
 
-// IsRemoved reports whether err comes from RefuseRemoved. Unlike other errors without a quorum, it says nothing about the swarm.
-func IsRemoved(err error) bool {
-	return RefusalOf(err).GetNoQuorum() != nil && strings.Contains(err.Error(), Removed)
-}
-
 // OnManager returns the end of a hint that names a command for a manager: "on a manager", with
 // the addresses of the known ones.
 func OnManager(addresses []string) string {

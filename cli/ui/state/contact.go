@@ -128,18 +128,16 @@ func listNodes(ctx context.Context, m conn.Manager) *answer {
 	return a
 }
 
-// setContact records the result of a search. Without an answer, the last state stays.
+// setContact records the result of a search. Without an answer, the last state stays. A refusal is no answer:
+// it does not tell which managers are lost.
 func (f *facts) setContact(best *answer, failures []Failure) {
 	f.failures = failures
-	switch {
-	case best != nil:
-		f.nodes, f.clock, f.silence, f.contact = best.nodes, best.clock, best.fresh.Silence, NoLeader
-		if best.fresh.InContact {
-			f.contact = Live
-		}
-	case slices.ContainsFunc(failures, func(e Failure) bool { return rpc.RefusalOf(e.Err).GetNoQuorum() != nil && !rpc.IsRemoved(e.Err) }):
-		f.contact = NoLeader // a manager refuses remote users when its state is five minutes old
-	default:
+	if best == nil {
 		f.contact = NoAnswer
+		return
+	}
+	f.nodes, f.clock, f.silence, f.contact = best.nodes, best.clock, best.fresh.Silence, NoLeader
+	if best.fresh.InContact {
+		f.contact = Live
 	}
 }

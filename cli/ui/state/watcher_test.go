@@ -109,17 +109,15 @@ func TestAnElectionDoesNotLookLikeALostQuorum(t *testing.T) {
 }
 
 func TestTheLastStateStaysWhenManagersFail(t *testing.T) {
-	noQuorum := rpc.RefuseNoLeader([]string{"m1", "m3"}, 2, 1)
 	for name, c := range map[string]struct {
 		second func(*uitest.Manager)
 		within time.Duration
 		want   state.Contact
 	}{
-		"one is alone":             {func(m *uitest.Manager) { m.Silence = 2 * time.Second }, 2500 * time.Millisecond, state.NoLeader},
-		"one was removed":          {func(m *uitest.Manager) { m.Silence, m.Removed = time.Minute, true }, 6 * time.Second, state.NoAnswer},
-		"a removed one refuses":    {func(m *uitest.Manager) { m.Err = rpc.RefuseRemoved() }, 6 * time.Second, state.NoAnswer},
-		"one is alone and refuses": {func(m *uitest.Manager) { m.Err = noQuorum }, 6 * time.Second, state.NoLeader},
-		"all have no power":        {func(m *uitest.Manager) { m.Off = true }, 6 * time.Second, state.NoAnswer},
+		"one is alone":          {func(m *uitest.Manager) { m.Silence = 2 * time.Second }, 2500 * time.Millisecond, state.NoLeader},
+		"one was removed":       {func(m *uitest.Manager) { m.Silence, m.Removed = time.Minute, true }, 6 * time.Second, state.NoAnswer},
+		"a removed one refuses": {func(m *uitest.Manager) { m.Err = rpc.RefuseRemoved() }, 6 * time.Second, state.NoAnswer},
+		"all have no power":     {func(m *uitest.Manager) { m.Off = true }, 6 * time.Second, state.NoAnswer},
 	} {
 		watch(t, uitest.Healthy, func(v *viewer) {
 			v.swarm.Edit(func(s *uitest.Swarm) { s.Managers[0].Off, s.Managers[2].Off = true, true; c.second(s.Managers[1]) })

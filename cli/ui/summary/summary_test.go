@@ -5,9 +5,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/cli/ui/uitest"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -55,6 +58,12 @@ var swarms = []struct {
 }{
 	{"empty", uitest.States["empty"], "No services yet.", "Create one: ctl service create --name web nginx"},
 	{"healthy", uitest.Healthy, running, nothing},
+	{"a refusal after five minutes without a quorum", func() *uitest.Swarm {
+		s := uitest.NoAnswer()
+		s.Managers[1].Err = rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "out of contact for 6m0s"), "bring managers back")
+		return s
+	}, "No manager with a quorum answers.",
+		"tcp://m1:2377: connection refused. tcp://m2:2377: out of contact for 6m0s. tcp://m3:2377: connection refused. Run ctl explain on the host of a manager."},
 	{"no answer", uitest.NoAnswer, "No manager answers.", "tcp://m1:2377: connection refused. tcp://m2:2377: connection refused. tcp://m3:2377: connection refused."},
 	{"no leader", uitest.NoLeader, "The swarm has no leader.", "Running containers continue. Nothing can be changed and nothing is replaced until 2 of the 3 managers reach each other."},
 

@@ -12,9 +12,12 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,6 +46,8 @@ type Lines struct {
 func Swarm(s *state.Swarm) Lines {
 	missed, troubled := missedNodes(s), s.Troubled()
 	switch {
+	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, isRefusalWithoutQuorum):
+		return Lines{Level: Alert, First: "No manager with a quorum answers.", Second: sentences(noAnswer(s.Failures), "Run ctl explain on the host of a manager.")}
 	case s.Contact == state.NoAnswer:
 		return Lines{Level: Alert, First: "No manager answers.", Second: noAnswer(s.Failures)}
 	case s.Contact == state.NoLeader:
@@ -71,6 +76,11 @@ func missedNodes(s *state.Swarm) []*state.Node {
 	}
 	slices.SortStableFunc(nodes, func(a, b *state.Node) int { return int(age(a).Milliseconds() - age(b).Milliseconds()) })
 	return nodes
+}
+
+// isRefusalWithoutQuorum reports whether a manager runs but cannot serve reads, for example after five minutes without a quorum.
+func isRefusalWithoutQuorum(f state.Failure) bool {
+	return rpc.RefusalOf(f.Err) != nil && errdefs.IsUnavailable(f.Err)
 }
 
 func noAnswer(failures []state.Failure) string {
