@@ -39,6 +39,7 @@ func TestNetworks(t *testing.T) {
 		if !t.Run(story.name, func(t *testing.T) {
 			story.run(&swarm{&fixture.Stage{T: t, Ctx: s.Ctx, Lab: s.Lab, Hosts: s.Hosts}, s.wire})
 		}) {
+			s.LogRouterCounters()
 			break // the next story may depend on what this one has left
 		}
 	}

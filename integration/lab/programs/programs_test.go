@@ -83,9 +83,7 @@ func TestPrograms(t *testing.T) {
 		}
 		if !t.Run(tt.name, run) {
 			s.Run("m1", "ctl service ps --no-trunc $(ctl service ls -q); for s in $(ctl service ls -q); do ctl service logs -n 20 $s; done")
-			for name := range s.Hosts { // they show whether a router or a container has refused a connection
-				s.Run(name, "nsenter --net=/run/skep/netns/router nft list counters | grep -E 'table|counter|packets'")
-			}
+			s.LogRouterCounters()
 			break // the next test needs the services of this one
 		}
 	}
