@@ -82,7 +82,7 @@ func (mem *member) awaitSession(ctx context.Context) {
 const statusPoll = 50 * time.Millisecond
 
 // awaitStatus waits up to sessionWait until done accepts the status of this node's session, or the agent has
-// tried all managers in vain. It returns the last status.
+// failed to connect to every manager. It returns the last status.
 func (mem *member) awaitStatus(ctx context.Context, done func(session.Status) bool) session.Status {
 	ctx, stop := context.WithTimeout(ctx, sessionWait)
 	defer stop()
