@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -81,9 +82,13 @@ func TestTheLastContainerCanEndTogetherWithTheRouter(t *testing.T) {
 	must(t, p.h1.isUntouched())
 }
 
-func dialFrom(k *netns.Namespace, port int, address string) (c net.Conn, err error) {
+func dialFrom(k *netns.Namespace, port int, address string) (net.Conn, error) {
+	return dialFromWithin(k, port, address, networktest.Timeout)
+}
+
+func dialFromWithin(k *netns.Namespace, port int, address string, timeout time.Duration) (c net.Conn, err error) {
 	err = k.Do(func() error {
-		c, err = (&net.Dialer{Timeout: networktest.Timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
+		c, err = (&net.Dialer{Timeout: timeout, LocalAddr: &net.TCPAddr{Port: port}, Control: reuseAddress}).Dial("tcp", address)
 		return err
 	})
 	return c, err

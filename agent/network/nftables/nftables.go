@@ -48,6 +48,7 @@ type Firewall struct {
 	// a program has changed a table since.
 	generation uint32
 	socket     *tableSocket // for changes of single elements; nil: not open
+	reloaded   bool         // see AfterReload
 }
 
 // Content returns the rules and elements that the tables have, in the order of the last Apply, or nil if they are not known.
@@ -88,6 +89,7 @@ func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
 		commands := ""
 		for i, r := range want {
 			commands += changeCommands(f.loaded[i], r)
+			f.reloaded = f.reloaded || f.loaded[i].Rules != r.Rules
 		}
 		if commands == "" {
 			return nil
@@ -97,7 +99,7 @@ func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
 			return nil
 		}
 	}
-	f.loaded = nil
+	f.loaded, f.reloaded = nil, true
 	if bad := runNft(ctx, join(want, replaceCommands)); bad != nil {
 		if err := runNft(ctx, join(want, createCommands)); err != nil {
 			return err
@@ -105,6 +107,17 @@ func (f *Firewall) Apply(ctx context.Context, want ...plan.Ruleset) error {
 	}
 	f.loaded, f.generation = want, before+1
 	return nil
+}
+
+// AfterReload calls repair if Apply has loaded whole tables since the last repair that succeeded. Before such a load,
+// packets can have passed without the rules.
+func (f *Firewall) AfterReload(repair func() error) error {
+	if !f.reloaded {
+		return nil
+	}
+	err := repair()
+	f.reloaded = err != nil
+	return err
 }
 
 // TryTables creates tables in the thread's namespace, which must be one that nothing else uses.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -72,6 +73,39 @@ func TestOrderOfElementsIsNoDifference(t *testing.T) {
 	if none, empty := parseTable("table ip other {\n}\n", "ip"), parseTable("table ip skep {\n}\n", "ip"); none != nil || empty == nil || len(empty) > 0 {
 		t.Errorf("no table %v, empty table %v", none, empty)
 	}
+}
+
+func TestARepairFollowsEachReloadUntilItSucceeds(t *testing.T) {
+	networktest.NeedKernel(t)
+	s, _ := networktest.Example()
+	tables := routerTables(networktest.Parse(t, s.StateOf(1)), nil)
+	newer := slices.Clone(tables)
+	newer[0].Rules += "# of another version\n"
+	f := Firewall{}
+	must(t, netns.DoNew(func() error {
+		for _, step := range []struct {
+			name, before string
+			tables       []plan.Ruleset
+			result       error
+			want         bool
+		}{
+			{name: "the first load", tables: tables, result: errors.ErrUnsupported, want: true},
+			{name: "after a failed repair", tables: tables, want: true},
+			{name: "no change", tables: tables},
+			{name: "after another program", before: "flush table ip skep", tables: tables, want: true},
+			{name: "other rules", tables: newer, want: true},
+		} {
+			if err := errors.Join(runNft(t.Context(), step.before), f.Apply(t.Context(), step.tables...)); err != nil {
+				return fmt.Errorf("%s: %w", step.name, err)
+			}
+			repaired := false
+			err := f.AfterReload(func() error { repaired = true; return step.result })
+			if repaired != step.want || !errors.Is(err, step.result) {
+				t.Errorf("%s: repaired %t, %v; want %t, %v", step.name, repaired, err, step.want, step.result)
+			}
+		}
+		return nil
+	}))
 }
 
 // TestChangeOfAPortIsOneSmallTransaction checks that no client finds the old backends over one family

@@ -281,7 +281,8 @@ func (r *Router) connect(ctx context.Context, host, router *kernel, want, have p
 	if have, err = router.readRoutes(); err != nil { // the kernel deletes routes with their link
 		return results, err
 	}
-	return results, errors.Join(router.addRoutes(want, have), r.deleteRouterFlows(router, want.Ready, gone), router.deleteUnanswered(want.Silent), r.deleteHostFlows(host, want.UDPPorts))
+	return results, errors.Join(router.addRoutes(want, have), r.deleteRouterFlows(router, want.Ready, gone), router.deleteUnanswered(want.Silent),
+		r.deleteHostFlows(host, want.UDPPorts), r.deleteUntranslated(host, router, want))
 }
 
 // routerException lets the packets of containers pass.

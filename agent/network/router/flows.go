@@ -64,16 +64,12 @@ func (r *Router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
 		r.udpPorts = ports
 		return nil
 	}
-	all, err := netns.List(func() ([]netlink.Addr, error) { return host.AddrList(nil, netlink.FAMILY_ALL) })
+	local, err := host.localAddresses()
 	if err != nil {
-		return fmt.Errorf("list the host's addresses: %w", err)
-	}
-	local := map[netip.Addr]none{}
-	for _, a := range all {
-		local[addrOf(a.IP)] = none{}
+		return err
 	}
 	err = host.deleteFlows(func(f *netlink.ConntrackFlow) bool {
-		_, isLocal := local[addrOf(f.Forward.DstIP)]
+		_, isLocal := local[containerip.ToIPv4(addrOf(f.Forward.DstIP))]
 		_, isAdded := added[f.Forward.DstPort]
 		return isUDP(f) && isLocal && isAdded && containerip.ToIPv4(addrOf(f.Reverse.SrcIP)) != plan.RouterAddress.Addr()
 	})
@@ -81,6 +77,19 @@ func (r *Router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
 		r.udpPorts = ports
 	}
 	return err
+}
+
+// localAddresses returns the addresses of the host's links. Like a [flow], it has the IPv4 address for the link to the router.
+func (k *kernel) localAddresses() (map[netip.Addr]none, error) {
+	all, err := netns.List(func() ([]netlink.Addr, error) { return k.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return nil, fmt.Errorf("list the host's addresses: %w", err)
+	}
+	local := map[netip.Addr]none{}
+	for _, a := range all {
+		local[containerip.ToIPv4(addrOf(a.IP))] = none{}
+	}
+	return local, nil
 }
 
 // A flowFilter selects flows.

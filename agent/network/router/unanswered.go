@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -13,13 +14,21 @@ import (
 	"github.com/skep-project/skep/internal/containerip"
 )
 
-// Constants of linux/netfilter/nf_conntrack_common.h and nfnetlink_conntrack.h.
+// Constants of linux/netfilter/nf_conntrack_common.h and nfnetlink_conntrack.h that package nl lacks.
 const (
-	seenReply    = 1 << 1 // IPS_SEEN_REPLY
-	tupleIP      = 1      // CTA_TUPLE_IP
-	tupleIPv4Src = 1      // CTA_IP_V4_SRC
-	tupleIPv6Src = 3      // CTA_IP_V6_SRC
+	seenReply     = 1 << 1      // IPS_SEEN_REPLY
+	translated    = 1<<4 | 1<<5 // IPS_NAT_MASK
+	ctaStatusMask = 26          // CTA_STATUS_MASK
 )
+
+// A flow is a tracked connection as its answers show it. For IPv6, the addresses of containers and routers are their IPv4
+// addresses. Unlike [netlink.ConntrackFlow], it has the status.
+type flow struct {
+	client, server netip.Addr
+	protocol       uint8
+	serverPort     uint16
+	status         uint32
+}
 
 // deleteUnanswered deletes the connections to the given containers that have had no answer. The next
 // packet of such a client, for example a repeated SYN, then gets another backend.
@@ -27,33 +36,36 @@ func (k *kernel) deleteUnanswered(containers map[netip.Addr]none) error {
 	if len(containers) == 0 {
 		return nil
 	}
-	err := k.Do(func() error {
-		return errors.Join(deleteUnansweredOf(unix.AF_INET, containers), deleteUnansweredOf(unix.AF_INET6, containers))
-	})
+	err := k.deleteFlowsWithout(seenReply, func(f flow) bool { _, is := containers[f.server]; return is })
 	if err != nil {
 		return fmt.Errorf("delete connections to hosts that do not answer: %w", err)
 	}
 	return nil
 }
 
-// deleteUnansweredOf deletes the connections of one address family. The caller's thread is in the
-// namespace.
-func deleteUnansweredOf(family uint8, containers map[netip.Addr]none) error {
-	all, err := netns.List(func() ([][]byte, error) { return askConntrack(family, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, nil) })
-	if err != nil {
-		return err
+// deleteFlowsWithout deletes the selected flows whose status has none of the given bits.
+func (k *kernel) deleteFlowsWithout(status uint32, selected func(flow) bool) error {
+	if !k.mayHaveFlows() {
+		return nil
 	}
-	var errs []error
-	for _, flow := range all {
-		server, answered, err := parseFlow(flow)
-		if _, is := containers[server]; err == nil && is && !answered {
-			_, err = askConntrack(family, nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, flow[nl.SizeofNfgenmsg:])
+	// Linux before 5.15 ignores this filter, and sends all flows.
+	filter := slices.Concat(nl.NewRtAttr(nl.CTA_STATUS, nl.BEUint32Attr(0)).Serialize(), nl.NewRtAttr(ctaStatusMask, nl.BEUint32Attr(status)).Serialize())
+	return k.Do(func() error {
+		all, err := netns.List(func() ([][]byte, error) {
+			return askConntrack(unix.AF_UNSPEC, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, filter)
+		})
+		errs := []error{err}
+		for _, message := range all {
+			f, err := parseFlow(message)
+			if err == nil && f.status&status == 0 && selected(f) {
+				_, err = askConntrack(nl.DeserializeNfgenmsg(message).NfgenFamily, nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, message[nl.SizeofNfgenmsg:])
+			}
+			if !isGone(err) {
+				errs = append(errs, err)
+			}
 		}
-		if !isGone(err) {
-			errs = append(errs, err)
-		}
-	}
-	return errors.Join(errs...)
+		return errors.Join(errs...)
+	})
 }
 
 // askConntrack sends a request from the thread's namespace. Its answers begin with the header of
@@ -66,27 +78,32 @@ func askConntrack(family uint8, request, flags int, attributes []byte) ([][]byte
 	return r.Execute(unix.NETLINK_NETFILTER, 0)
 }
 
-// parseFlow returns the address from which a connection expects answers, and whether it had one. For
-// IPv6, it is the IPv4 address of the same container.
-func parseFlow(message []byte) (server netip.Addr, answered bool, err error) {
+// parseFlow parses an answer of askConntrack.
+func parseFlow(message []byte) (f flow, err error) {
 	if len(message) < nl.SizeofNfgenmsg {
-		return server, false, errors.New("conntrack sent a short message")
+		return f, errors.New("conntrack sent a short message")
 	}
-	flow, err := netns.ParseAttributes(message[nl.SizeofNfgenmsg:])
-	if err != nil {
-		return server, false, err
+	parse := func(b []byte) netns.Attributes {
+		a, bad := netns.ParseAttributes(b)
+		err = errors.Join(err, bad)
+		return a
 	}
-	reply, err := netns.ParseAttributes(flow[nl.CTA_TUPLE_REPLY])
-	if err != nil {
-		return server, false, err
+	all := parse(message[nl.SizeofNfgenmsg:])
+	reply := parse(all[nl.CTA_TUPLE_REPLY])
+	addresses, ports := parse(reply[nl.CTA_TUPLE_IP]), parse(reply[nl.CTA_TUPLE_PROTO])
+	server, client := addresses[nl.CTA_IP_V4_SRC], addresses[nl.CTA_IP_V4_DST]
+	if server == nil {
+		server, client = addresses[nl.CTA_IP_V6_SRC], addresses[nl.CTA_IP_V6_DST]
 	}
-	addresses, err := netns.ParseAttributes(reply[tupleIP])
-	if status := flow[nl.CTA_STATUS]; len(status) == 4 {
-		answered = binary.BigEndian.Uint32(status)&seenReply != 0
+	f.server, f.client = containerip.ToIPv4(addrOf(server)), containerip.ToIPv4(addrOf(client))
+	if protocol := ports[nl.CTA_PROTO_NUM]; len(protocol) == 1 {
+		f.protocol = protocol[0]
 	}
-	source, is := addresses[tupleIPv4Src]
-	if !is {
-		source = addresses[tupleIPv6Src]
+	if port := ports[nl.CTA_PROTO_SRC_PORT]; len(port) == 2 {
+		f.serverPort = binary.BigEndian.Uint16(port)
 	}
-	return containerip.ToIPv4(addrOf(source)), answered, err
+	if status := all[nl.CTA_STATUS]; len(status) == 4 {
+		f.status = binary.BigEndian.Uint32(status)
+	}
+	return f, err
 }
