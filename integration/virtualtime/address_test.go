@@ -7,6 +7,7 @@ import (
 	"time"
 
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestManagerWaitsForItsMissingAddress(t *testing.T) {
@@ -35,7 +36,9 @@ func TestManagerBehindNATIsReady(t *testing.T) {
 		m := c.host("one")
 		ctx, stop := c.within(10 * time.Second)
 		defer stop()
-		resp, err := m.local().Init(ctx, &localv1.InitRequest{AdvertiseAddr: "203.0.113.7", ListenAddr: m.addr})
+		const life = 10 * time.Minute
+		spec := &modelv1.ClusterSpec{CertExpiry: int64(life), ManagerCertExpiry: int64(life)}
+		resp, err := m.local().Init(ctx, &localv1.InitRequest{AdvertiseAddr: "203.0.113.7", ListenAddr: m.addr, Spec: spec})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,6 +46,6 @@ func TestManagerBehindNATIsReady(t *testing.T) {
 		c.until(5*time.Second, "ready", func() bool { return m.state(m) == ready })
 		c.throughout(30*time.Second, "ready", func() bool { return m.state(m) == ready })
 		until := m.info().GetCertNotAfter()
-		c.until(7*24*time.Hour, "the certificate renewed", func() bool { time.Sleep(time.Hour); return m.info().GetCertNotAfter() > until })
+		c.until(life, "the certificate renewed", func() bool { return m.info().GetCertNotAfter() > until })
 	})
 }
