@@ -57,8 +57,9 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 	echo "== $$name: $$((SECONDS - began)) s"; printf '%s\t%d\n' "$$name" $$((SECONDS - began)) >>$(RESULTS)/phases; exit $$status
 
 # gotest runs "go test" with the flags and packages that follow, and stores the results as $(1).json. The linter has the
-# analyzers of "go vet", which "go test" would otherwise run again.
-gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w
+# analyzers of "go vet", which "go test" would otherwise run again. The timeout ends a package that hangs: beside other phases,
+# one can take four times as long as alone.
+gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
 .PHONY: all build static one-file install deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
 	mod-current unit unit-code unit-machine race sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
@@ -203,7 +204,7 @@ test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/
 	$(if $(CHANGED_UNITS),$(call phase,unit,$(call gorace,unit) $(CHANGED_UNITS:%=./%)))
 	$(if $(filter manager/store,$(PACKAGES)),$(call phase,invariants,$(INVARIANTS)))
 	$(if $(CHANGED_EACH_TIME),$(call phase,unit tests that use the machine,$(NEED_CONTAINERD) $(call gorace,unit-machine) -count=1 $(CHANGED_EACH_TIME:%=./%)))
-	$(if $(CHANGED_LABS),$(call phase,lab,$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(CHANGED_LABS:%=./%)))
+	$(if $(CHANGED_LABS),$(call phase,lab,$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 $(CHANGED_LABS:%=./%)))
 
 # One linter runs on a machine at a time. Without the flag, a second one fails instead of waiting.
 lint: $(LINT)
@@ -273,12 +274,12 @@ LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_DO
 LONGEST := membership walkthrough networks upgrade
 
 lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network namespaces (as root)
-	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 -timeout 20m ./internal/hosts ./integration/internal/... && \
+	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 ./internal/hosts ./integration/internal/... && \
 		suites=$$($(GO) list -tags lab ./integration/lab/... ./integration/cmd/lab ./integration/security) && \
-		$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 -timeout 20m $(LONGEST:%=./integration/lab/%) $$(grep -v /lab/quorum <<<"$$suites"))
+		$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 $(LONGEST:%=./integration/lab/%) $$(grep -v /lab/quorum <<<"$$suites"))
 
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
-	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 -timeout 20m ./integration/lab/quorum)
+	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 ./integration/lab/quorum)
 
 lab-long: build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from tags and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
 	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
