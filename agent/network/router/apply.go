@@ -282,7 +282,7 @@ func (r *Router) connect(ctx context.Context, host, router *kernel, want, have p
 		return results, err
 	}
 	return results, errors.Join(router.addRoutes(want, have), r.deleteRouterFlows(router, want.Ready, gone), router.deleteUnanswered(want.Silent),
-		r.deleteHostFlows(host, want.UDPPorts), r.deleteUntranslated(host, router, want))
+		r.deletePortFlows(host, router, want.UDPPorts), r.deleteUntranslated(host, router, want))
 }
 
 // routerException lets the packets of containers pass.

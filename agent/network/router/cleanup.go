@@ -17,7 +17,7 @@ type cleanup struct {
 	ready         map[netip.Addr]none // new ones
 	silent        map[netip.Addr]none // see [plan.Objects]
 	// The UDP ports that were published, and those that are.
-	oldPorts, ports map[uint16]none
+	oldPorts, ports plan.UDPPorts
 }
 
 // newCleanup returns what is left to do after a change from old to next, which are parts of the plans.
@@ -29,7 +29,7 @@ func newCleanup(old, next plan.Objects, gone map[netip.Addr]none) *cleanup {
 
 // isDone reports whether the kernel has no connections to delete.
 func (c *cleanup) isDone() bool {
-	return len(c.gone)+len(c.unready)+len(c.silent) == 0 && maps.Equal(c.oldPorts, c.ports)
+	return len(c.gone)+len(c.unready)+len(c.silent) == 0 && c.oldPorts.Equal(c.ports)
 }
 
 // Complete does the part of the last update for which no container waits: it deletes the connections that would go on to a
@@ -51,7 +51,7 @@ func (r *Router) cleanUp() (err error) {
 	}
 	router, err := r.lastingKernel()
 	if err == nil {
-		err = errors.Join(r.deleteFlowsOf(router, c), router.deleteUnanswered(c.silent), r.deletePortFlows(c))
+		err = errors.Join(r.deleteFlowsOf(router, c), router.deleteUnanswered(c.silent), r.deletePortFlowsOf(router, c))
 	}
 	if err != nil {
 		r.last = nil
@@ -88,9 +88,9 @@ func (r *Router) deleteFlowsOf(router *kernel, c *cleanup) error {
 	return err
 }
 
-// deletePortFlows does the same as deleteHostFlows for a part of the ports.
-func (r *Router) deletePortFlows(c *cleanup) error {
-	if maps.Equal(c.oldPorts, c.ports) {
+// deletePortFlowsOf does the same as deletePortFlows for a part of the ports.
+func (r *Router) deletePortFlowsOf(router *kernel, c *cleanup) error {
+	if c.oldPorts.Equal(c.ports) {
 		return nil
 	}
 	ports := maps.Clone(r.udpPorts)
@@ -103,5 +103,5 @@ func (r *Router) deletePortFlows(c *cleanup) error {
 		return err
 	}
 	defer host.close()
-	return r.deleteHostFlows(host, ports)
+	return r.deletePortFlows(host, router, ports)
 }

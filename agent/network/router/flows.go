@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"strings"
@@ -13,8 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/diff"
-	"github.com/skep-project/skep/agent/network/netns"
-	"github.com/skep-project/skep/agent/network/plan"
 	"github.com/skep-project/skep/internal/containerip"
 )
 
@@ -40,11 +40,11 @@ func (r *Router) deleteRouterFlows(router *kernel, ready, gone map[netip.Addr]no
 // deleteOutdatedFlows deletes the flows of deleteRouterFlows.
 func (k *kernel) deleteOutdatedFlows(ready, gone map[netip.Addr]none) error {
 	return k.deleteFlows(func(f *netlink.ConntrackFlow) bool {
-		client, server := containerip.ToIPv4(addrOf(f.Forward.SrcIP)), containerip.ToIPv4(addrOf(f.Reverse.SrcIP))
+		client, server := ipv4Of(f.Forward.SrcIP), ipv4Of(f.Reverse.SrcIP)
 		_, clientGone := gone[client]
 		_, serverGone := gone[server]
 		_, serverReady := ready[server]
-		balanced := server != containerip.ToIPv4(addrOf(f.Forward.DstIP))
+		balanced := server != ipv4Of(f.Forward.DstIP)
 		return isUDP(f) && (clientGone || serverGone || balanced && !serverReady) || isOpenTCP(f) && serverGone
 	})
 }
@@ -57,40 +57,8 @@ func isOpenTCP(f *netlink.ConntrackFlow) bool {
 	return is && tcp.State != nl.TCP_CONNTRACK_TIME_WAIT && tcp.State != nl.TCP_CONNTRACK_CLOSE
 }
 
-// deleteHostFlows deletes the UDP flows to ports that were not published when they began.
-func (r *Router) deleteHostFlows(host *kernel, ports map[uint16]none) error {
-	added, _ := diff.Maps(ports, r.udpPorts)
-	if len(added) == 0 {
-		r.udpPorts = ports
-		return nil
-	}
-	local, err := host.localAddresses()
-	if err != nil {
-		return err
-	}
-	err = host.deleteFlows(func(f *netlink.ConntrackFlow) bool {
-		_, isLocal := local[containerip.ToIPv4(addrOf(f.Forward.DstIP))]
-		_, isAdded := added[f.Forward.DstPort]
-		return isUDP(f) && isLocal && isAdded && containerip.ToIPv4(addrOf(f.Reverse.SrcIP)) != plan.RouterAddress.Addr()
-	})
-	if err == nil {
-		r.udpPorts = ports
-	}
-	return err
-}
-
-// localAddresses returns the addresses of the host's links. Like a [flow], it has the IPv4 address for the link to the router.
-func (k *kernel) localAddresses() (map[netip.Addr]none, error) {
-	all, err := netns.List(func() ([]netlink.Addr, error) { return k.AddrList(nil, netlink.FAMILY_ALL) })
-	if err != nil {
-		return nil, fmt.Errorf("list the host's addresses: %w", err)
-	}
-	local := map[netip.Addr]none{}
-	for _, a := range all {
-		local[containerip.ToIPv4(addrOf(a.IP))] = none{}
-	}
-	return local, nil
-}
+// ipv4Of returns an address of a flow. For the IPv6 address of a container or router, it returns the IPv4 address.
+func ipv4Of(ip net.IP) netip.Addr { return containerip.ToIPv4(addrOf(ip)) }
 
 // A flowFilter selects flows.
 type flowFilter func(f *netlink.ConntrackFlow) bool
@@ -121,7 +89,7 @@ func (k *kernel) mayHaveFlows() bool {
 			return err
 		})
 		if err != nil {
-			return true
+			return !errors.Is(err, fs.ErrNotExist) // the module that tracks connections has this file
 		}
 	}
 	count := make([]byte, 16)

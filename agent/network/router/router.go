@@ -84,7 +84,7 @@ type Router struct {
 	// ready and udpPorts are the ready tasks and published UDP ports for which the last outdated
 	// flows were deleted; nil: unknown.
 	ready    map[netip.Addr]none
-	udpPorts map[uint16]none
+	udpPorts plan.UDPPorts
 	// local contains the addresses of this node's containers at the last update that succeeded.
 	local map[netip.Addr]none
 	// last is what the kernel's objects match; nil: unknown.
@@ -226,6 +226,9 @@ func (r *Router) Remove(ctx context.Context) error {
 	err = host.Do(func() error {
 		return errors.Join(r.hostFirewall.Delete(ctx), routerException.Remove(ctx), stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()))
 	})
+	if err == nil {
+		err = host.deleteHostFlows(nil, nil)
+	}
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
 	}

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
-	"github.com/skep-project/skep/internal/containerip"
 )
 
 // Constants of linux/netfilter/nf_conntrack_common.h and nfnetlink_conntrack.h that package nl lacks.
@@ -21,8 +20,8 @@ const (
 	ctaStatusMask = 26          // CTA_STATUS_MASK
 )
 
-// A flow is a tracked connection as its answers show it. For IPv6, the addresses of containers and routers are their IPv4
-// addresses. Unlike [netlink.ConntrackFlow], it has the status.
+// A flow is a tracked connection as its answers show it. Its addresses are those of ipv4Of.
+// Unlike [netlink.ConntrackFlow], it has the status.
 type flow struct {
 	client, server netip.Addr
 	protocol       uint8
@@ -95,7 +94,7 @@ func parseFlow(message []byte) (f flow, err error) {
 	if server == nil {
 		server, client = addresses[nl.CTA_IP_V6_SRC], addresses[nl.CTA_IP_V6_DST]
 	}
-	f.server, f.client = containerip.ToIPv4(addrOf(server)), containerip.ToIPv4(addrOf(client))
+	f.server, f.client = ipv4Of(server), ipv4Of(client)
 	if protocol := ports[nl.CTA_PROTO_NUM]; len(protocol) == 1 {
 		f.protocol = protocol[0]
 	}

@@ -54,12 +54,11 @@ func translatedByRouter(want plan.Objects) func(flow) bool {
 
 // translatedByHost selects the flows from the router to the outside, and those to published UDP ports. A TCP connection to
 // a closed port ends with a reset, and the kernel forgets it.
-func translatedByHost(local map[netip.Addr]none, udpPorts map[uint16]none) func(flow) bool {
+func translatedByHost(local hostAddresses, ports plan.UDPPorts) func(flow) bool {
 	return func(f flow) bool {
-		if _, isLocal := local[f.server]; !isLocal && !f.server.IsLoopback() {
+		if !local.contains(f.server) {
 			return f.client == plan.RouterAddress.Addr()
 		}
-		_, published := udpPorts[f.serverPort]
-		return f.protocol == unix.IPPROTO_UDP && published
+		return f.protocol == unix.IPPROTO_UDP && local.publishes(ports, f.server, f.serverPort)
 	}
 }

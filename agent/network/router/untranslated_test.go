@@ -21,7 +21,7 @@ func TestOnlyFlowsThatNeedATranslationAreDeleted(t *testing.T) {
 	for _, destination := range []string{local + "/32", remote + "/32", "10.0.1.0/24", "0.0.0.0/0"} {
 		want.Routes[plan.RouteKey{Destination: netip.MustParsePrefix(destination)}] = plan.Hop{}
 	}
-	inRouter, onHost := translatedByRouter(want), translatedByHost(map[netip.Addr]none{netip.MustParseAddr(host): {}}, map[uint16]none{53: {}})
+	inRouter, onHost := translatedByRouter(want), translatedByHost(hostAddresses{netip.MustParseAddr(host): {}}, plan.UDPPorts{53: {}, 514: {}})
 	for _, test := range []struct {
 		name           string
 		selects        func(flow) bool
@@ -39,7 +39,8 @@ func TestOnlyFlowsThatNeedATranslationAreDeleted(t *testing.T) {
 		{"router: from its name server", inRouter, router, outside, unix.IPPROTO_UDP, 53, false},
 		{"host: from the router to the outside", onHost, router, outside, unix.IPPROTO_TCP, 80, true},
 		{"host: to a published port", onHost, outside, host, unix.IPPROTO_UDP, 53, true},
-		{"host: to a published port at a loopback address", onHost, "127.0.0.1", "127.0.0.2", unix.IPPROTO_UDP, 53, true},
+		{"host: to a published port at a loopback address", onHost, "127.0.0.1", "127.0.1.1", unix.IPPROTO_UDP, 514, true},
+		{"host: to its name server", onHost, "127.0.0.1", "127.0.0.53", unix.IPPROTO_UDP, 53, false},
 		{"host: from the router to the host", onHost, router, host, unix.IPPROTO_TCP, 22, false},
 		{"host: to another port", onHost, outside, host, unix.IPPROTO_UDP, 123, false},
 		{"host: to a TCP port with the same number", onHost, outside, host, unix.IPPROTO_TCP, 53, false},

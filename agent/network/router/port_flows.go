@@ -1,0 +1,105 @@
+package router
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/skep-project/skep/agent/network/diff"
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/plan"
+)
+
+// deletePortFlows deletes the UDP flows that the changes of the published ports since the last call have outdated.
+func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) error {
+	old, unknown := r.udpPorts, r.udpPorts == nil
+	var errs []error
+	if unknown || !maps.EqualFunc(old, ports, func(_, _ map[netip.AddrPort]none) bool { return true }) {
+		errs = append(errs, host.deleteHostFlows(old, ports))
+	}
+	if unknown || losesBackend(old, ports) {
+		errs = append(errs, router.deleteFlows(toFormerBackend(ports)))
+	}
+	err := errors.Join(errs...)
+	if err == nil {
+		r.udpPorts = ports
+	}
+	return err
+}
+
+func losesBackend(old, next plan.UDPPorts) bool {
+	for port, backends := range old {
+		if _, lost := diff.Maps(next[port], backends); len(lost) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// toFormerBackend selects the router's UDP flows from a published port to a backend that the port does not have. That task
+// can still be ready: the port has another target or another service now.
+func toFormerBackend(ports plan.UDPPorts) flowFilter {
+	return func(f *netlink.ConntrackFlow) bool {
+		_, has := ports[f.Forward.DstPort][netip.AddrPortFrom(ipv4Of(f.Reverse.SrcIP), f.Reverse.SrcPort)]
+		return isUDP(f) && ipv4Of(f.Forward.DstIP) == plan.RouterAddress.Addr() && !has
+	}
+}
+
+// deleteHostFlows deletes the flows of outdatedOnHost.
+func (k *kernel) deleteHostFlows(old, next plan.UDPPorts) error {
+	local, err := k.localAddresses()
+	if err != nil {
+		return err
+	}
+	return k.deleteFlows(outdatedOnHost(local, old, next))
+}
+
+// outdatedOnHost selects the host's UDP flows that lead to the router although their port is not published any more, and
+// those that do not lead there although it is published now.
+func outdatedOnHost(local hostAddresses, old, next plan.UDPPorts) flowFilter {
+	isNew := func(a netip.Addr, port uint16) bool {
+		_, was := old[port]
+		return !was && local.publishes(next, a, port)
+	}
+	return func(f *netlink.ConntrackFlow) bool {
+		from, to := ipv4Of(f.Forward.SrcIP), ipv4Of(f.Forward.DstIP)
+		switch {
+		case !isUDP(f) || to == plan.RouterAddress.Addr():
+			return false
+		case ipv4Of(f.Reverse.SrcIP) == plan.RouterAddress.Addr():
+			_, published := next[f.Forward.DstPort]
+			return !published
+		}
+		// A process of the host can have sent from the port. The kernel takes the packets of its peer for answers.
+		return isNew(to, f.Forward.DstPort) || isNew(from, f.Forward.SrcPort)
+	}
+}
+
+// hostAddresses contains the addresses of the host's links, as ipv4Of returns them.
+type hostAddresses map[netip.Addr]none
+
+func (k *kernel) localAddresses() (hostAddresses, error) {
+	all, err := netns.List(func() ([]netlink.Addr, error) { return k.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return nil, fmt.Errorf("list the host's addresses: %w", err)
+	}
+	local := hostAddresses{}
+	for _, a := range all {
+		local[ipv4Of(a.IP)] = none{}
+	}
+	return local, nil
+}
+
+func (h hostAddresses) contains(a netip.Addr) bool {
+	_, has := h[a]
+	return has || a.IsLoopback()
+}
+
+// publishes reports whether the host's rules send UDP packets for an address and port to the router.
+func (h hostAddresses) publishes(ports plan.UDPPorts, a netip.Addr, port uint16) bool {
+	_, published := ports[port]
+	return published && h.contains(a) && (port != nameserverPort || !a.IsLoopback())
+}
