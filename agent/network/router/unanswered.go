@@ -15,9 +15,9 @@ import (
 
 // Constants of linux/netfilter/nf_conntrack_common.h and nfnetlink_conntrack.h that package nl lacks.
 const (
-	seenReply     = 1 << 1      // IPS_SEEN_REPLY
-	translated    = 1<<4 | 1<<5 // IPS_NAT_MASK
-	ctaStatusMask = 26          // CTA_STATUS_MASK
+	seenReply     = 1 << 1 // IPS_SEEN_REPLY
+	sourceNAT     = 1 << 4 // IPS_SRC_NAT
+	ctaStatusMask = 26     // CTA_STATUS_MASK
 )
 
 // A flow is a tracked connection as its answers show it. Its addresses are those of ipv4Of.

@@ -18,14 +18,14 @@ import (
 func (r *Router) deleteUntranslated(host, router *kernel, want plan.Objects) error {
 	err := errors.Join(
 		r.firewall.AfterReload(func() error {
-			return router.deleteFlowsWithout(seenReply|translated, translatedByRouter(want))
+			return router.deleteFlowsWithout(seenReply|sourceNAT, translatedByRouter(want))
 		}),
 		r.hostFirewall.AfterReload(func() error {
 			local, err := host.localAddresses()
 			if err != nil {
 				return err
 			}
-			return host.deleteFlowsWithout(seenReply|translated, translatedByHost(local, want.UDPPorts))
+			return host.deleteFlowsWithout(seenReply|sourceNAT, translatedByHost(local, want.UDPPorts))
 		}),
 	)
 	if err != nil {
@@ -34,7 +34,8 @@ func (r *Router) deleteUntranslated(host, router *kernel, want plan.Objects) err
 	return nil
 }
 
-// translatedByRouter selects the flows to published ports, and those from this node's containers to services and to the outside.
+// translatedByRouter selects the flows that still lead to a published port or a service's address, and those from this node's
+// containers to the outside and to themselves.
 func translatedByRouter(want plan.Objects) func(flow) bool {
 	local, routed := map[netip.Addr]bool{}, map[netip.Addr]bool{}
 	for _, c := range want.Containers {
@@ -48,17 +49,18 @@ func translatedByRouter(want plan.Objects) func(flow) bool {
 		}
 	}
 	return func(f flow) bool {
-		return f.server == plan.RouterAddress.Addr() || local[f.client] && !routed[f.server] && !f.server.IsLoopback()
+		return f.server == plan.RouterAddress.Addr() || local[f.client] && (f.server == f.client || !routed[f.server] && !f.server.IsLoopback())
 	}
 }
 
-// translatedByHost selects the flows from the router to the outside, and those to published UDP ports. A TCP connection to
-// a closed port ends with a reset, and the kernel forgets it.
+// translatedByHost selects the flows from the router and from loopback addresses that need the host's address, and those that
+// still lead to a published UDP port. A TCP connection to a closed port ends with a reset, and the kernel forgets it.
 func translatedByHost(local hostAddresses, ports plan.UDPPorts) func(flow) bool {
+	router := plan.RouterAddress.Addr()
 	return func(f flow) bool {
-		if !local.contains(f.server) {
-			return f.client == plan.RouterAddress.Addr()
+		if local.contains(f.server) {
+			return f.protocol == unix.IPPROTO_UDP && local.publishes(ports, f.server, f.serverPort)
 		}
-		return f.protocol == unix.IPPROTO_UDP && local.publishes(ports, f.server, f.serverPort)
+		return f.client == router || f.client.IsLoopback() && f.server == router
 	}
 }
