@@ -1,10 +1,12 @@
 package network
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/skep-project/skep/agent/network/netns"
@@ -85,12 +87,18 @@ func TestUDPFlowsOutliveChangesOfOtherPortsAndTheDaemon(t *testing.T) {
 	}
 	networktest.Publish(p.Services[0], networktest.UDP, 5454, 53)
 	p.set()
+	const ofHost = 5353 // the kernel can choose a published port as the source port of a process
+	_, err := dialUDPFrom(t, p.h1.kernel, ofHost, "10.99.0.200:53").Write([]byte("?"))
+	must(t, err)
 	p.whileStopped(p.h1, func() {})
 	p.h1.applied()
 	p.h1.stop()
 	p.Services[0].Ports = p.Services[0].GetPorts()[:3]
 	p.set(p.h1)
 	p.h1.applyHere()
+	if forgotten(p.h1.kernel, ofHost) == nil {
+		t.Error("the host has forgotten the flow of its process")
+	}
 	router, err := netns.Open(p.h1.manager.RouterNamespace())
 	must(t, err)
 	defer router.Close()
@@ -122,20 +130,70 @@ func TestAProcessOfTheHostGetsTheUDPClientsOfAFormerPort(t *testing.T) {
 	}
 }
 
+// TestLateAnswersDoNotKeepAFormerPort: the container sends all the time while its port is removed.
+func TestLateAnswersDoNotKeepAFormerPort(t *testing.T) {
+	p := newPublication(t)
+	p.only(t, p.t2)
+	const client, address = 20001, "10.99.0.12:5353"
+	first, server := dialUDPFrom(t, p.w.Outside, client, address), dialUDPFrom(t, p.c2.kernel, 53, fmt.Sprint(networktest.Outside, ":", client))
+	_, err := first.Write([]byte("?"))
+	must(t, err)
+	answersSoon(t, func() (string, error) { return readUDP(server) }, "?")
+	ctx, stop := context.WithCancel(t.Context())
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		for ctx.Err() == nil {
+			_, _ = server.Write([]byte("c2"))
+		}
+	})
+	defer sending.Wait()
+	defer stop()
+	unpublishUDP(p.Services[0])
+	p.h2.stop()
+	p.set(p.h2)
+	p.h2.applyHere()
+	must(t, first.Close())
+	serveUDPAt(t, testContainer{kernel: p.h2.kernel, name: "host"}, ":5353")
+	answersSoon(t, askOverUDP(dialUDPFrom(t, p.w.Outside, client, address)), "host")
+}
+
 func TestANewUDPPortGetsTheClientsOfAFormerProcess(t *testing.T) {
 	p := newPublication(t)
 	p.only(t, p.t2)
 	serveUDP(t, p.c2)
-	former, peer := dialUDPFrom(t, p.h1.kernel, 5060, "10.99.0.200:5060"), askOverUDP(dialUDPFrom(t, p.w.Outside, 5060, "10.99.0.11:5060"))
-	_, err := former.Write([]byte("first"))
-	must(t, errors.Join(err, former.Close()))
-	answersSoon(t, peer, "first")
+	peer := peerOfFormerProcess(t, p.h1)
 	local := udpClientIn(t, p.h1.kernel, "127.0.1.1:5060") // the address of a Debian host's name
 	answersSoon(t, local, "")
 	networktest.Publish(p.Services[0], networktest.UDP, 5060, 53)
 	p.set()
 	answersSoon(t, peer, "c2")
 	answersSoon(t, local, "c2")
+}
+
+func TestTheFirstPortOfAHostGetsTheClientsOfAFormerProcess(t *testing.T) {
+	w := newWire(t)
+	h := w.host(1)
+	const tracking = "table ip other { chain input { type filter hook input priority filter; ct state new accept; }; }"
+	must(t, h.kernel.Do(func() error { return networktest.Nft(t.Context(), tracking) }))
+	peer := peerOfFormerProcess(t, h)
+	s := networktest.NewSwarm("10.99.0.11")
+	web := s.Network("web", "10.0.1.0/24")
+	phone := s.Service("phone", web, "")
+	networktest.Publish(phone, networktest.UDP, 5060, 53)
+	task := s.Task(1, phone, web, "10.0.1.11")
+	h.set(s, 1)
+	serveUDP(t, h.attach("c1", task))
+	answersSoon(t, peer, "c1")
+}
+
+// peerOfFormerProcess returns a client outside to which a process of host 1 has sent first, from port 5060. That process has ended.
+func peerOfFormerProcess(t *testing.T, h *host) func() (string, error) {
+	t.Helper()
+	former, peer := dialUDPFrom(t, h.kernel, 5060, "10.99.0.200:5060"), askOverUDP(dialUDPFrom(t, h.wire.Outside, 5060, "10.99.0.11:5060"))
+	_, err := former.Write([]byte("first"))
+	must(t, errors.Join(err, former.Close()))
+	answersSoon(t, peer, "first")
+	return peer
 }
 
 // dialUDPFrom returns a socket that is open until the test ends. With port 0, the kernel chooses one.

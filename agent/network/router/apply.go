@@ -234,6 +234,9 @@ func (r *Router) create(host *kernel) (*kernel, error) {
 	if !netns.Exists(path) {
 		r.Close()
 		r.firewall, r.ipv6Links = nftables.Firewall{}, nil
+		if r.udpPorts == nil {
+			r.udpPorts = plan.UDPPorts{} // a host without a router publishes none
+		}
 	}
 	if err := netns.Create(path); err != nil {
 		return nil, err

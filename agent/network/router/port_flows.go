@@ -17,11 +17,12 @@ import (
 func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) error {
 	old, unknown := r.udpPorts, r.udpPorts == nil
 	var errs []error
-	if unknown || !maps.EqualFunc(old, ports, func(_, _ map[netip.AddrPort]none) bool { return true }) {
-		errs = append(errs, host.deleteHostFlows(old, ports))
-	}
+	// The router comes first. Else it could pass on an answer from a former port, for which the host would begin a new flow.
 	if unknown || losesBackend(old, ports) {
 		errs = append(errs, router.deleteFlows(toFormerBackend(ports)))
+	}
+	if unknown || !maps.EqualFunc(old, ports, func(_, _ map[netip.AddrPort]none) bool { return true }) {
+		errs = append(errs, host.deleteHostFlows(old, ports))
 	}
 	err := errors.Join(errs...)
 	if err == nil {
@@ -58,7 +59,7 @@ func (k *kernel) deleteHostFlows(old, next plan.UDPPorts) error {
 }
 
 // outdatedOnHost selects the host's UDP flows that lead to the router although their port is not published any more, and
-// those that do not lead there although it is published now.
+// those that do not lead there although it is published now. old is nil if the former ports are unknown.
 func outdatedOnHost(local hostAddresses, old, next plan.UDPPorts) flowFilter {
 	isNew := func(a netip.Addr, port uint16) bool {
 		_, was := old[port]
@@ -74,7 +75,7 @@ func outdatedOnHost(local hostAddresses, old, next plan.UDPPorts) flowFilter {
 			return !published
 		}
 		// A process of the host can have sent from the port. The kernel takes the packets of its peer for answers.
-		return isNew(to, f.Forward.DstPort) || isNew(from, f.Forward.SrcPort)
+		return isNew(to, f.Forward.DstPort) || old != nil && isNew(from, f.Forward.SrcPort)
 	}
 }
 

@@ -226,11 +226,11 @@ func (r *Router) Remove(ctx context.Context) error {
 	err = host.Do(func() error {
 		return errors.Join(r.hostFirewall.Delete(ctx), routerException.Remove(ctx), stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()))
 	})
-	if err == nil {
-		err = host.deleteHostFlows(nil, nil)
-	}
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)
+	}
+	if err := host.deleteHostFlows(nil, nil); err != nil {
+		r.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "UDP clients of former ports may not reach this host until they pause", slog.Any("err", err))
 	}
 	link, err := host.FindLink(plan.HostLink)
 	if err != nil {
