@@ -47,7 +47,7 @@ mount --bind /run/skep-lab/host/root /root
 mount --bind /run/skep-lab/host/var-lib /var/lib
 cp -a /etc /run/etc && mount --bind /run/etc /etc
 echo 0 >/proc/sys/net/ipv4/ip_forward
-mount --move /run/skep-lab/bin /run/package
+mount --move /run/skep-lab/bin /run/package && mount -o remount,bind,ro /run/package
 ln -s /run/package/ctl /run/skep-lab/bin/ctl`
 
 func (m machine) boot() {
@@ -76,9 +76,9 @@ func (m machine) until(line, want string) {
 	m.Until("machine", asUser+line, want)
 }
 
-// inventory lists all that a lab could leave behind.
+// inventory lists all that a lab could leave behind. /run/package is read-only here, and other suites write their results into it.
 const inventory = `ip -o link | cut -d ' ' -f 2 | cut -d @ -f 1; nft --stateless list ruleset; iptables-legacy -S; grep . /proc/sys/net/ipv4/conf/*/forwarding
-find /run /var/lib /tmp -path /run/skep-lab -prune -o -path /run/etc -prune -o -print | sort; find /sys/fs/cgroup -type d | sort
+find /run /var/lib /tmp -path /run/skep-lab -prune -o -path /run/etc -prune -o -path /run/package -prune -o -print | sort; find /sys/fs/cgroup -type d | sort
 cut -d ' ' -f 2 /proc/mounts; busybox ps -o args | grep -E '^[^ ]*(ctl|lab-init|containerd)'; ctl context ls -q`
 
 // state returns the inventory. The first call of iptables creates its table and its lock.
