@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 
@@ -21,7 +22,7 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 	if unknown || losesBackend(old, ports) {
 		errs = append(errs, router.deleteFlows(toFormerBackend(ports)))
 	}
-	if unknown || !maps.EqualFunc(old, ports, func(_, _ map[netip.AddrPort]none) bool { return true }) {
+	if unknown || !haveSameNumbers(old, ports) {
 		errs = append(errs, host.deleteHostFlows(old, ports))
 	}
 	err := errors.Join(errs...)
@@ -29,6 +30,10 @@ func (r *Router) deletePortFlows(host, router *kernel, ports plan.UDPPorts) erro
 		r.udpPorts = ports
 	}
 	return err
+}
+
+func haveSameNumbers(a, b plan.UDPPorts) bool {
+	return slices.Equal(slices.Sorted(maps.Keys(a)), slices.Sorted(maps.Keys(b)))
 }
 
 func losesBackend(old, next plan.UDPPorts) bool {
