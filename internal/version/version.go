@@ -28,4 +28,4 @@ func ofBuild(info *debug.BuildInfo) string {
 // FeatureLevel is the highest feature level that this binary supports (see
 // manager/featurelevel). A release increases it by one if it writes data that older
 // versions cannot read.
-const FeatureLevel uint32 = 3
+const FeatureLevel uint32 = 4

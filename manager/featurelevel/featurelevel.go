@@ -33,11 +33,13 @@ const (
 	// health checks, log drivers, init processes, devices, generic resources, limits for swap
 	// space and exclusive services.
 	Second uint32 = 2
-	// Third is the level of everything that programs of commit dafcc251 do not know: checks of changed
+	// Third is the level of version 0.1 (commits 83f45775 and 2779dd64). It adds checks of changed
 	// volume options, mounts that wait for the node of a pinned volume, the spelling of a service by clients of Docker's API,
 	// the option encrypted of networks, updates of jobs that have run since they were read, version 2 of the defaults of containers,
 	// the removal of gone nodes, and scheduled backups.
 	Third uint32 = 3
+	// Fourth is the level of everything that programs of version 0.1 do not know.
+	Fourth uint32 = 4
 )
 
 // RaiseAfter is how long every manager must have supported a level before the leader
