@@ -8,7 +8,7 @@ shallow=$(git rev-parse --is-shallow-repository)
 # A push reads a repository of another user, and a shallow one; a fetch refuses both.
 bring() {
 	git -C "$dir" config receive.shallowUpdate true &&
-		git push --quiet --no-verify --force --prune "$dir" "$head:refs/ci/head" 'refs/tags/*:refs/tags/*' &&
+		git push --quiet --no-verify --force "$dir" "$head:refs/ci/head" &&
 		git -C "$dir" checkout --quiet --force --detach refs/ci/head &&
 		git -C "$dir" clean --quiet -ffdx
 }

@@ -15,17 +15,17 @@ func newRelease(t *testing.T) (dir, key string) {
 	dir, key = newRepository(t, "tools/version.sh", "packaging/release/release.sh", ".gitignore"), t.TempDir()+"/key"
 	run(t, dir, need(t, "ssh-keygen"), "-q", "-t", "ed25519", "-N", "", "-f", key)
 	writeProgram(t, dir+"/packaging/release/build.sh", `echo "$1" $(ls) >"$3/SHA256SUMS" && echo "release@skep $2" >"$3/skep.signers"`)
+	write(t, dir+"/"+versionFile, "v0.1.0\n")
 	commit(t, dir)
 	return dir, key
 }
 
-func TestAReleaseIsSignedAndHasOnlyTheFilesOfItsTag(t *testing.T) {
+func TestAReleaseIsSignedAndHasOnlyTheFilesOfItsCommit(t *testing.T) {
 	t.Parallel()
 	dir, key := newRelease(t)
-	run(t, dir, "git", "tag", "-m", "release", "v0.1.0")
 	write(t, dir+"/ignored.prof", "")
 	run(t, dir, "packaging/release/release.sh", "--key", key, "bin/first")
-	if got, want := read(t, dir+"/bin/first/SHA256SUMS"), "v0.1.0 packaging tools\n"; got != want {
+	if got, want := read(t, dir+"/bin/first/SHA256SUMS"), "v0.1.0 internal packaging tools\n"; got != want {
 		t.Errorf("the build had %q, want %q", got, want)
 	}
 	run(t, dir+"/bin/first", "sh", "-c", "ssh-keygen -Y verify -f skep.signers -I release@skep -n skep-release -s SHA256SUMS.sig <SHA256SUMS")
@@ -46,8 +46,6 @@ func TestAReleaseThatIsRefusedLeavesNothing(t *testing.T) {
 			t.Errorf("got %v, the files %v and %q; want an error, no file and %q", err, left, out, cause)
 		}
 	}
-	refused(key, "the commit has no tag")
-	run(t, dir, "git", "tag", "v0.1.0")
 	refused(key+".missing", "cannot read the key")
 	run(t, dir, "ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", key+"-ecdsa")
 	refused(key+"-ecdsa", "is no Ed25519 key")
@@ -56,8 +54,10 @@ func TestAReleaseThatIsRefusedLeavesNothing(t *testing.T) {
 	writeProgram(t, dir+"/packaging/release/build.sh", `touch "$3/half"; echo the build fails; exit 1`)
 	refused(key, "files are changed")
 	commit(t, dir)
-	run(t, dir, "git", "tag", "v0.1.1")
 	refused(key, "the build fails")
+	write(t, dir+"/"+versionFile, "v0.1.1-0\n")
+	commit(t, dir)
+	refused(key, "is no release")
 }
 
 func TestTheMaterialsOfAProgramAreItsModulesAndTheirLicenses(t *testing.T) {

@@ -1,57 +1,64 @@
 package packaging
 
 import (
-	"debug/buildinfo"
 	"os"
+	"regexp"
 	"testing"
 )
 
+const versionFile = "internal/version/VERSION"
+
+var developmentVersion = regexp.MustCompile(`^v0\.9\.0-0\.[0-9]{14}-[0-9a-f]{12}$`)
+
 func TestMakeAndGoGiveACommitTheSameVersion(t *testing.T) {
 	t.Parallel()
-	dir, program := newRepository(t, "tools/version.sh"), t.TempDir()+"/program"
-	write(t, dir+"/go.mod", "module example.com/program\n")
-	write(t, dir+"/main.go", "package main\n\nfunc main() {}\n")
-	compare := func(state string) {
+	dir, program := newRepository(t, "tools/version.sh", "internal/version/version.go"), t.TempDir()+"/program"
+	write(t, dir+"/go.mod", "module example.com/program\n\ngo 1.21\n")
+	write(t, dir+"/main.go", "package main\n\nimport \"example.com/program/internal/version\"\n\nfunc main() { println(version.Version) }\n")
+	agreed := func() string {
 		t.Helper()
 		run(t, dir, "go", "build", "-trimpath", "-buildvcs=true", "-ldflags=-s -w", "-o", program)
-		info, err := buildinfo.ReadFile(program)
-		must(t, err)
-		if got := run(t, dir, "tools/version.sh"); got != info.Main.Version {
-			t.Errorf("%s: got %s, want %s", state, got, info.Main.Version)
+		ofMake, ofGo := run(t, dir, "tools/version.sh"), run(t, dir, program)
+		if ofMake != ofGo {
+			t.Errorf("make has the version %s, go %s", ofMake, ofGo)
 		}
+		return ofMake
+	}
+	write(t, dir+"/"+versionFile, "v0.9.0-0\n")
+	commit(t, dir)
+	run(t, dir, "git", "tag", "v0.3.0")
+	if got := agreed(); !developmentVersion.MatchString(got) {
+		t.Errorf("before a release: got %s, want %s", got, developmentVersion)
+	}
+	write(t, dir+"/"+versionFile, "v0.9.0\n")
+	if got := agreed(); got != "v0.9.0+dirty" {
+		t.Errorf("with a changed file: got %s, want v0.9.0+dirty", got)
 	}
 	commit(t, dir)
-	run(t, dir, "git", "tag", "v1-plan")
-	compare("before the first version")
-	for _, tag := range []string{"v0.9.9-rc.1", "v0.9.9"} {
-		run(t, dir, "git", "tag", "-m", tag, tag)
-		compare("at " + tag)
-		commit(t, dir)
-		compare("after " + tag)
+	if got := agreed(); got != "v0.9.0" {
+		t.Errorf("at a release: got %s, want v0.9.0", got)
 	}
-	run(t, dir, "git", "tag", "v0.10.0-rc.1")
-	run(t, dir, "git", "tag", "v0.10.0")
-	write(t, dir+"/new", "")
-	compare("two tags and a new file")
 }
 
-func TestWorktreesAndArchivesHaveTheirVersion(t *testing.T) {
+func TestWorktreesShallowClonesAndArchivesHaveTheVersionOfTheirCommit(t *testing.T) {
 	t.Parallel()
 	dir := newRepository(t, "tools/version.sh", ".gitattributes")
-	commit(t, dir)
-	run(t, dir, "git", "tag", "v0.1.0")
-	commit(t, dir)
-	run(t, dir, "git", "worktree", "add", "-q", "--detach", "tree", "v0.1.0")
-	if got := run(t, dir+"/tree", "tools/version.sh"); got != "v0.1.0" {
-		t.Errorf("worktree: got %s, want v0.1.0", got)
-	}
-	for ref, want := range map[string]string{"v0.1.0": "v0.1.0", "HEAD": "dev"} {
-		unpacked := dir + "/of-" + ref // in a repository that is not its own
-		must(t, os.Mkdir(unpacked, 0o700))
-		run(t, dir, "git", "archive", "-o", unpacked+".tar", ref)
-		run(t, unpacked, "tar", "-xf", unpacked+".tar")
-		if got := run(t, unpacked, "tools/version.sh"); got != want {
-			t.Errorf("archive of %s: got %s, want %s", ref, got, want)
+	for _, version := range []string{"v0.9.0-0", "v0.9.0"} {
+		write(t, dir+"/"+versionFile, version+"\n")
+		commit(t, dir)
+		want := run(t, dir, "tools/version.sh")
+
+		copies := newRepository(t, ".gitignore") // an archive is unpacked in a repository that is not its own
+		commit(t, copies)
+		run(t, dir, "git", "worktree", "add", "-q", "--detach", copies+"/worktree")
+		run(t, copies, "git", "clone", "-q", "--depth=1", "file://"+dir, "shallow")
+		run(t, dir, "git", "archive", "-o", copies+"/archive.tar", "HEAD")
+		must(t, os.Mkdir(copies+"/archive", 0o700))
+		run(t, copies+"/archive", "tar", "-xf", "../archive.tar")
+		for _, kind := range []string{"worktree", "shallow", "archive"} {
+			if got := run(t, copies+"/"+kind, "tools/version.sh"); got != want {
+				t.Errorf("%s: got %s, want %s", kind, got, want)
+			}
 		}
 	}
 }
@@ -70,6 +77,9 @@ func TestPackagesOfLaterCommitsAreNewer(t *testing.T) {
 		{"v0.1.1-0.20261223034703-f9170e3bf2f6", "0.1.1~0.20261223034703.f9170e3bf2f6"},
 		{"v0.1.1-0.20261223034704-19170e3bf2f6", "0.1.1~0.20261223034704.19170e3bf2f6"},
 		{"v0.1.1", "0.1.1"},
+		{"v0.2.0-0", "0.2.0~0"},
+		{"v0.2.0-0.20261223034703-f9170e3bf2f6", "0.2.0~0.20261223034703.f9170e3bf2f6"},
+		{"v0.2.0", "0.2.0"},
 	} {
 		got := run(t, ".", "./package-version.sh", v.ctl, "1000000000")
 		if got != v.want {

@@ -77,7 +77,7 @@ cp tools/runtime/go.{mod,sum} "$sources/runc/"
 tar -C "$work" --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX -c runc-sources |
 	gzip -n >"$out/runc-sources.tar.gz"
 
-# The names have the tag's "-" in place of the packages' "~", which GitHub would replace.
+# The names have the version's "-" in place of the packages' "~", which GitHub would replace.
 for arch in "${arches[@]}"; do
 	step "packing for $arch"
 	export ARCH=$arch CTL=$native LICENSES=$out/LICENSES.txt

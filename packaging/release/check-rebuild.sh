@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# check-rebuild.sh RELEASE builds the tag of a release again and compares all files. The build has a fresh Debian root, empty caches,
+# check-rebuild.sh RELEASE builds a release again from the current commit, and compares all files. The build has a fresh Debian root, empty caches,
 # and another folder, host name, time zone and umask. It needs no private key. Go and the downloaded modules come from this machine.
 #
 # With KEEP_GOCACHE=1, it also has this machine's compiled packages. That takes minutes, and does not check the compiler's output.
 . "$(dirname "$0")/check.sh"
 root=$work/root
-git rev-parse -q --verify "refs/tags/$version" >/dev/null || die "this clone has no tag $version"
+[ "$(tools/version.sh)" = "$version" ] || die "this clone is at $(tools/version.sh): check out the commit of $version"
 
 packages=make,git,gcc,libc6-dev,pkg-config,ca-certificates
 case $(go env GOHOSTARCH) in
@@ -13,7 +13,7 @@ amd64) packages+=,gcc-aarch64-linux-gnu ;;
 *) packages+=,gcc-x86-64-linux-gnu ;;
 esac
 mmdebstrap --quiet --variant=apt --include="$packages" --dpkgopt=force-unsafe-io bookworm "$root"
-git clone -q --no-local -c advice.detachedHead=false --branch "$version" . "$root/srv/again"
+git clone -q --no-local -c advice.detachedHead=false . "$root/srv/again"
 for module in . tools/runtime tools/nfpm; do go mod download -C "$root/srv/again/$module"; done
 [ ! -f "$release/skep.signers" ] || cp "$release/skep.signers" "$root/srv/key"
 [ -z "${APT_SOURCES-}" ] || cp "$APT_SOURCES" "$root/srv/sources.list"

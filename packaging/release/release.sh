@@ -13,8 +13,9 @@ out=$(realpath -m "$1")
 version=$(tools/version.sh)
 case $version in
 *+dirty) die 'files are changed or new: commit or remove those that "git status" lists' ;;
+*-*) die "$version is no release: commit a plain version in internal/version/VERSION, see docs/dev/release.md" ;;
 esac
-[ -e .git ] && [ -n "$(git tag --points-at HEAD --list "$version")" ] || die 'the commit has no tag such as v0.1.0: see docs/dev/release.md'
+[ -e .git ] || die 'this folder is no clone: a release is built from its commit'
 [ ! -e "$out" ] || die "$out exists: remove it first"
 
 mkdir -p "${out%/*}"
@@ -39,9 +40,9 @@ umask 022
 (
 	export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_NOSYSTEM=1
 	git init -q "$work/src"
-	git push -q --no-verify --receive-pack='git -c receive.shallowUpdate=true receive-pack' "$work/src" "refs/tags/$version"
+	git push -q --no-verify --receive-pack='git -c receive.shallowUpdate=true receive-pack' "$work/src" HEAD:refs/release/head
 	cd "$work/src"
-	git checkout -q --detach "refs/tags/$version"
+	git checkout -q --detach refs/release/head
 	packaging/release/build.sh "$version" "$public" "$next"
 )
 
