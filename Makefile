@@ -281,9 +281,9 @@ lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 ./integration/lab/quorum)
 
-lab-long: build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from tags and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
+lab-long: build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
 	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
-		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m -run '/^v' ./integration/lab/upgrade && \
+		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/upgrade && \
 		tools/packages.sh rpm=rpm && $(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/machine && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
@@ -326,7 +326,7 @@ deb-lint: deb ## check the newest package with lintian
 RELEASE ?= bin/release/$(VERSION)
 CROSS   := x86_64-linux-gnu-gcc=gcc-x86-64-linux-gnu aarch64-linux-gnu-gcc=gcc-aarch64-linux-gnu
 
-release: ## build the release of this commit's tag into bin/release/, signed with KEY=FILE
+release: ## build the release of this commit into bin/release/, signed with KEY=FILE
 	@tools/packages.sh $(CROSS)
 	@$(MAKE) --no-print-directory release-files
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,6 +29,13 @@ var releases = []release{
 	{"5b875d3", "5b875d3d6151917b179594a5ee92b958edff34cf", 1},
 	{"dafcc25", "dafcc25133d748d9637c52b97c63c47af9e281c9", 2},
 	{"v0.1.0", "83f457756d2f4115badc870522c50fcb07b3a8ee", 3},
+	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
+}
+
+// isLastOfItsLevel reports whether no later release has the same feature level.
+func (r release) isLastOfItsLevel() bool {
+	next := slices.Index(releases, r) + 1
+	return next == len(releases) || releases[next].level > r.level
 }
 
 // hasNetworks reports whether the released program connects containers to networks.

@@ -13,8 +13,8 @@ import "testing"
 func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
-		t.Run(r.version, func(t *testing.T) {
-			if testing.Short() && r.hasLatestLevel() {
+		t.Run(r.commit[:8], func(t *testing.T) {
+			if testing.Short() && !r.isLastOfItsLevel() {
 				t.Skip("make lab-long runs it")
 			}
 			t.Parallel()
