@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"iter"
 	"slices"
+	"unsafe"
 
 	"github.com/tidwall/btree"
 )
@@ -20,25 +21,32 @@ type order[T any] struct {
 	rank func(T) uint64
 }
 
-// entry is an object in a tree.
-type entry[T any] struct {
+// entry is an object in a tree. It has no type parameter, so that all tables share one instance of the tree's code. The compiler
+// repeats each instance in every package that imports this one, which takes about ten seconds with one for each table.
+// An interface in place of the pointer would make the trees half as large again.
+type entry struct {
 	rank uint64
-	obj  T
+	obj  unsafe.Pointer
 }
 
-func (o order[T]) entry(v T) entry[T] {
-	if o.rank == nil {
-		return entry[T]{obj: v}
+// entry returns the entry of v, which is a pointer (see newTable).
+func (o order[T]) entry(v T) entry {
+	e := entry{obj: *(*unsafe.Pointer)(unsafe.Pointer(&v))}
+	if o.rank != nil {
+		e.rank = o.rank(v)
 	}
-	return entry[T]{rank: o.rank(v), obj: v}
+	return e
 }
+
+// objectOf returns the object of an entry of a table[T], and nil for the zero entry.
+func objectOf[T any](e entry) T { return *(*T)(unsafe.Pointer(&e.obj)) }
 
 // before reports whether a sorts before b.
-func (o order[T]) before(a, b entry[T]) bool {
+func (o order[T]) before(a, b entry) bool {
 	if a.rank != b.rank {
 		return a.rank < b.rank
 	}
-	return o.less(a.obj, b.obj)
+	return o.less(objectOf[T](a), objectOf[T](b))
 }
 
 // rankOf returns the first eight bytes of b as a rank, padded with zeros.
@@ -57,11 +65,12 @@ func rankOf(b []byte) uint64 {
 // Invariant: each object is exactly once in the tree of every order that contains it.
 type table[T any] struct {
 	orders []order[T]
-	trees  []*btree.BTreeG[entry[T]]
+	trees  []*btree.BTreeG[entry]
 }
 
-func newTable[T any](orders ...order[T]) table[T] {
-	t := table[T]{orders: orders}
+// newTable returns an empty table. Its signature ensures that all tables hold pointers, as entry requires.
+func newTable[Object any](orders ...order[*Object]) table[*Object] {
+	t := table[*Object]{orders: orders}
 	for _, o := range orders {
 		// Readers share trees that are read-only, so the trees need no locks. A writer
 		// copies each tree node on its path: half the default degree saves a tenth of the
@@ -87,20 +96,20 @@ func (t table[T]) len() int { return t.trees[0].Len() }
 // get returns the object with the primary key of probe.
 func (t table[T]) get(probe T) (T, bool) {
 	e, ok := t.trees[0].Get(t.orders[0].entry(probe))
-	return e.obj, ok
+	return objectOf[T](e), ok
 }
 
 // min returns the first object of an order.
 func (t table[T]) min(by int) (T, bool) {
 	e, ok := t.trees[by].Min()
-	return e.obj, ok
+	return objectOf[T](e), ok
 }
 
 // set adds v and replaces the object with the same primary key.
 func (t table[T]) set(v T) (old T, had bool) {
 	recordHash(v)
 	was, had := t.trees[0].Set(t.orders[0].entry(v))
-	old = was.obj
+	old = objectOf[T](was)
 	for i, o := range t.orders[1:] {
 		tree := t.trees[i+1]
 		if had && o.contains(old) && (!o.contains(v) || o.less(old, v) || o.less(v, old)) {
@@ -119,12 +128,13 @@ func (t table[T]) delete(probe T) (old T, had bool) {
 	if !had {
 		return old, false
 	}
+	old = objectOf[T](was)
 	for i, o := range t.orders[1:] {
-		if o.contains(was.obj) {
-			t.trees[i+1].Delete(o.entry(was.obj))
+		if o.contains(old) {
+			t.trees[i+1].Delete(o.entry(old))
 		}
 	}
-	return was.obj, true
+	return old, true
 }
 
 func (o order[T]) contains(v T) bool { return o.holds == nil || o.holds(v) }
@@ -132,13 +142,13 @@ func (o order[T]) contains(v T) bool { return o.holds == nil || o.holds(v) }
 // all walks the table in primary order.
 func (t table[T]) all() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.trees[0].Scan(func(e entry[T]) bool { return yield(e.obj) })
+		t.trees[0].Scan(func(e entry) bool { return yield(objectOf[T](e)) })
 	}
 }
 
 // run walks one order, from the first object not less than from, while in returns true.
 func (t table[T]) run(by int, from T, in func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.trees[by].Ascend(t.orders[by].entry(from), func(e entry[T]) bool { return in(e.obj) && yield(e.obj) })
+		t.trees[by].Ascend(t.orders[by].entry(from), func(e entry) bool { return in(objectOf[T](e)) && yield(objectOf[T](e)) })
 	}
 }
