@@ -58,6 +58,19 @@ func TestProcessHasSettingsOfContainer(t *testing.T) {
 	th.eventually("the container has printed the same as its additional process", func() bool { return th.printed(spec) == got })
 }
 
+func TestAProcessNeedsNoTemporaryFolderOfTheHost(t *testing.T) {
+	th := newTestHost(t)
+	th.Halt()
+	th.must(th.Supervisor.Stop(th.ctx))
+	t.Setenv("TMPDIR", "/proc/unwritable")
+	t.Setenv("XDG_RUNTIME_DIR", "/proc/unwritable")
+	th.Supervise(t)
+	_, c := th.start(shell(forever))
+	if exit, got := th.exec(c, script("echo healthy")); exit.Code != 0 || got != "healthy\n" {
+		t.Errorf("got the exit %v and %q, want 0 and healthy", exit, got)
+	}
+}
+
 func TestProcessHasOwnUserDirectoryAndVariables(t *testing.T) {
 	th := newTestHost(t)
 	_, c := th.start(shell(forever))

@@ -24,9 +24,14 @@ func (s *Supervisor) start(ctx context.Context) (*detached.Process, error) {
 	if err := os.WriteFile(config, []byte(s.config(major)), 0o600); err != nil {
 		return nil, err
 	}
+	if err := os.MkdirAll(s.tempDir(), 0o700); err != nil {
+		return nil, err
+	}
 	p, err := detached.Command{
 		Path: s.tools.containerd, Args: []string{"--config", config}, Dir: "/", SearchPath: s.tools.path,
 		OutputFile: s.outputFile(), CgroupPath: s.cfg.CgroupPath,
+		// The shims write a temporary file for each health check. Any user can fill /tmp, and XDG_RUNTIME_DIR ends with a login.
+		Env: []string{"TMPDIR=" + s.tempDir(), "XDG_RUNTIME_DIR="},
 	}.Start()
 	if err != nil {
 		return nil, err
@@ -39,6 +44,7 @@ func (s *Supervisor) start(ctx context.Context) (*detached.Process, error) {
 
 func (s *Supervisor) configFile() string { return filepath.Join(s.cfg.RunDir, "containerd.toml") }
 func (s *Supervisor) pidFile() string    { return filepath.Join(s.cfg.RunDir, "containerd.pid") }
+func (s *Supervisor) tempDir() string    { return filepath.Join(s.cfg.RunDir, "tmp") }
 func (s *Supervisor) outputFile() string { return filepath.Join(s.cfg.StateDir, "containerd.log") }
 
 // adopt returns the containerd that serves the socket or is starting; nil if there is
