@@ -304,7 +304,7 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 	if err != nil {
 		return nil, c.startError(err)
 	}
-	if err := loadProfile(spec); err != nil {
+	if err := loadProfile(ctx, spec); err != nil {
 		return nil, exec.Rejected(err)
 	}
 	if err := c.devices.CheckUnchanged(ctx, c.spec.Template.GetContainer().GetDevices(), spec); err != nil {

@@ -167,19 +167,3 @@ func thisHost() hostSupport {
 		allGroups: slices.Equal(strings.Fields(string(groups)), []string{"0", "0", "4294967295"}),
 	}
 }
-
-// appArmorProfile is the name of containerd's default AppArmor profile as this program
-// loads it.
-const appArmorProfile = "skep-default"
-
-// loadProfile loads the AppArmor profile that a container's spec names. It runs before
-// each start, because the kernel loses profiles at a reboot.
-func loadProfile(spec *specs.Spec) error {
-	if spec.Process == nil || spec.Process.ApparmorProfile != appArmorProfile {
-		return nil
-	}
-	if err := apparmor.LoadDefaultProfile(appArmorProfile); err != nil {
-		return fmt.Errorf("load the AppArmor profile %s: %w", appArmorProfile, err)
-	}
-	return nil
-}

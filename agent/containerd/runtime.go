@@ -206,6 +206,7 @@ func (r *Runtime) Run(ctx context.Context) error {
 	defer cleanup.Wait()
 	cleanup.Go(func() { r.endFormerProcesses(ctx) })
 	cleanup.Go(func() { r.cleanUpImages(ctx) })
+	cleanup.Go(func() { r.refreshProfile(ctx) })
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
 	for {
