@@ -1,0 +1,33 @@
+package packaging
+
+import (
+	"os"
+	"testing"
+)
+
+// twoDaemons starts a daemon, and another one in a PID namespace of its own, as on a host of "ctl lab". It runs the stop script,
+// and prints the names of the daemons that are left.
+const twoDaemons = `set -e
+mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /sys/fs/cgroup
+cp /bin/sh ctl && mkfifo never started
+daemon='echo >&3; read line <>never'
+exec 3<>started
+./ctl -c "$daemon" daemon of-the-host &
+unshare --pid --fork sh -c './ctl -c "$0" daemon of-the-lab; true' "$daemon" &
+read line <&3 && read line <&3
+SKEP_PROGRAM=$PWD/ctl sh stop remove
+for process in /proc/[0-9]*; do
+	[ ! $process/exe -ef ctl ] || tr '\0' '\n' <$process/cmdline | tail -n 1
+done`
+
+func TestTheStopScriptEndsNoDaemonOfALab(t *testing.T) {
+	t.Parallel()
+	if os.Geteuid() != 0 {
+		t.Skip("needs root")
+	}
+	dir := t.TempDir()
+	write(t, dir+"/stop", StopScript)
+	if left := run(t, dir, "unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", twoDaemons); left != "of-the-lab" {
+		t.Errorf("these daemons are left: %q, want of-the-lab", left)
+	}
+}
