@@ -3,6 +3,12 @@
 set -euo pipefail
 . "$(dirname "$0")/stage.sh"
 
+# SELinux lets a daemon run unconfined only from a folder for programs, and /usr/lib is for libraries.
+install -d "$tree/usr/libexec/skep"
+for program in "$tree"/usr/lib/skep/*; do
+	mv "$program" "$tree/usr/libexec/skep/"
+	ln -s "../../libexec/skep/${program##*/}" "$program"
+done
 ctl completion zsh | text usr/share/zsh/site-functions/_ctl
 put 0644 "${LICENSES:-LICENSE}" usr/share/licenses/skep/LICENSES.txt
 case $ARCH in

@@ -33,6 +33,7 @@ erased=$(lines '--no-reload --quiet disable skep.service' 'stop skep.service and
 same 'the installation enables the daemon and does not start it' "$(calls --install "$package")" "$first"
 same 'the program runs without libraries' "$(chroot "$root" ctl --version)" "ctl version $version"
 same 'so does runc' "$(chroot "$root" /usr/lib/skep/runc --version | grep -o '^libseccomp')" libseccomp
+same 'the programs are in a folder that SELinux labels bin_t' "$(chroot "$root" realpath /usr/bin/ctl /usr/lib/skep/runc)" "$(lines /usr/libexec/skep/{ctl,runc})"
 same 'rpm finds the files as the package lists them' "$(in_root --verify --nodeps skep 2>&1)" ''
 same 'only root reads the node and its settings' "$(stat -c %a "$root/var/lib/skep" "$root/etc/default/skep")" "$(lines 700 640)"
 
