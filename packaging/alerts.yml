@@ -2,6 +2,21 @@
 groups:
   - name: skep
     rules:
+      - alert: SkepNoManager
+        expr: absent(skep_raft_has_leader)
+        for: 1m
+        annotations:
+          summary: No manager reports its metrics. All are down or locked, or Prometheus does not reach them.
+      - alert: SkepDaemonDown
+        expr: up{job=~".*skep.*"} == 0
+        for: 1m
+        annotations:
+          summary: The daemon of {{ $labels.instance }} does not answer.
+      - alert: SkepNodeNotActive
+        expr: skep_node_state{state=~"locked|error"} == 1
+        for: 1m
+        annotations:
+          summary: "The node {{ $labels.instance }} has the state {{ $labels.state }}. The command ctl info there shows what to do."
       - alert: SkepNoLeader
         expr: max(skep_raft_has_leader) == 0
         for: 10s
@@ -35,6 +50,11 @@ groups:
         for: 5m
         annotations:
           summary: "Tasks are pending: {{ $value }}. The command ctl service ps shows the reason."
+      - alert: SkepServiceLacksTasks
+        # Not "for": each task that runs for a moment in a crash loop would restart its time.
+        expr: count_over_time(max by (service) (skep_cluster_missing_tasks)[10m:30s]) > 10
+        annotations:
+          summary: "The service {{ $labels.service }} has lacked tasks for more than 5 of the last 10 minutes. The command ctl explain shows the reason."
       - alert: SkepNodeDisconnected
         expr: skep_agent_session_up == 0
         for: 30s

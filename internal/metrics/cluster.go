@@ -22,6 +22,8 @@ var clusterMetrics = []metric{
 	histogram("store_apply_duration_seconds", "Time to apply one log entry to the state.", readManager(func(m *manager.Stats) *meter.Histogram { return &m.Counters.Apply })),
 	values(prometheus.GaugeValue, "cluster_tasks", "Tasks of the swarm by observed state; tasks of lost nodes are unknown.", []string{"state"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Tasks })),
+	values(prometheus.GaugeValue, "cluster_missing_tasks", "Tasks that a service needs and that do not run; absent for other services and for jobs.", []string{"service"},
+		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.MissingTasks })),
 	values(prometheus.GaugeValue, "cluster_nodes", "Nodes of the swarm by state.", []string{"state"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Nodes })),
 	values(prometheus.GaugeValue, "cluster_nodes_availability", "Nodes of the swarm by availability.", []string{"availability"},

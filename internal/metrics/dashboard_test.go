@@ -17,7 +17,7 @@ func exported(t *testing.T) map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	series := map[string][]string{}
+	series := map[string][]string{"up": {"job", "instance"}}
 	for _, f := range families {
 		name, labels := f.GetName(), []string{"job", "instance"}
 		for _, l := range f.GetMetric()[0].GetLabel() {
@@ -32,7 +32,7 @@ func exported(t *testing.T) map[string][]string {
 }
 
 var (
-	metricName = regexp.MustCompile(`\b(?:skep|process|go)_\w+`)
+	metricName = regexp.MustCompile(`\b(?:(?:skep|process|go)_\w+|up\b)`)
 	// labelUse matches the labels in a selector, in a grouping and in a legend.
 	labelUse = regexp.MustCompile(`(\w+)(?:=|!=|=~)"|by \(([^)]*)\)|\{\{(\w+)\}\}`)
 )

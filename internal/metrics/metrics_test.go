@@ -31,7 +31,7 @@ func fullSample() Sample {
 	var counts stats.Counters
 	m := &manager.Stats{Counters: counts.Read(), Objects: stats.CountObjects(store.New().Snapshot(), time.Now())}
 	m.Raft.Free, m.Raft.Status.Leading, m.Raft.Fsync = 1<<30, true, d.Read()
-	m.Objects.NextExpiry = time.Unix(2e9, 0)
+	m.Objects.NextExpiry, m.Objects.MissingTasks = time.Unix(2e9, 0), map[string]int{"web": 1}
 	return Sample{
 		State: "active", NotAfter: time.Unix(2e9, 0), RenewAt: time.Unix(1e9, 0),
 		Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m,

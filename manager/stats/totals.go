@@ -68,6 +68,8 @@ type ObjectCounts struct {
 	// Tasks counts by observed state, Nodes by state, Availability by availability. Tasks
 	// has "unknown" for tasks that had not ended when their node was lost.
 	Tasks, Nodes, Availability map[string]int
+	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
+	MissingTasks map[string]int
 	// NextExpiry is the earliest expiry of all nodes' certificates; zero without one.
 	NextExpiry time.Time
 	// Certificates counts the nodes' current certificates: "good", "late" (the renewal is
@@ -94,6 +96,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 		c.Availability[a] = 0
 	}
 	lost := c.nodes(snap, now)
+	c.MissingTasks = missingTasks(snap, lost)
 	var states [1024 / 32]int // states are multiples of 32
 	unknown := 0
 	for t := range snap.Tasks() {

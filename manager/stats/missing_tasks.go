@@ -1,0 +1,50 @@
+package stats
+
+import (
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// missingTasks returns how many tasks each service lacks, by its name. It leaves out jobs, whose tasks are meant to end, and
+// services that lack none. lost has the ids of the lost nodes, whose tasks do not count as running.
+func missingTasks(snap *store.Snapshot, lost map[string]bool) map[string]int {
+	missing := map[string]int{}
+	for svc := range snap.Services() {
+		if n := missingTasksOf(snap, svc, lost); n > 0 && !svc.GetRemoving() {
+			missing[svc.GetSpec().GetName()] = n
+		}
+	}
+	return missing
+}
+
+func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]bool) int {
+	tasks := snap.TasksByService(id.ID(svc.GetId()))
+	runs := func(t *store.Task) bool {
+		return t.HoldsReplica() && t.Observed == taskstate.Running && !lost[string(t.Node[:])]
+	}
+	if svc.GetSpec().GetGlobal() == nil {
+		missing := int(svc.GetSpec().GetReplicated().GetReplicas())
+		for t := range tasks {
+			if runs(t) {
+				missing--
+			}
+		}
+		return missing
+	}
+	// A task that has ended keeps its desired state until it is replaced, so it names a node that needs one.
+	served := map[id.ID]bool{}
+	for t := range tasks {
+		if t.Desired <= taskstate.Running {
+			served[t.Node] = served[t.Node] || runs(t)
+		}
+	}
+	missing := 0
+	for _, isServed := range served {
+		if !isServed {
+			missing++
+		}
+	}
+	return missing
+}

@@ -1,0 +1,71 @@
+# "make alerts" runs these cases with promtool. Each lists all alerts that fire.
+rule_files: [alerts.yml]
+tests:
+  - name: a healthy swarm raises nothing, also if a daemon restarts, a task is replaced or another job is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="skep",instance="a"}', values: 1x9 0 1x20}
+      - {series: 'up{job="mail",instance="b"}', values: 0x30}
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x9 stale 1x20}
+      - {series: 'skep_node_state{job="skep",instance="a",state="active"}', values: 1x9 stale 1x20}
+      - {series: 'skep_node_state{job="skep",instance="a",state="locked"}', values: 0x9 stale 0x20}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="a",service="web"}', values: _x8 1 1 stale}
+    promql_expr_test:
+      - {expr: 'max_over_time(ALERTS{alertstate="firing"}[30m])', eval_time: 30m, exp_samples: []}
+
+  - name: the daemons of all nodes are gone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="skep-shop",instance="a"}', values: 1 1 0x60}
+      - {series: 'skep_raft_has_leader{job="skep-shop",instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - &firing
+        expr: count by (alertname, instance, state, service) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="SkepNoManager"}', value: 1}
+          - {labels: '{alertname="SkepDaemonDown",instance="a"}', value: 1}
+
+  - name: the hosts have left the list of targets
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="swarm",instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepNoManager"}', value: 1}
+
+  - name: all managers are locked after a power failure
+    interval: 1m
+    input_series:
+      - {series: 'up{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_node_state{job="skep",instance="a",state="locked"}', values: 0 0 1x60}
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1 1 stale}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepNoManager"}', value: 1}
+          - {labels: '{alertname="SkepNodeNotActive",instance="a",state="locked"}', value: 1}
+
+  - name: one node cannot start
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_node_state{job="skep",instance="b",state="error"}', values: 0 0 1x60}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepNodeNotActive",instance="b",state="error"}', value: 1}
+
+  - name: one service has no task, and the task of another runs only at times
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="a",service="rejected"}', values: 1x62}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="b",service="rejected"}', values: 1x62}
+      - {series: 'skep_cluster_missing_tasks{job="skep",instance="a",service="crashing"}', values: _x48 1 1 stale 1 1 stale 1 1 stale 1 1 stale}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
+          - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
