@@ -34,6 +34,15 @@ BUNDLE  := $(RUNTIME)/bundle-$(shell sha256sum <tools/release/main.go | cut -c1-
 CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/dockerclients/go.sum tools/dockerclients/*/*.go | sha256sum | cut -c1-16)
 DOCKERODE := $(CACHE)/dockerode-$(shell sha256sum <tools/dockerclients/dockerode/package-lock.json | cut -c1-16)
 DOCKER  := $(or $(shell command -v docker),$(CACHE)/docker/docker)
+PROMTOOL := $(or $(shell command -v promtool),$(CACHE)/promtool/promtool)
+
+# The Debian packages that each job needs, as arguments of tools/packages.sh.
+BUILD_PACKAGES := gcc=gcc pkg-config=pkg-config /usr/include/stdlib.h=libc6-dev libseccomp.pc=libseccomp-dev
+NODE_PACKAGES  := nft=nftables
+LAB_PACKAGES   := $(NODE_PACKAGES) ip=iproute2 busybox=busybox-static mkfs.ext4=e2fsprogs mount=mount redis-cli=redis-tools
+TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish mandoc=mandoc col=bsdextrautils systemd-analyze=systemd openssl=openssl \
+	curl=curl iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
+BROWSER_PACKAGES := npm=npm chromium=chromium
 
 VERSION := $(shell tools/version.sh)
 LDFLAGS := -s -w -X github.com/skep-project/skep/internal/version.Version=$(VERSION)
@@ -61,8 +70,8 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 # one can take four times as long as alone.
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
-.PHONY: all build static one-file install deps packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
+.PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
+	mod-current unit unit-code unit-machine race alerts sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -74,14 +83,18 @@ one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains contain
 	cat bin/ctl $(BUNDLE) >bin/one-file/ctl && chmod 0755 bin/one-file/ctl
 
 install: one-file ## install it on this machine and start its daemon (as root)
+	@tools/packages.sh $(NODE_PACKAGES)
 	bin/one-file/ctl install
 
 # --- dependencies -------------------------------------------------
 
-deps: packages runtime $(LINT) $(BUF) $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) ## install system packages, containerd, runc, the build tools, cfssl and the docker command
+deps: packages runtime $(LINT) $(BUF) $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) $(PROMTOOL) ## install system packages, containerd, runc, the build tools, cfssl, promtool and the docker command
 
-packages: ## the apt packages the lab and runc need; installs only missing ones
-	@tools/packages.sh
+packages: ## install the Debian packages that the tests need, if they are missing
+	@tools/packages.sh $(TEST_PACKAGES) $(BROWSER_PACKAGES)
+
+lab-packages:
+	@tools/packages.sh $(LAB_PACKAGES)
 
 runtime: $(RUNTIME_BINS) ## build containerd, its shim, ctr and runc into bin/
 
@@ -90,6 +103,7 @@ $(RUNTIME_BINS): bin/%: $(RUNTIME)/.done
 	@install -m 0755 $(RUNTIME)/$* $@
 
 $(RUNTIME)/.done:
+	@tools/packages.sh $(BUILD_PACKAGES)
 	@echo "building containerd and runc (once; about three minutes)"
 	@mkdir -p $(RUNTIME)
 	CGO_ENABLED=0 $(GO) build -C tools/runtime -trimpath -ldflags '-s -w' -tags '$(RUNTIME_TAGS)' -o $(RUNTIME)/ \
@@ -102,6 +116,7 @@ $(RUNTIME)/.done:
 
 # Its runc is static, because the one file runs on any distribution.
 $(BUNDLE): $(RUNTIME)/.done
+	@tools/packages.sh $(BUILD_PACKAGES)
 	@echo "building a static runc and packing the runtime (once; about a minute)"
 	CGO_ENABLED=1 $(GO) build -C tools/runtime -trimpath -tags seccomp,netgo,osusergo -o $(RUNTIME)/static/ \
 		-ldflags '-s -w -linkmode external -extldflags "-static -Wl,--build-id=none"' github.com/opencontainers/runc
@@ -145,15 +160,19 @@ $(DOCKERODE)/.done:
 	cd $(@D) && npm ci --ignore-scripts --omit=optional --no-audit --no-fund
 	@touch $@
 
+# Debian 12 has these two in the packages of their daemons.
 $(CACHE)/docker/docker:
-	tools/docker.sh $@
+	tools/debian-program.sh $@ docker-cli docker.io
+
+$(CACHE)/promtool/promtool:
+	tools/debian-program.sh $@ promtool prometheus
 
 # --- tests -----------------------------------------------------
 
 # Suites that need no lab hosts; each is a folder of integration/.
 SUITES := sim virtualtime cli released security browser
 
-test check: ## everything CI runs (as root)
+test check: packages ## everything CI runs (as root)
 	@rm -rf $(RESULTS) && mkdir -p $(RESULTS)
 	@began=$$SECONDS; $(MAKE) --no-print-directory phases && failed=0 || failed=$$?; \
 		printf 'together%s\t%d\n' "$$([ $$failed = 0 ] || echo ' (FAILED)')" $$((SECONDS - began)) >>$(RESULTS)/phases; \
@@ -163,12 +182,13 @@ test check: ## everything CI runs (as root)
 SOURCE_CHECKS := lint proto-lint proto-current mod-current
 
 # Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority.
-CODE_PHASES    := $(SOURCE_CHECKS) unit-code fuzz-short sim virtualtime released browser
+CODE_PHASES    := $(SOURCE_CHECKS) unit-code alerts fuzz-short sim virtualtime released browser
 MACHINE_PHASES := lab-test cli security soak-short bench-short unit-machine
 # The managers of this suite have to be fast enough for its writers, so it runs alone.
 LAST_PHASE     := quorum
 
-phases: build runtime $(GOTESTSUM)
+# All that needs apt comes first, because only one process can use it at a time.
+phases: build runtime $(GOTESTSUM) $(DOCKER) $(PROMTOOL)
 	@set +m; failed=0; tools/background.sh $(MAKE) --no-print-directory --keep-going $(CODE_PHASES) </dev/null & code=$$!; \
 		$(MAKE) --no-print-directory --keep-going $(MACHINE_PHASES) || failed=1; \
 		wait $$code || failed=1; \
@@ -257,6 +277,9 @@ released: $(GOTESTSUM) ## data and clients of the released versions still work
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)
 
+alerts: $(PROMTOOL) ## the alerting rules for Prometheus
+	$(call phase,alerts,$(PROMTOOL) test rules packaging/alerts_test.yml)
+
 NODE_MODULES := integration/browser/node_modules/.package-lock.json
 
 $(NODE_MODULES): integration/browser/package-lock.json
@@ -264,7 +287,7 @@ $(NODE_MODULES): integration/browser/package-lock.json
 	cd integration/browser && npm ci --ignore-scripts --no-audit --no-fund
 
 browser: $(NODE_MODULES) $(GOTESTSUM) ## the web page in Chromium; leaves a picture of each page in bin/screens
-	$(call phase,browser,tools/packages.sh chromium=chromium && mkdir -p bin/screens && \
+	$(call phase,browser,tools/packages.sh $(BROWSER_PACKAGES) && mkdir -p bin/screens && \
 		SCREENS=$(CURDIR)/bin/screens $(call gotest,browser) -tags lab -count=1 -exec $(CURDIR)/tools/offline.sh ./integration/browser)
 
 # The environment in which these tests find LAB_PROGRAMS.
@@ -281,7 +304,7 @@ lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 ./integration/lab/quorum)
 
-lab-long: build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
+lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
 	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
 		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/upgrade && \
 		tools/packages.sh rpm=rpm && $(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/machine && \
@@ -290,7 +313,7 @@ lab-long: build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIE
 
 VM := $(CACHE)/vm
 
-vm-test: deb one-file ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
+vm-test: packages deb one-file ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
 	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap
 	@mkdir -p $(VM) && $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
@@ -300,14 +323,14 @@ vm-test: deb one-file ## the Debian package and the one file on virtual machines
 # --- other targets ---------------------------------------------------
 
 # HOSTS is the number of hosts. SWARM=3 creates a swarm with three managers on them.
-lab: packages build runtime ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/ctl lab down stops them
+lab: lab-packages build runtime ## start five hosts to experiment with (as root); SWARM=3 for three managers; bin/ctl lab down stops them
 	@$(GO) build -o bin/lab ./integration/cmd/lab
 	@bin/lab up -hosts $(or $(HOSTS),5) -swarm $(or $(SWARM),0)
 
 docs: ## generate docs/reference/cli.md from the commands
 	SKEP_WRITE_DOCS=1 $(GO) test -count=1 -run TheCommandReferenceIsCurrent ./cli
 
-picture: build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)
+picture: lab-packages build runtime ## make docs/web-page.png from a swarm on lab hosts (as root)
 	@tools/packages.sh chromium=chromium
 	SKEP_BIN=$(CURDIR)/bin/ctl SKEP_PICTURE=$(CURDIR)/docs/web-page.png $(PRODUCT) $(GO) test -short -tags lab -count=1 -run TestPicture ./integration/lab/page
 
@@ -327,7 +350,7 @@ RELEASE ?= bin/release/$(VERSION)
 CROSS   := x86_64-linux-gnu-gcc=gcc-x86-64-linux-gnu aarch64-linux-gnu-gcc=gcc-aarch64-linux-gnu
 
 release: ## build the release of this commit into bin/release/, signed with KEY=FILE
-	@tools/packages.sh $(CROSS)
+	@tools/packages.sh $(BUILD_PACKAGES) $(CROSS) ssh-keygen=openssh-client
 	@$(MAKE) --no-print-directory release-files
 
 release-files: $(NFPM)
@@ -336,11 +359,11 @@ release-files: $(NFPM)
 release-check: release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its rpm, arm64, its sources, and a second build (as root; not part of CI)
 
 release-check-rpm: $(NFPM)
-	@tools/packages.sh rpm=rpm
+	@tools/packages.sh rpm=rpm busybox=busybox-static
 	NFPM=$(NFPM) packaging/release/check-rpm.sh $(RELEASE)
 
 release-check-arm64:
-	@tools/packages.sh qemu-system-aarch64=qemu-system-arm cpio=cpio
+	@tools/packages.sh qemu-system-aarch64=qemu-system-arm cpio=cpio busybox=busybox-static
 	$(PRODUCT) packaging/release/check-arm64.sh $(RELEASE)
 
 release-check-sources:
@@ -353,11 +376,11 @@ release-check-rebuild:
 
 demo: ## run the walkthrough with "ctl lab" and show each command (as root)
 	@echo "building Skep for the demonstration (about two minutes the first time); the demonstration takes three more"
-	@$(MAKE) --no-print-directory packages build runtime
+	@$(MAKE) --no-print-directory lab-packages build runtime
 	@$(GO) build -o bin/demo ./integration/cmd/demo
 	@bin/demo -bin $(CURDIR)/bin/ctl
 
-stability: build runtime ## run three managers on a busy disk for FOR; fails if there is an election (as root)
+stability: lab-packages build runtime ## run three managers on a busy disk for FOR; fails if there is an election (as root)
 	@$(GO) build -o bin/stability ./integration/cmd/stability
 	@bin/stability -bin $(CURDIR)/bin/ctl -for $(FOR)
 
@@ -365,7 +388,7 @@ stability: build runtime ## run three managers on a busy disk for FOR; fails if 
 SEED     ?= 0
 DURATION ?= 1h
 
-soak: build runtime ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
+soak: lab-packages build runtime ## inject faults into a swarm on lab hosts for DURATION and check its history (as root)
 	@$(PRODUCT) $(GO) test -count=1 ./integration/cmd/soak
 	@$(PRODUCT) $(GO) build -o bin/soak ./integration/cmd/soak
 	@bin/soak -bin $(CURDIR)/bin/ctl -for $(DURATION) -seed $(SEED)
@@ -375,13 +398,13 @@ soak-short: ## soak for 90 seconds
 
 TRIALS ?= 20
 
-recovery: build runtime ## measure recovery times on lab hosts, TRIALS of each (as root)
+recovery: lab-packages build runtime ## measure recovery times on lab hosts, TRIALS of each (as root)
 	@$(GO) build -o bin/recovery ./integration/cmd/recovery
 	@bin/recovery -bin $(CURDIR)/bin/ctl -trials $(TRIALS)
 
 FORMAT ?= table
 
-bench: build runtime ## measure the control plane (as root; FORMAT=json, SCENARIO=deploy,roll; more flags in BENCH)
+bench: packages build runtime ## measure the control plane (as root; FORMAT=json, SCENARIO=deploy,roll; more flags in BENCH)
 	@$(PRODUCT) $(GO) build -o bin/bench ./integration/cmd/bench
 	@bin/bench -format $(FORMAT) -scenario "$(SCENARIO)" $(BENCH)
 
