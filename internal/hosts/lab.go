@@ -32,6 +32,8 @@ type Config struct {
 	Dir string
 	// Subnet is the /24 network of the hosts. Zero means a free one in 10.0.0.0/8.
 	Subnet netip.Prefix
+	// Forwarding makes the machine forward the packets of the hosts. The caller adds the rules for them.
+	Forwarding bool
 	// GatewayNames are names of the gateway in the hosts file of each host, besides "gateway".
 	GatewayNames []string
 	// Env contains variables for the commands on all hosts, as KEY=VALUE.
@@ -107,7 +109,7 @@ func (l *Lab) open() error {
 		return err
 	}
 	var err error
-	if l.net, err = newNetwork(l.name, l.id, l.config.Subnet); err != nil {
+	if l.net, err = newNetwork(l.name, l.id, l.config.Subnet, l.config.Forwarding); err != nil {
 		return err
 	}
 	l.log.Info("lab is ready", slog.String("name", l.name), slog.String("subnet", l.net.subnet.String()))

@@ -29,7 +29,7 @@ type network struct {
 }
 
 // newNetwork creates the bridge with the name id and marks it with the lab's name.
-func newNetwork(lab, id string, subnet netip.Prefix) (network, error) {
+func newNetwork(lab, id string, subnet netip.Prefix, forwarding bool) (network, error) {
 	lock, err := lockSubnets()
 	if err != nil {
 		return network{}, err
@@ -44,6 +44,12 @@ func newNetwork(lab, id string, subnet netip.Prefix) (network, error) {
 	n.bridge = &netlink.Bridge{LinkAttrs: attrs}
 	if err := netlink.LinkAdd(n.bridge); err != nil {
 		return n, fmt.Errorf("bridge %s: %w", id, err)
+	}
+	// Before the address: a daemon of this machine would turn forwarding on for its containers, and drop all other packets.
+	if forwarding {
+		if err := os.WriteFile("/proc/sys/net/ipv4/conf/"+id+"/forwarding", []byte("1"), 0); err != nil {
+			return n, fmt.Errorf("bridge %s: %w", id, err)
+		}
 	}
 	address, err := netlink.ParseAddr(fmt.Sprintf("%s/%d", n.gateway(), subnet.Bits()))
 	if err != nil {

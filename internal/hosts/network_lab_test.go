@@ -21,7 +21,7 @@ func TestLabsThatStartTogetherHaveTheirOwnNetworks(t *testing.T) {
 		name, id := newNames()
 		starting.Go(func() {
 			var err error
-			if networks[i], err = newNetwork(name, id, netip.Prefix{}); err != nil {
+			if networks[i], err = newNetwork(name, id, netip.Prefix{}, false); err != nil {
 				t.Error(err)
 				return
 			}

@@ -61,7 +61,7 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 		return nil, err
 	}
 	defer router.close()
-	u, err := r.prepareHost(host, s)
+	u, closed, err := r.prepareHost(host, s)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 	if err != nil {
 		return nil, err
 	}
-	if err := r.filter(ctx, host, router, want, ipv6); err != nil {
+	if err := r.filter(ctx, host, router, want, ipv6, closed); err != nil {
 		return nil, err
 	}
 	results, err := r.connect(ctx, host, router, want, have)
@@ -102,19 +102,18 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 	return results, nil
 }
 
-// prepareHost finds out how packets leave the host, and lets it forward them.
-func (r *Router) prepareHost(host *kernel, s *state.State) (plan.Underlay, error) {
+// prepareHost finds out how packets leave the host. closed contains the links that do not forward them yet.
+func (r *Router) prepareHost(host *kernel, s *state.State) (u plan.Underlay, closed []string, err error) {
 	r.hostSettings = nil
-	u, err := host.findUnderlay(s, r.cfg.Address)
-	if err != nil {
-		return u, err
+	if u, err = host.findUnderlay(s, r.cfg.Address); err != nil {
+		return u, nil, err
 	}
 	// Processes of the host reach published ports from loopback addresses.
 	const localnet = "ipv4/conf/" + plan.HostLink + "/route_localnet"
 	settings := map[string]string{localnet: "1"}
 	err = host.Do(func() error {
 		links := append(u.Links, plan.HostLink)
-		if err := forward(r.cfg.files(), links); err != nil {
+		if closed, err = recordClosed(r.cfg.files(), links); err != nil {
 			return err
 		}
 		for _, name := range links {
@@ -129,10 +128,10 @@ func (r *Router) prepareHost(host *kernel, s *state.State) (plan.Underlay, error
 		return netns.SetSysctl(localnet, "1")
 	})
 	if err != nil {
-		return u, fmt.Errorf("forward packets of the host: %w", err)
+		return u, nil, fmt.Errorf("forward packets of the host: %w", err)
 	}
 	r.hostSettings, u.Silent = settings, r.silent
-	return u, nil
+	return u, closed, nil
 }
 
 // hostHasChanged reports whether another program has changed the host's rules or settings since they
@@ -190,8 +189,8 @@ func (r *Router) rulesHaveChanged() bool {
 }
 
 // filter changes the rules of the router and the host. This comes before new links and most new routes,
-// so no packet uses them without the rules.
-func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 plan.Objects) error {
+// so no packet uses them without the rules. When the host has its rules, the closed links begin to forward packets.
+func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 plan.Objects, closed []string) error {
 	return errors.Join(
 		router.Do(func() error { return r.firewall.Apply(ctx, r.tables(ctx, want.Router, ipv6.Router)...) }),
 		host.Do(func() error {
@@ -203,7 +202,10 @@ func (r *Router) filter(ctx context.Context, host, router *kernel, want, ipv6 pl
 				}
 			}
 			r.acceptLegacy(ctx)
-			return r.hostFirewall.ApplyAfter(ctx, checked, r.tables(ctx, want.Host, ipv6.Host)...)
+			if err := r.hostFirewall.ApplyAfter(ctx, checked, r.tables(ctx, want.Host, ipv6.Host)...); err != nil {
+				return err
+			}
+			return forward(closed)
 		}),
 	)
 }

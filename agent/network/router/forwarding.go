@@ -47,25 +47,27 @@ func recordForwarding(dir string, links ...string) error {
 	return nil
 }
 
-// forward lets the host forward packets that arrive on the links. It records the change first, so
-// that the next process can undo it. The caller's thread is in the host's namespace.
-func forward(dir string, links []string) error {
+// recordClosed records those of the links that forward no packets, and returns them for forward. The host's rules need the
+// record, and so does the next process to undo the change. The caller's thread is in the host's namespace.
+func recordClosed(dir string, links []string) (closed []string, err error) {
 	for _, name := range links {
 		value, err := netns.Sysctl(forwardingOf(name))
-		if errors.Is(err, fs.ErrNotExist) { // the link is gone
-			continue
+		if err := ignoreMissing(err); err != nil {
+			return nil, err
 		}
-		if err != nil {
-			return err
+		if value == "0" {
+			closed = append(closed, name)
 		}
-		if value == "1" {
-			continue
-		}
-		if err := recordForwarding(dir, name); err != nil {
-			return err
-		}
-		if err := netns.SetSysctl(forwardingOf(name), "1"); err != nil {
-			return err
+	}
+	return closed, recordForwarding(dir, closed...)
+}
+
+// forward lets the host forward packets that arrive on the links. Without its rules for them, the host would become a
+// router between its links. The caller's thread is in the host's namespace.
+func forward(links []string) error {
+	for _, name := range links {
+		if err := ignoreMissing(netns.SetSysctl(forwardingOf(name), "1")); err != nil {
+			return fmt.Errorf("forward packets of the host: %w", err)
 		}
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/plan"
@@ -20,11 +21,15 @@ const defaultMTU = 1500
 // findUnderlay returns how packets leave the host: through the links of its default routes, or of
 // all routes if there is none, and the link to the other nodes. Their source address is the given one if a
 // link of the host has it. Otherwise it is that of the route to the other nodes: the host may be behind NAT.
+// Clients and the answers to containers can arrive through each link with a route.
 func (k *kernel) findUnderlay(s *state.State, address netip.Addr) (u plan.Underlay, err error) {
-	used, err := k.outgoingLinks()
+	routes, err := netns.List(func() ([]netlink.Route, error) { // of all tables: the local one has a route for each address
+		return k.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	})
 	if err != nil {
-		return u, err
+		return u, fmt.Errorf("list the host's routes: %w", err)
 	}
+	routed, used := linksOf(routes), linksOf(outgoingRoutes(routes))
 	addresses, err := netns.List(func() ([]netlink.Addr, error) { return k.AddrList(nil, netlink.FAMILY_V4) })
 	if err != nil {
 		return u, fmt.Errorf("list the host's addresses: %w", err)
@@ -52,12 +57,10 @@ func (k *kernel) findUnderlay(s *state.State, address netip.Addr) (u plan.Underl
 		if at.Name == plan.HostLink || at.Flags&net.FlagLoopback != 0 {
 			continue
 		}
-		_, isUsed := used[at.Index]
-		if isUsed && (u.MTU == 0 || at.MTU < u.MTU) {
+		if _, isUsed := used[at.Index]; isUsed && (u.MTU == 0 || at.MTU < u.MTU) {
 			u.MTU = at.MTU
 		}
-		// Clients reach published ports at each address of the host.
-		if isUsed || s.HasPorts() && slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.LinkIndex == at.Index }) {
+		if _, hasRoute := routed[at.Index]; hasRoute {
 			u.Links = append(u.Links, at.Name)
 		}
 	}
@@ -84,22 +87,24 @@ func firstPeers(s *state.State) (first []netip.Addr) {
 	return first
 }
 
-// outgoingLinks returns the indexes of the links of the default routes, or of all routes.
-func (k *kernel) outgoingLinks() (map[int]none, error) {
-	routes, err := netns.List(func() ([]netlink.Route, error) { return k.RouteList(nil, netlink.FAMILY_V4) })
-	if err != nil {
-		return nil, fmt.Errorf("list the host's routes: %w", err)
-	}
+// outgoingRoutes returns the default routes of the main table, or all of its routes if it has none.
+func outgoingRoutes(all []netlink.Route) []netlink.Route {
+	routes := slices.DeleteFunc(slices.Clone(all), func(r netlink.Route) bool { return r.Table != plan.TableMain })
 	isDefault := func(r netlink.Route) bool { return prefixOf(r.Dst) == plan.Anywhere }
 	if slices.ContainsFunc(routes, isDefault) {
 		routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return !isDefault(r) })
 	}
-	used := map[int]none{}
+	return routes
+}
+
+// linksOf returns the indexes of the links of the routes.
+func linksOf(routes []netlink.Route) map[int]none {
+	links := map[int]none{}
 	for _, r := range routes {
-		used[r.LinkIndex] = none{}
+		links[r.LinkIndex] = none{}
 		for _, path := range r.MultiPath {
-			used[path.LinkIndex] = none{}
+			links[path.LinkIndex] = none{}
 		}
 	}
-	return used, nil
+	return links
 }

@@ -71,7 +71,11 @@ func TestHostRoutesAreTheLargestNetworksThatTheHostReaches(t *testing.T) {
 func TestAHostForwardsPacketsWhileItsLinksChange(t *testing.T) {
 	k := networktest.NewLAN(t).Connect(11)
 	must(t, k.Do(func() error {
-		if err := forward(t.TempDir(), []string{"gone", "eth0"}); err != nil {
+		closed, err := recordClosed(t.TempDir(), []string{"gone", "eth0"})
+		if err != nil {
+			return err
+		}
+		if err := forward(append([]string{"gone"}, closed...)); err != nil {
 			return err
 		}
 		if value, err := netns.Sysctl(forwardingOf("eth0")); err != nil || value != "1" {

@@ -13,6 +13,7 @@
 //
 // Invariants:
 //   - The rules change before new links and most new routes, so no packet uses these without the rules.
+//   - A link of the host begins to forward packets only after the rule that keeps the host from being a router for others.
 //   - While the node has no network and no published port, the host has no link, rule or setting of this package.
 //   - The objects outlive the process, and the next Router continues with them.
 package router
@@ -224,7 +225,7 @@ func (r *Router) Remove(ctx context.Context) error {
 	}
 	defer host.close()
 	err = host.Do(func() error {
-		return errors.Join(r.hostFirewall.Delete(ctx), routerException.Remove(ctx), stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()))
+		return errors.Join(stopForwarding(r.cfg.files()), stopForwardingIPv6(r.cfg.files()), r.hostFirewall.Delete(ctx), routerException.Remove(ctx))
 	})
 	if err != nil {
 		return fmt.Errorf("remove the container network from the host: %w", err)

@@ -160,6 +160,7 @@ func (k *Keeper) config(plan Plan) hosts.Config {
 	if plan.Offline {
 		return config
 	}
+	config.Forwarding = true
 	if config.Resolver = nat.Resolver(os.DirFS("/")); config.Resolver == "" {
 		k.warnings = append(k.warnings, "the hosts cannot resolve names of the outside, because this machine has no name server with an IPv4 address "+
 			`that they reach; name one in /etc/resolv.conf of each host ("ctl lab sh HOST")`)
