@@ -68,7 +68,7 @@ func Run(ctx context.Context, c Config, reload <-chan os.Signal, ready func()) e
 	if err != nil {
 		return fmt.Errorf("start tunnel: %w", err)
 	}
-	t.Device = device.NewDevice(t.link, conn.NewDefaultBind(), wireguardLog(c.Log))
+	t.Device = device.NewDevice(t.link, retryingBind{conn.NewDefaultBind()}, wireguardLog(c.Log))
 	defer t.Close()
 	if err := errors.Join(t.load(), t.Up()); err != nil {
 		return fmt.Errorf("start tunnel: %w", err)
