@@ -50,6 +50,7 @@ type upstream struct {
 	log        *slog.Logger
 	limit      *limiter
 	config     atomic.Pointer[hostConfig] // as last read
+	silences   silences
 }
 
 // nameserver is a name server, and the path of the network namespace from which it is asked. An
@@ -98,7 +99,7 @@ func (u *upstream) ask(ctx context.Context, c client, servers []nameserver, q *d
 }
 
 // askAll asks one server after the other: the next one when the previous one fails or takes
-// longer than the patience. The previous ones can still answer.
+// longer than the patience, see [silences]. The previous ones can still answer.
 func (u *upstream) askAll(ctx context.Context, network string, servers []nameserver, query []byte) (failure []byte) {
 	ctx, stop := context.WithTimeout(ctx, answerTimeout)
 	var running sync.WaitGroup
@@ -111,10 +112,10 @@ func (u *upstream) askAll(ctx context.Context, network string, servers []nameser
 			server := servers[0]
 			servers = servers[1:]
 			waiting++
-			running.Go(func() { answers <- u.askOne(ctx, network, server, query) })
 			if len(servers) > 0 {
-				next = time.After(u.patience)
+				next = time.After(u.silences.ask(server, time.Now(), u.patience))
 			}
+			running.Go(func() { answers <- u.askOne(ctx, network, server, query) })
 		}
 		select {
 		case answer := <-answers:
@@ -144,7 +145,9 @@ func isFailure(answer []byte) bool {
 // askOne returns the answer of a server with any id, or nil if there is none before ctx ends.
 func (u *upstream) askOne(ctx context.Context, network string, server nameserver, query []byte) []byte {
 	answer, err := u.exchange(ctx, network, server, query)
-	if err != nil && ctx.Err() == nil {
+	if err == nil {
+		u.silences.end(server)
+	} else if ctx.Err() == nil {
 		u.log.DebugContext(ctx, "name server failed", slog.Any("server", server.address), slog.Any("err", err))
 	}
 	return answer

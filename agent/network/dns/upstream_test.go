@@ -71,6 +71,41 @@ func TestNextNameServerAnswersForAFailedOne(t *testing.T) {
 	}
 }
 
+// TestASilentNameServerDelaysOnlyTheFirstQuery has so much patience that the first query fails, as it does for a client with
+// a short timeout.
+func TestASilentNameServerDelaysOnlyTheFirstQuery(t *testing.T) {
+	t.Parallel()
+	s := start(t, nameServers(t, Config{patience: answerTimeout + minPatience}, silent, answerWith("192.0.2.1")))
+	s.ask(t, webOnly, "udp", "example.com", dns.TypeA)
+	if got := text(s.ask(t, webOnly, "udp", "example.com", dns.TypeA)); got != "NOERROR 192.0.2.1" {
+		t.Errorf("got %s, want the answer of the second server", got)
+	}
+}
+
+func TestThePatienceWithANameServerCountsFromItsFirstUnansweredQuery(t *testing.T) {
+	t.Parallel()
+	var s silences
+	first, began := nameserver{address: netip.MustParseAddr("192.0.2.1")}, time.Unix(1000, 0)
+	expect := func(server nameserver, after, want time.Duration) {
+		t.Helper()
+		if got := s.ask(server, began.Add(after), nextServerAfter); got != want {
+			t.Errorf("%v after %v: the next server is asked after %v, want %v", server, after, got, want)
+		}
+	}
+	expect(first, 0, nextServerAfter)
+	expect(first, time.Second, nextServerAfter-time.Second)
+	expect(first, time.Hour, minPatience)
+	expect(nameserver{first.address, "a container"}, time.Hour, nextServerAfter)
+	s.end(first)
+	expect(first, time.Hour, nextServerAfter)
+	for i := range 2 * maxSilences {
+		expect(nameserver{first.address, fmt.Sprint(i)}, 0, nextServerAfter)
+	}
+	if len(s.since) > maxSilences {
+		t.Errorf("%d servers are remembered, want at most %d", len(s.since), maxSilences)
+	}
+}
+
 func TestSlowNameServerCanStillAnswer(t *testing.T) {
 	t.Parallel()
 	secondAsked := make(chan struct{})
