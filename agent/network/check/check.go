@@ -1,7 +1,7 @@
 // Package check explains in sentences why the packets of containers do not arrive, for "ctl network check".
 //
 // [New] answers what the state alone shows. If [Inspection.NeedsKernel], pass the plan and an [Observation] to
-// [Inspection.Compare]. Then call [Inspection.Ping] and [Inspection.Response].
+// [Inspection.Compare]. Then call [Inspection.OmitEnded], [Inspection.Ping] and [Inspection.Response].
 //
 // Package router reads the kernel and corrects the differences.
 //
@@ -84,6 +84,20 @@ func (i *Inspection) Compare(want plan.Objects, have Observation, silent map[ove
 	}
 	if failed != nil {
 		i.faults = append(i.faults, fault{text: "the daemon cannot update the network: " + failed.Error()})
+	}
+}
+
+// OmitEnded removes the faults of this node's containers that have ended: their links and routes end with them.
+func (i *Inspection) OmitEnded(hasEnded func(task id.ID) bool) {
+	for x := range i.want.Containers {
+		if !hasEnded(x) {
+			continue
+		}
+		addresses := i.state.Tasks.Get(x).Addresses()
+		i.faults = slices.DeleteFunc(i.faults, func(f fault) bool { return slices.Contains(addresses, f.address) })
+		if x == i.task {
+			i.reason = i.from + " is not running"
+		}
 	}
 }
 

@@ -32,37 +32,52 @@ const (
 	maxProbes = 16
 )
 
+// errNoContainer is the answer of a router to a ping for an address without a container.
+var errNoContainer = errors.New("its container has ended")
+
 // A probe sends pings from a container of this node to another one, whose kernel answers them. So the
 // program in the container does not matter.
 type probe struct {
-	from id.ID
-	to   netip.Addr
-	mtu  int // of the container from
+	from, to id.ID
+	address  netip.Addr // of to
+	mtu      int        // of the container from
 	// fault is the one to report if there is no answer. Its text is the name of the other side.
 	fault fault
 }
 
 // Ping adds the faults that only packets show. It omits what has a fault already. namespace returns the path of a
-// task's network namespace.
-func (i *Inspection) Ping(namespace func(task id.ID) string) {
+// task's network namespace. A container that has ended is no fault of the network.
+func (i *Inspection) Ping(namespace func(task id.ID) string, hasEnded func(task id.ID) bool) {
 	var probes []probe
 	if i.from == "" {
 		probes = nodeProbes(i.state, i.want, i.faults)
 	} else if reason, _ := firstFault(i.state, i.task, i.destination, i.faults); i.reason+reason == "" {
 		probes = taskProbes(i.state, i.task, i.destination, i.want.Containers[i.task].MTU)
 	}
-	texts := make([]string, len(probes))
+	errs := make([]error, len(probes))
 	var running sync.WaitGroup
 	for n, p := range probes {
-		running.Go(func() { texts[n] = p.run(namespace(p.from)) })
+		running.Go(func() { errs[n] = p.run(namespace(p.from)) })
 	}
 	running.Wait()
 	for n, p := range probes {
-		if texts[n] != "" {
-			p.fault.text += " " + texts[n]
-			i.faults = append(i.faults, p.fault)
+		switch err := errs[n]; {
+		case err == nil:
+		case !errors.Is(err, errNoContainer) && !hasEnded(p.from) && !hasEnded(p.to):
+			i.faults = append(i.faults, p.failure(err.Error()))
+		case i.from == "":
+		case hasEnded(p.from):
+			i.reason = i.from + " is not running"
+		default:
+			i.faults = append(i.faults, p.failure("is not running"))
 		}
 	}
+}
+
+// failure returns the fault that says what is wrong with the other side.
+func (p probe) failure(what string) fault {
+	p.fault.text += " " + what
+	return p.fault
 }
 
 // nodeProbes returns a probe for each node without a fault that shares a network with this one. want is
@@ -83,10 +98,10 @@ func nodeProbes(s *state.State, want plan.Objects, faults []fault) (probes []pro
 			}
 		}
 	}
-	for _, t := range s.Tasks.All() {
+	for x, t := range s.Tasks.All() {
 		for _, a := range t.Attachments {
 			if from, shared := local[a.Network]; shared && t.Ready && want.Connects(t.Node) && !skipped[t.Node] {
-				probes = append(probes, probe{from, a.Address, want.Containers[from].MTU, fault{text: s.NodeName(t.Node), node: t.Node}})
+				probes = append(probes, probe{from, x, a.Address, want.Containers[from].MTU, fault{text: s.NodeName(t.Node), node: t.Node}})
 				skipped[t.Node] = true // one container of it is enough
 			}
 		}
@@ -100,22 +115,22 @@ func taskProbes(s *state.State, from id.ID, d destination, mtu int) (probes []pr
 		for _, a := range s.Tasks.Get(x).Attachments {
 			shared := slices.ContainsFunc(s.Tasks.Get(from).Attachments, func(b state.Attachment) bool { return a.Network == b.Network })
 			if shared && !s.Networks[a.Network].Isolated && x != from && len(probes) < maxProbes {
-				probes = append(probes, probe{from, a.Address, mtu, fault{text: taskName(s, x), address: a.Address}})
+				probes = append(probes, probe{from, x, a.Address, mtu, fault{text: taskName(s, x), address: a.Address}})
 			}
 		}
 	}
 	return probes
 }
 
-// run returns what is wrong with the other side, "" if it answers pings of all sizes.
-func (p probe) run(namespace string) string {
-	if err := ping(namespace, p.to, smallPing); err != nil {
-		return fmt.Sprintf("does not answer a ping to %s: %v", p.to, err)
+// run returns what is wrong with the other side, nil if it answers pings of all sizes.
+func (p probe) run(namespace string) error {
+	if err := ping(namespace, p.address, smallPing); err != nil {
+		return fmt.Errorf("does not answer a ping to %s: %w", p.address, err)
 	}
-	if err := ping(namespace, p.to, p.mtu); err != nil {
-		return fmt.Sprintf("answers small packets, but none of %d bytes (%v): let all hosts send smaller ones with \"ctl swarm update --data-path-mtu BYTES\"", p.mtu, err)
+	if err := ping(namespace, p.address, p.mtu); err != nil {
+		return fmt.Errorf("answers small packets, but none of %d bytes (%w): let all hosts send smaller ones with \"ctl swarm update --data-path-mtu BYTES\"", p.mtu, err)
 	}
-	return ""
+	return nil
 }
 
 // ping returns nil when an address has answered a packet of size bytes.
@@ -137,8 +152,8 @@ func ping(namespace string, to netip.Addr, size int) error {
 		if _, err = c.WriteTo(request, &net.IPAddr{IP: to.AsSlice()}); err != nil {
 			continue
 		}
-		if err = awaitEcho(c, request); err == nil {
-			return nil
+		if err = awaitEcho(c, request); err == nil || errors.Is(err, errNoContainer) {
+			return err
 		}
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -158,6 +173,11 @@ func awaitEcho(c net.PacketConn, request []byte) error {
 		// An answer has the type 0, and the id and number of the request.
 		if n == len(request) && answer[0] == 0 && string(answer[4:8]) == string(request[4:8]) {
 			return nil
+		}
+		// The error "port unreachable" has the type 3 and the code 3. Its header is followed by the beginning of the request.
+		const quoted = 8 + ipHeader
+		if n >= quoted+8 && answer[0] == 3 && answer[1] == 3 && string(answer[quoted:quoted+8]) == string(request[:8]) {
+			return errNoContainer
 		}
 	}
 }
