@@ -234,7 +234,7 @@ func (env *environment) awaitPort(ctx context.Context, port uint16) error {
 	return g.Wait()
 }
 
-// updateTime is longer than all nodes take for a change of a port.
+// updateTime is longer than all nodes usually take for a change.
 const updateTime = 200 * time.Millisecond
 
 // firstPort is the first port that measureHostPorts publishes.

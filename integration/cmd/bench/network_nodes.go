@@ -125,10 +125,10 @@ func (env *environment) measureNodes(ctx context.Context, routers []routedNode) 
 		if err != nil {
 			return err
 		}
-		if !wait.Sleep(ctx, updateTime) {
+		if !wait.Sleep(ctx, updateTime) { // the readings would take processor time from the nodes
 			return context.Cause(ctx)
 		}
-		took, err := slowestRouter(before, readRouters(routers))
+		took, err := awaitRouters(ctx, before, func() []meter.Histogram { return readRouters(routers) })
 		if err != nil {
 			return err
 		}
@@ -182,14 +182,24 @@ func readRouters(all []routedNode) (times []meter.Histogram) {
 	return times
 }
 
-// slowestRouter returns the mean time of a change between two readings on the slowest node.
-func slowestRouter(before, after []meter.Histogram) (slowest time.Duration, err error) {
+// awaitRouters waits until each node has made a change since the reading before, and returns the time of the slowest one.
+func awaitRouters(ctx context.Context, before []meter.Histogram, read func() []meter.Histogram) (slowest time.Duration, err error) {
+	err = promptly(ctx, "every node to change its rules", func() (changed bool) {
+		slowest, changed = slowestRouter(before, read())
+		return changed || !wait.Sleep(ctx, updateTime)
+	})
+	return slowest, errors.Join(err, context.Cause(ctx))
+}
+
+// slowestRouter returns the mean time of a change between two readings on the slowest node. changed is false if a node has
+// made none.
+func slowestRouter(before, after []meter.Histogram) (slowest time.Duration, changed bool) {
 	for i := range after {
 		changes := after[i].Count - before[i].Count
 		if changes == 0 {
-			return 0, fmt.Errorf("node %d has not changed its rules within %v", i, updateTime)
+			return 0, false
 		}
 		slowest = max(slowest, time.Duration((after[i].Sum-before[i].Sum)/float64(changes)*float64(time.Second)))
 	}
-	return slowest, nil
+	return slowest, true
 }
