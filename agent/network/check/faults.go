@@ -260,11 +260,24 @@ func forwardFaults(chains []nftables.Chain) (faults []fault) {
 			text = fmt.Sprintf("the host refuses forwarded packets: the last rule of chain %s of table %s %s", c.Name, c.Family, c.Table)
 		}
 		if c.Table == nftables.FirewalldTable {
-			text += fmt.Sprintf(`; run "firewall-cmd --zone=trusted --change-interface=%s" (this also opens all ports of the host to its containers)`, plan.HostLink)
+			text += fmt.Sprintf(`; run "%s"`, firewalldCommands())
 		}
 		faults = append(faults, fault{text: text, outside: true})
 	}
 	return faults
+}
+
+// firewalldCommands returns the commands that let containers reach the outside. The ports of the host stay closed to them.
+// firewall-cmd makes one change in each call.
+func firewalldCommands() string {
+	var commands strings.Builder
+	for _, change := range []string{
+		"--new-zone=skep", "--zone=skep --change-interface=" + plan.HostLink, "--new-policy=skep-out",
+		"--policy=skep-out --add-ingress-zone=skep", "--policy=skep-out --add-egress-zone=ANY", "--policy=skep-out --set-target=ACCEPT",
+	} {
+		commands.WriteString("firewall-cmd --permanent " + change + "; ")
+	}
+	return commands.String() + "firewall-cmd --reload"
 }
 
 // legacyFaults returns why legacy iptables may refuse packets of containers, with the commands that change it.
