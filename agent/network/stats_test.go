@@ -38,6 +38,21 @@ func TestStatsCountThePacketsOfContainers(t *testing.T) {
 	}
 }
 
+func TestTheConnectionsOfTheRouterAreCountedApartFromThoseOfTheHost(t *testing.T) {
+	p := newPair(t, newWire(t))
+	const open = 20
+	for range open {
+		dial(t, p.c1, "10.0.1.12:81", p.c2)
+	}
+	if r := p.h1.manager.Stats().Router; r == nil || r.Connections.Tracked < open || r.Connections.Limit <= r.Connections.Tracked {
+		t.Errorf("statistics of the router: %+v; want %d connections and a higher limit", r, open)
+	}
+	p.h1.stop()
+	if _, have := p.h1.observe(); have.RouterConnections.Tracked < open || have.HostConnections.Tracked >= open || have.HostConnections.Limit == 0 {
+		t.Errorf("a check finds %+v in the router and %+v on the host; want the %d connections only in the router", have.RouterConnections, have.HostConnections, open)
+	}
+}
+
 func TestDurationOfAnUpdateIncludesFailedOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, err := New(Config{RunDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)})

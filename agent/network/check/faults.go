@@ -54,6 +54,7 @@ func faultsOf(s *state.State, want plan.Objects, have Observation, now time.Time
 		links, settingFaults(have.Settings), tableFaults("router", have.WantRouterTables, have.RouterTables),
 		routeFaults(s, want, have.Objects, broken), ipv6Faults(routeFaults(s, have.WantIPv6, have.IPv6, broken)), addressFaults(s), nodeFaults(s, want, have, now),
 		tableFaults("host", have.WantHostTables, have.HostTables), forwardFaults(have.Refusing), legacyFaults(have.Legacy),
+		connectionFaults("router", have.RouterConnections), connectionFaults("host", have.HostConnections),
 	)
 }
 
@@ -105,6 +106,15 @@ func settingFaults(settings []Setting) (faults []fault) {
 		}
 	}
 	return faults
+}
+
+// connectionFaults reports a full table of the router or the host. Connections end all the time, so 99 % count as full.
+func connectionFaults(where string, c Connections) []fault {
+	if c.Limit == 0 || c.Tracked < c.Limit-c.Limit/100 {
+		return nil
+	}
+	const format = `the %s tracks %d of at most %d connections, so the kernel drops new ones: raise the limit with "sysctl -w net.netfilter.nf_conntrack_max=%d" on the host`
+	return []fault{{text: fmt.Sprintf(format, where, c.Tracked, c.Limit, 2*c.Limit), outside: where == "host"}}
 }
 
 // tableFaults compares the firewall rules of the router or the host.

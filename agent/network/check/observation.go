@@ -25,6 +25,8 @@ type Observation struct {
 	// Links contains the links that are on, with their MTU. Only plan.HostLink is not in the router.
 	Links    map[string]int
 	Settings []Setting
+	// RouterConnections and HostConnections are those that the kernel tracks in each namespace.
+	RouterConnections, HostConnections Connections
 	// The tables of the router and the host, and how they would be with the rules of the plan.
 	RouterTables, WantRouterTables nftables.Tables
 	HostTables, WantHostTables     nftables.Tables
@@ -47,6 +49,10 @@ type Setting struct {
 	Where, Name string
 	Want, Have  string
 }
+
+// Connections is the number of connections that the kernel tracks in a network namespace, and the number from which it drops
+// new ones there. Both are 0 if it tracks none.
+type Connections struct{ Tracked, Limit int }
 
 // A Listener is a process of the host that gets no connections, because a service publishes its port.
 type Listener struct {

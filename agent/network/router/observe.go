@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -102,6 +103,9 @@ func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Unde
 	if err := observeSettings(o, "host", settings); err != nil {
 		return err
 	}
+	if o.HostConnections, err = readConnections(); err != nil {
+		return err
+	}
 	o.Legacy = routerException.LegacyRefusals(ctx)
 	o.Refusing, err = routerException.RefusingChains(ctx)
 	return err
@@ -138,6 +142,9 @@ func (r *Router) observeRouter(ctx context.Context, have *check.Observation) err
 			}
 		}
 		if err := observeSettings(have, "router", routerSettings); err != nil {
+			return err
+		}
+		if have.RouterConnections, err = readConnections(); err != nil {
 			return err
 		}
 		have.RouterTables, err = nftables.ReadTables(ctx, families...)
@@ -179,6 +186,20 @@ func observeSettings(o *check.Observation, where string, want [][2]string) error
 		o.Settings = append(o.Settings, check.Setting{Where: where, Name: s[0], Want: s[1], Have: value})
 	}
 	return nil
+}
+
+// readConnections returns the connections that the kernel tracks in the thread's namespace.
+func readConnections() (c check.Connections, err error) {
+	for name, to := range map[string]*int{"netfilter/nf_conntrack_count": &c.Tracked, "netfilter/nf_conntrack_max": &c.Limit} {
+		value, err := netns.Sysctl(name)
+		if err == nil {
+			*to, err = strconv.Atoi(value)
+		}
+		if ignoreMissing(err) != nil { // the first rules load the module that has these files
+			return c, fmt.Errorf("read %s: %w", name, err)
+		}
+	}
+	return c, nil
 }
 
 // kernelHandshakes returns the last handshakes and the traffic of the kernel's WireGuard link in the

@@ -6,6 +6,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/skep-project/skep/agent/network/check"
 	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
@@ -24,6 +25,8 @@ type Stats struct {
 	// EncryptedLinks is the number of hosts with which this one exchanges encrypted packets.
 	// SilentLinks is the number of those without a handshake in the last 3 minutes.
 	EncryptedLinks, SilentLinks int
+	// Connections are those that the router tracks. The host's own count does not include them.
+	Connections check.Connections
 }
 
 // Traffic is a number of packets and their size without the headers of the link between hosts.
@@ -51,7 +54,11 @@ func (r *Router) Stats(current *state.State, now time.Time) (Stats, error) {
 		n := link.Attrs().Statistics
 		s.Received, s.Sent = Traffic{n.RxPackets, n.RxBytes}, Traffic{n.TxPackets, n.TxBytes}
 	}
-	if err := router.Do(func() error { return nftables.ReadCounters(s.Refused) }); err != nil {
+	err = router.Do(func() (err error) {
+		s.Connections, err = readConnections()
+		return errors.Join(err, nftables.ReadCounters(s.Refused))
+	})
+	if err != nil {
 		return s, err
 	}
 	handshakes, err := r.handshakes(router, current)
