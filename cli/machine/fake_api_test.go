@@ -39,8 +39,9 @@ func (w *world) admit(n *node, role modelv1.Role) {
 	}
 }
 
+// node also takes the beginning of an id, as the managers do.
 func (w *world) node(ref string) (*node, error) {
-	if at := slices.IndexFunc(w.nodes, func(n *node) bool { return idOf(n) == ref || hostnameOf(n) == ref }); at >= 0 {
+	if at := slices.IndexFunc(w.nodes, func(n *node) bool { return strings.HasPrefix(idOf(n), ref) || hostnameOf(n) == ref }); at >= 0 {
 		return w.nodes[at], nil
 	}
 	return nil, errdefs.ErrNotFound

@@ -49,11 +49,11 @@ func sshCommand(s *iostreams.Streams) *cli.Command {
 func (j *job) findAddress(ctx context.Context, ref string) (address, error) {
 	ctx, stop := context.WithTimeout(ctx, j.limit)
 	defer stop()
-	all, err := j.listNodes(ctx)
+	nodes, err := j.filterNodes(ctx, nil)
 	if err != nil {
 		return address{}, err
 	}
-	n, err := j.findNode(ctx, ref, all)
+	n, err := findNode(ref, nodes)
 	if err != nil {
 		return address{}, err
 	}

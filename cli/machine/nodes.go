@@ -66,54 +66,17 @@ func (j *job) getNode(ctx context.Context, ref string) (*node, error) {
 }
 
 // listNodes returns the nodes that the swarm has accepted, by name.
-func (j *job) listNodes(ctx context.Context) (nodes []*node, err error) {
-	accepted := &controlv1.Filter{Memberships: []modelv1.Membership{modelv1.Membership_MEMBERSHIP_ACCEPTED}}
+func (j *job) listNodes(ctx context.Context) ([]*node, error) {
+	return j.filterNodes(ctx, &controlv1.Filter{Memberships: []modelv1.Membership{modelv1.Membership_MEMBERSHIP_ACCEPTED}})
+}
+
+// filterNodes returns the nodes that pass a filter, by name. nil also lets those pass that wait for approval.
+func (j *job) filterNodes(ctx context.Context, filter *controlv1.Filter) (nodes []*node, err error) {
 	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListNodesResponse, error) {
-		return j.api.ListNodes(ctx, &controlv1.ListNodesRequest{Filter: accepted, Page: page})
+		return j.api.ListNodes(ctx, &controlv1.ListNodesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListNodesResponse) { nodes = append(nodes, a.GetNodes()...) })
 	slices.SortStableFunc(nodes, func(a, b *node) int { return formatter.CompareNatural(hostnameOf(a), hostnameOf(b)) })
 	return nodes, err
-}
-
-// findNode returns the node with a name or id, or the one that "ctl machine add" has reached at a destination.
-func (j *job) findNode(ctx context.Context, ref string, all []*node) (*node, error) {
-	n, err := j.getNode(ctx, ref)
-	typed, invalid := parseAddress(ref)
-	if !errdefs.IsNotFound(err) || invalid != nil {
-		return n, err
-	}
-	found := slices.DeleteFunc(slices.Clone(all), func(n *node) bool {
-		a, err := parseAddress(labelOf(n, addressLabel))
-		return err != nil || a.host != typed.host && labelOf(n, aliasLabel) != typed.host || typed.port != 0 && a.port != typed.port
-	})
-	switch len(found) {
-	case 0:
-		return nil, iostreams.WithHint(fmt.Errorf("node %s not found", ref), listHint)
-	case 1:
-		return found[0], nil
-	}
-	return nil, iostreams.WithHint(fmt.Errorf("%d nodes have the address %s", len(found), ref), "name the node; "+listHint)
-}
-
-// findHosts returns the hosts of the nodes that refs name, each once, and all nodes.
-func (j *job) findHosts(ctx context.Context, refs []string) (hosts []*host, all []*node, err error) {
-	if all, err = j.listNodes(ctx); err != nil {
-		return nil, nil, err
-	}
-	for _, ref := range refs {
-		n, err := j.findNode(ctx, ref, all)
-		if err != nil {
-			return nil, nil, err
-		}
-		h, err := j.hostOf(ctx, n)
-		if err != nil {
-			return nil, nil, err
-		}
-		if !slices.ContainsFunc(hosts, func(other *host) bool { return sameNode(other.node, n) }) {
-			hosts = append(hosts, h)
-		}
-	}
-	return hosts, all, nil
 }
 
 // isLocal reports whether this command runs on the host of a node, and calls its daemon.
