@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -32,7 +33,7 @@ func onHosts(t *testing.T, test func(h *host)) {
 	for shell, programs := range map[string]string{"dash": "curl", "busybox": "wget"} {
 		t.Run(shell, func(t *testing.T) {
 			t.Parallel()
-			test(newHost(t, shell, strings.Fields(programs+" awk cat chmod dirname grep gzip mktemp rm sed sha256sum tr")))
+			test(newHost(t, shell, strings.Fields(programs+" awk cat chmod dirname grep gzip mktemp rm sed sha256sum tr wc")))
 		})
 	}
 }
@@ -93,7 +94,7 @@ func (h *host) publish(version, key string) {
 	h.Helper()
 	must(h.T, os.RemoveAll(h.release))
 	script := strings.NewReplacer(
-		"@KEY@", key, "@URL@", h.dir+"/published", "/usr/local/bin/ctl", h.dir+"/bin/installed",
+		"@KEY@", key, "@VERSION@", version, "@URL@", h.dir+"/published", "/usr/local/bin/ctl", h.dir+"/bin/installed",
 		"$(uname ", "$(bin/uname ", "$(id ", "$(bin/id ", // busybox prefers its own programs to those in PATH
 	).Replace(read(h.T, "release/install.sh"))
 	sums := ""
@@ -185,6 +186,18 @@ func TestAScriptWithoutItsProgramTakesThePublishedRelease(t *testing.T) {
 	})
 }
 
+func TestAScriptTakesNoOtherSignedVersionFromItsOwnAddress(t *testing.T) {
+	onHosts(t, func(h *host) {
+		script := read(h.T, h.release+"/install.sh")
+		for _, version := range []string{"v0.1.0", "v0.3.0"} {
+			h.publish(version, strings.TrimSpace(read(h.T, h.key+".pub")))
+			must(h.T, os.RemoveAll(h.dir+"/published"))
+			must(h.T, os.Rename(h.release, h.dir+"/published"))
+			h.wantRefusal(h.sh(script), 1, "has the version "+version+", want v0.2.0")
+		}
+	})
+}
+
 func TestAChangedReleaseIsRefused(t *testing.T) {
 	const badSignature, badProgram = "SHA256SUMS is changed, or is signed with another key", "ctl_linux_amd64.gz is incomplete or changed"
 	changeProgram := func(h *host) { write(h.T, h.release+"/ctl_linux_amd64.gz", h.standIn("changed")) }
@@ -232,6 +245,30 @@ func TestADownloadThatBreaksOffIsRefused(t *testing.T) {
 	})
 }
 
+func TestADownloadEndsAtItsLimit(t *testing.T) {
+	const offered = 256 << 20 // more than the buffers of a connection hold
+	onHosts(t, func(h *host) {
+		for _, name := range []string{"SHA256SUMS", "SHA256SUMS.sig", "VERSION"} {
+			var sent atomic.Int64
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/"+name {
+					http.ServeFile(w, r, h.release+r.URL.Path)
+					return
+				}
+				for part := make([]byte, 1<<16); sent.Load() < offered; sent.Add(1 << 16) {
+					if _, err := w.Write(part); err != nil {
+						return
+					}
+				}
+			}))
+			h.wantRefusal(h.install("--from", server.URL), 1, name+" has more than 1 MiB")
+			if server.Close(); sent.Load() >= offered {
+				h.Errorf("the script has read all %d bytes of %s", offered, name)
+			}
+		}
+	})
+}
+
 func TestNoPartOfAnIncompleteScriptRuns(t *testing.T) {
 	onHosts(t, func(h *host) {
 		script := strings.TrimSpace(read(h.T, h.release+"/install.sh"))
@@ -271,8 +308,33 @@ func TestAKeyFileReplacesTheBuiltInKey(t *testing.T) {
 		}
 		write(h.T, h.dir+"/keys", "# "+own+"\n")
 		h.wantRefusal(h.install("--key", "keys"), 1, "has no public SSH key")
-		h.wantRefusal(h.install("--key", h.key+"2"), 1, "has no public SSH key")
+		h.wantRefusal(h.install("--key", h.key+"2"), 1, "line 1: want a public SSH key")
 		h.wantRefusal(h.install("--key", "missing"), 1, "cannot read the key missing")
+	})
+}
+
+func TestAKeyWithALimitOrAnotherPurposeIsRefused(t *testing.T) {
+	onHosts(t, func(h *host) {
+		key := read(h.T, h.key+".pub")
+		for _, before := range []string{
+			`release@skep valid-before="20200101"`, `release@skep namespaces="skep-release",valid-before="20200101"`, `release@skep namespaces="git"`,
+			`other@example.com namespaces="git"`, "other@example.com", "release@skep cert-authority",
+		} {
+			write(h.T, h.dir+"/keys", key+before+" "+key)
+			h.wantRefusal(h.install("--key", "keys"), 1, "keys, line 2: want a public SSH key")
+		}
+	})
+}
+
+func TestAFaultOfSSHKeygenIsNotTakenForAChangedRelease(t *testing.T) {
+	onHosts(t, func(h *host) {
+		for _, answer := range []string{"Ed25519 keys are not allowed in FIPS mode\nCould not verify signature.", "No user exists for uid 1234"} {
+			h.program("ssh-keygen", "echo '"+answer+"' >&2; exit 255")
+			r := h.install()
+			if h.wantRefusal(r, 1, answer); strings.Contains(r.out, "is changed") {
+				h.Errorf("the script blames the release: %s", r.out)
+			}
+		}
 	})
 }
 

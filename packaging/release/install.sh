@@ -5,9 +5,12 @@
 {
 	set -eu
 
-	from='@URL@'
+	published='@URL@' own_version='@VERSION@'
+	from=$published
 	keys='@KEY@'
 	installed=/usr/local/bin/ctl
+	# Limits in MiB, for the program and for the other files. A larger file is refused.
+	max_program=1024 max_text=1
 
 	say() { printf 'install.sh: %s\n' "$*" >&2; }
 	die() { say "$@" && exit 1; }
@@ -49,11 +52,19 @@ EOF
 		done
 	}
 
-	# read_keys FILE takes a public key, or a list of signers such as skep.signers.
+	# read_keys FILE takes public keys, or a list of signers such as skep.signers. It refuses other names and options, such as
+	# valid-before, because ignoring one would trust a key more than the file does.
 	read_keys() {
 		[ -r "$1" ] || die "cannot read the key $1"
-		keys=$(tr -d '\000' <"$1" | LC_ALL=C sed 's/#.*//' | LC_ALL=C grep -oE '(ssh|ecdsa|sk)-[a-z0-9@.-]+ AAAA[A-Za-z0-9+/=]+') ||
-			die "$1 has no public SSH key: want a line such as \"ssh-ed25519 AAAA...\""
+		# tr removes what editors of Windows add.
+		keys=$(LC_ALL=C tr -d '\000\r\357\273\277\376\377' <"$1" | LC_ALL=C awk '
+			NF == 0 || $1 ~ /^#/ { next }
+			{ at = $1 != "release@skep" ? 1 : $2 == "namespaces=\"skep-release\"" ? 3 : 2 }
+			$at !~ "^(ssh|ecdsa|sk)-[a-z0-9@.-]+$" || $(at + 1) !~ "^AAAA[A-Za-z0-9+/=]+$" { refused = NR; exit }
+			{ keys = keys $at " " $(at + 1) "\n" }
+			END { printf "%s", refused ? refused : keys; exit refused > 0 }') ||
+			die "$1, line $keys: want a public SSH key such as \"ssh-ed25519 AAAA...\", with at most release@skep and its namespace before it"
+		[ -n "$keys" ] || die "$1 has no public SSH key: want a line such as \"ssh-ed25519 AAAA...\""
 	}
 
 	choose_program() {
@@ -82,8 +93,10 @@ EOF
 		die "no program can run in ${TMPDIR:-/tmp}, /var/tmp or the home directory: set TMPDIR to another directory"
 	}
 
-	# get FILE [HINT] copies a file of the release.
-	get() {
+	# download FILE MIB copies a file of the release, and stops writing when that is larger than MIB.
+	download() (
+		trap '' XFSZ
+		ulimit -f $(($2 * 2048 + 1)) 2>/dev/null || true # in blocks of 512 bytes; it fails if the limit is already lower
 		case $from in
 		http://* | https://*)
 			if has curl; then
@@ -95,24 +108,34 @@ EOF
 			fi
 			;;
 		*) cat <"$from/$1" >"$dir/$1" ;;
-		esac || die "cannot get $1 from $(echo "$from" | sed 's|//[^/]*@|//|')${2-}" # without a password
+		esac
+	)
+
+	# get FILE MIB [HINT] is download with its errors.
+	get() {
+		: >"$dir/$1"
+		failed='' && download "$1" "$2" || failed=yes
+		[ "$(wc -c <"$dir/$1")" -le $(($2 * 1048576)) ] || die "$1 has more than $2 MiB; nothing was installed"
+		[ -z "$failed" ] || die "cannot get $1 from $(echo "$from" | sed 's|//[^/]*@|//|')${3-}" # without a password
 	}
 
 	check_signature() {
 		[ -n "$keys" ] || die 'this script is from a release without a signature; use --unsigned if you trust it, or --key FILE'
 		has ssh-keygen || die 'the check of the signature needs ssh-keygen: install the package openssh-client or openssh'
-		get SHA256SUMS.sig '; use --unsigned if the release has no signature and you trust it'
+		get SHA256SUMS.sig $max_text '; use --unsigned if the release has no signature and you trust it'
 		echo "$keys" | sed 's/^/release@skep /' >"$dir/signers"
 		answer=$(ssh-keygen -Y verify -f "$dir/signers" -I release@skep -n skep-release -s "$dir/SHA256SUMS.sig" <"$dir/SHA256SUMS" 2>&1) && return
 		case $answer in
 		*'option -- Y'*) die 'the check of the signature needs OpenSSH 8.1 or later: check the release on another host, copy it here and use --unsigned' ;;
-		*) die 'SHA256SUMS is changed, or is signed with another key; nothing was installed' ;;
+		*FIPS*) ;;
+		*'Could not verify signature'*) die "SHA256SUMS is changed, or is signed with another key; nothing was installed. ssh-keygen says: $answer" ;;
 		esac
+		die "ssh-keygen cannot check the signature here: check the release on another host, copy it here and use --unsigned. It says: $answer"
 	}
 
-	# get_listed FILE copies a file and compares it with SHA256SUMS.
+	# get_listed FILE MIB copies a file and compares it with SHA256SUMS.
 	get_listed() {
-		get "$1"
+		get "$1" "$2"
 		sum=$(sha256sum <"$dir/$1")
 		grep -Fqx "${sum%% *}  $1" "$dir/SHA256SUMS" || die "$1 is incomplete or changed: its sum is not that in SHA256SUMS; nothing was installed"
 	}
@@ -133,8 +156,11 @@ EOF
 
 	# An old release has a valid signature too, so a mirror could offer one with known faults.
 	check_version() {
-		get_listed VERSION
+		get_listed VERSION $max_text
 		version=$(cat "$dir/VERSION")
+		if [ "$from" = "$published" ] && [ "$version" != "$own_version" ]; then
+			die "$from has the version $version, want $own_version; nothing was installed"
+		fi
 		present=$("$installed" --version 2>/dev/null </dev/null) || present=''
 		present=${present#ctl version }
 		if [ -z "$previous" ] && is_older "$version" "$present"; then
@@ -150,11 +176,11 @@ EOF
 		sudo=sudo
 	fi
 	make_dir
-	get SHA256SUMS
+	get SHA256SUMS $max_text
 	if [ -n "$unsigned" ]; then say 'the signature is not checked'; else check_signature; fi
 	check_version
 	say "getting Skep $version"
-	get_listed "$program.gz"
+	get_listed "$program.gz" $max_program
 	gzip -dc <"$dir/$program.gz" >"$dir/ctl" || die "cannot unpack the program in $dir: set TMPDIR to a directory with 150 MB free"
 	chmod 755 "$dir/ctl"
 	$sudo "$dir/ctl" install $no_start </dev/null
