@@ -143,6 +143,18 @@ func userExpired(p UserProof, manager id.ID) error {
 		fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", p.Name), manager, time.Now())
 }
 
+// earlyRenewalHint begins the hint of RefuseEarlyRenewal. Clients recognise the refusal by it, so it must not change.
+const earlyRenewalHint = "it may be renewed from "
+
+// RefuseEarlyRenewal returns the error for a user whose certificate of the given age cannot be renewed before the time from.
+func RefuseEarlyRenewal(user string, age time.Duration, from time.Time) error {
+	return Refuse(Errorf(errdefs.ErrFailedPrecondition, "the certificate of user %s is only %v old and is not renewed yet", user, age.Round(time.Second)),
+		earlyRenewalHint+from.UTC().Format(time.RFC3339)+" on")
+}
+
+// IsEarlyRenewal reports whether err is a result of RefuseEarlyRenewal.
+func IsEarlyRenewal(err error) bool { return strings.HasPrefix(HintOf(err), earlyRenewalHint) }
+
 // verifyUser checks a user's certificate chain against the current roots. It accepts a
 // certificate outside its validity, so that each call can return a clear error.
 func verifyUser(h *ca.Holder, state tls.ConnectionState) (ca.UserIdentity, error) {

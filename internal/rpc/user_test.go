@@ -77,7 +77,7 @@ var allowed = map[string][]modelv1.UserRole{
 }
 
 // withoutCertificate lists the methods that need no certificate.
-var withoutCertificate = []string{"Authority/Enroll", "Raft/Ping"}
+var withoutCertificate = []string{"Authority/Enroll", "Control/FetchUserCertificate", "Raft/Ping"}
 
 // fakeAuthorizer is an Authorizer that knows one user and no nodes.
 type fakeAuthorizer struct {

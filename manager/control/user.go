@@ -228,7 +228,7 @@ func (s *Server) editUser(ctx context.Context, tx *store.Tx, x id.ID, key ca.Pub
 	}
 	u := proto.CloneOf(old)
 	if bytes.Equal(old.GetCurrent().GetKeySha256(), key.SHA256[:]) {
-		if !issuedByPreviousRoot(tx, old.GetCurrent()) {
+		if !issuedByPreviousRoot(tx.Snapshot, old.GetCurrent()) {
 			return nil
 		}
 		// An old root issued this certificate and cannot sign it now, so recordCertificate replaces
@@ -247,8 +247,8 @@ func (s *Server) editUser(ctx context.Context, tx *store.Tx, x id.ID, key ca.Pub
 
 // issuedByPreviousRoot reports whether the issuer of a certificate has been replaced by another
 // root.
-func issuedByPreviousRoot(tx *store.Tx, c *modelv1.Certificate) bool {
-	signer := store.Signer(tx.Cluster().GetRoot())
+func issuedByPreviousRoot(snap *store.Snapshot, c *modelv1.Certificate) bool {
+	signer := store.Signer(snap.Cluster().GetRoot())
 	return len(c.GetIssuer()) > 0 && !bytes.Equal(c.GetIssuer(), signer[:])
 }
 
@@ -280,6 +280,22 @@ func (s *Server) RenewUser(ctx context.Context, msg *controlv1.RenewUserRequest)
 	return &controlv1.RenewUserResponse{Issued: issued}, err
 }
 
+// FetchUserCertificate returns the current certificate of a user to the holder of its key, who needs no other certificate. It
+// changes nothing. All refusals are equal, so that a caller without the key learns nothing about users.
+func (s *Server) FetchUserCertificate(ctx context.Context, msg *controlv1.FetchUserCertificateRequest) (*controlv1.FetchUserCertificateResponse, error) {
+	x, idErr := id.FromBytes(msg.GetUser())
+	key, keyErr := ca.ParseCSR(msg.GetCsr())
+	snap := s.snapshot()
+	current := snap.User(x).GetCurrent()
+	if idErr != nil || keyErr != nil || !bytes.Equal(current.GetKeySha256(), key.SHA256[:]) ||
+		time.Now().UnixNano() > current.GetNotAfter() || issuedByPreviousRoot(snap, current) {
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated, "fetch a user's certificate: the swarm has no valid certificate for this user and key"),
+			"ask an admin for a new one: ctl user renew USER -o FILE")
+	}
+	issued, err := s.signIssued(ctx, x, key, msg.GetCsr())
+	return &controlv1.FetchUserCertificateResponse{Issued: issued}, err
+}
+
 // checkRenewal returns an error if the caller's certificate was already renewed or is too
 // new. This also limits how often a user without other permissions can write to the log.
 func checkRenewal(tx *store.Tx, u *modelv1.User, who ca.UserIdentity) error {
@@ -290,9 +306,8 @@ func checkRenewal(tx *store.Tx, u *modelv1.User, who ca.UserIdentity) error {
 	}
 	issued := time.Unix(0, current.GetIssuedAt())
 	at := issued.Add(ca.RenewPause(issued, time.Unix(0, current.GetNotAfter())))
-	if t := time.Now(); t.Before(at) && !issuedByPreviousRoot(tx, current) {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the certificate of user %s is only %v old and is not renewed yet",
-			who.Name, t.Sub(issued).Round(time.Second)), "it may be renewed from "+at.UTC().Format(time.RFC3339)+" on")
+	if t := time.Now(); t.Before(at) && !issuedByPreviousRoot(tx.Snapshot, current) {
+		return rpc.RefuseEarlyRenewal(who.Name, t.Sub(issued), at)
 	}
 	return nil
 }

@@ -176,6 +176,47 @@ func TestAUserRenewsOnlyTheNewestCertificate(t *testing.T) {
 	w.WantRefusal(err, errdefs.IsUnauthorized, "replaced by a newer one", "ctl user renew alice")
 }
 
+func TestOnlyTheHolderOfTheRecordedKeyFetchesAValidCertificate(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	key, req := w.alice()
+	created, err := w.CreateUser(w.Ctx(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	who, index := w.person(created.GetIssued(), key), w.snapshot().Index()
+	fetch := func(user, csr []byte) (*controlv1.FetchUserCertificateResponse, error) {
+		return w.FetchUserCertificate(w.Context(), &controlv1.FetchUserCertificateRequest{User: user, Csr: csr})
+	}
+	resp, err := fetch(who.User.Bytes(), req.GetCsr())
+	if err != nil || w.person(resp.GetIssued(), key) != who || w.snapshot().Index() != index {
+		t.Fatalf("got %v, %v; want the same certificate and no change", resp, err)
+	}
+	refused := func(user, csr []byte) {
+		t.Helper()
+		_, err := fetch(user, csr)
+		w.WantRefusal(err, errdefs.IsUnauthorized, "no valid certificate for this user and key", "ctl user renew USER")
+	}
+	_, other := w.newKeyAndCSR()
+	unsigned := bytes.Clone(req.GetCsr())
+	unsigned[len(unsigned)-1] ^= 1
+	refused(who.User.Bytes(), other)
+	refused(who.User.Bytes(), unsigned)
+	refused(num(77).Bytes(), req.GetCsr())
+	refused(nil, nil)
+	valid := w.snapshot().User(who.User)
+	for _, spoil := range []func(*modelv1.User){
+		func(u *modelv1.User) { u.Current.NotAfter = time.Now().Add(-time.Second).UnixNano() },
+		func(u *modelv1.User) { u.Current.Issuer = bytes.Repeat([]byte{1}, 32) },
+		func(u *modelv1.User) { u.Previous, u.Current = u.GetCurrent(), &modelv1.Certificate{Generation: 2} },
+	} {
+		u := proto.CloneOf(valid)
+		spoil(u)
+		w.Do(opPutUser(u))
+		refused(who.User.Bytes(), req.GetCsr())
+	}
+}
+
 // age makes a user's certificate older.
 func (w *world) age(who ca.UserIdentity, by time.Duration) {
 	w.Helper()

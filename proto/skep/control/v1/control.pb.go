@@ -1352,7 +1352,10 @@ type UpdateClusterRequest struct {
 	Spec    *v1.ClusterSpec `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
 	// External CAs that sign for the current root from now on, if the root's key is at an
 	// external CA. Empty: no change.
-	External      []*v1.ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
+	External []*v1.ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
+	// If the last scheduled backup has failed, the next one is due at once, also if the
+	// schedule stays the same.
+	RetryBackup   bool `protobuf:"varint,21,opt,name=retry_backup,json=retryBackup,proto3" json:"retry_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1413,6 +1416,13 @@ func (x *UpdateClusterRequest) GetExternal() []*v1.ExternalCA {
 		return x.External
 	}
 	return nil
+}
+
+func (x *UpdateClusterRequest) GetRetryBackup() bool {
+	if x != nil {
+		return x.RetryBackup
+	}
+	return false
 }
 
 type UpdateClusterResponse struct {
@@ -7066,6 +7076,104 @@ func (x *RenewUserResponse) GetIssued() *IssuedUser {
 	return nil
 }
 
+type FetchUserCertificateRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the user.
+	User []byte `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	// DER certificate request. Its signature shows that the caller has the recorded key.
+	Csr           []byte `protobuf:"bytes,2,opt,name=csr,proto3" json:"csr,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchUserCertificateRequest) Reset() {
+	*x = FetchUserCertificateRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchUserCertificateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchUserCertificateRequest) ProtoMessage() {}
+
+func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
+func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+}
+
+func (x *FetchUserCertificateRequest) GetUser() []byte {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+func (x *FetchUserCertificateRequest) GetCsr() []byte {
+	if x != nil {
+		return x.Csr
+	}
+	return nil
+}
+
+type FetchUserCertificateResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Issued        *IssuedUser            `protobuf:"bytes,1,opt,name=issued,proto3" json:"issued,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchUserCertificateResponse) Reset() {
+	*x = FetchUserCertificateResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchUserCertificateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchUserCertificateResponse) ProtoMessage() {}
+
+func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
+func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+}
+
+func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
 type ListManagersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -7074,7 +7182,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7194,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7207,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 type ListManagersResponse struct {
@@ -7113,7 +7221,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7125,7 +7233,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7138,7 +7246,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7179,7 +7287,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7191,7 +7299,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7204,7 +7312,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -7298,7 +7406,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7310,7 +7418,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7431,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -7356,7 +7464,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7368,7 +7476,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7381,7 +7489,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -7405,7 +7513,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7417,7 +7525,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7430,7 +7538,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -7464,7 +7572,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7476,7 +7584,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7489,7 +7597,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -7510,7 +7618,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7522,7 +7630,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7535,7 +7643,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -7562,7 +7670,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7574,7 +7682,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7587,7 +7695,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -7613,7 +7721,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7625,7 +7733,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7638,7 +7746,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -7658,7 +7766,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7670,7 +7778,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7683,7 +7791,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -7711,7 +7819,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7723,7 +7831,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7736,7 +7844,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -7763,7 +7871,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7775,7 +7883,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7788,7 +7896,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -7816,7 +7924,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7828,7 +7936,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7841,7 +7949,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -7866,7 +7974,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7878,7 +7986,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +7999,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 type GetUnlockKeyResponse struct {
@@ -7908,7 +8016,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7920,7 +8028,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +8041,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -7966,7 +8074,7 @@ type RotateUnlockKeyRequest struct {
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8086,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8099,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8011,7 +8119,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8023,7 +8131,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8144,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8075,7 +8183,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8087,7 +8195,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8100,7 +8208,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8171,7 +8279,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +8291,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8196,7 +8304,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8246,7 +8354,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8258,7 +8366,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8271,7 +8379,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8315,7 +8423,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8327,7 +8435,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8340,7 +8448,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8384,7 +8492,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8396,7 +8504,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8409,7 +8517,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -8555,13 +8663,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\"O\n" +
 	"\x19RaiseFeatureLevelResponse\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x1c\n" +
-	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xb6\x01\n" +
+	"\tunchanged\x18\x02 \x01(\bR\tunchanged\"\xd9\x01\n" +
 	"\x14UpdateClusterRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
 	"\x04spec\x18\x03 \x01(\v2\x1a.skep.model.v1.ClusterSpecR\x04spec\x125\n" +
-	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\"I\n" +
+	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12!\n" +
+	"\fretry_backup\x18\x15 \x01(\bR\vretryBackup\"I\n" +
 	"\x15UpdateClusterResponse\x120\n" +
 	"\acluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterR\acluster\">\n" +
 	"\x13GetJoinTokenRequest\x12'\n" +
@@ -8986,6 +9095,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03csr\x18\x02 \x01(\fR\x03csr\"H\n" +
 	"\x11RenewUserResponse\x123\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"C\n" +
+	"\x1bFetchUserCertificateRequest\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\fR\x04user\x12\x10\n" +
+	"\x03csr\x18\x02 \x01(\fR\x03csr\"S\n" +
+	"\x1cFetchUserCertificateResponse\x123\n" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\x15\n" +
 	"\x13ListManagersRequest\"a\n" +
 	"\x14ListManagersResponse\x123\n" +
@@ -9088,7 +9202,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\fR\x04root\x12\x1c\n" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
-	"\amanager\x18\x14 \x01(\fR\amanager2\xecH\n" +
+	"\amanager\x18\x14 \x01(\fR\amanager2\xecI\n" +
 	"\aControl\x12|\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"%\xa2\xbb\x18!\n" +
@@ -9219,7 +9333,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\vReissueUser\x12#.skep.control.v1.ReissueUserRequest\x1a$.skep.control.v1.ReissueUserResponse\"(\xa2\xbb\x18$\n" +
 	"\x01\x05\x10\x01(\x032\x1brenew another's certificate\x12|\n" +
 	"\tRenewUser\x12!.skep.control.v1.RenewUserRequest\x1a\".skep.control.v1.RenewUserResponse\"(\xa2\xbb\x18$\n" +
-	"\x01\x05\x10\x01(\x042\x1brenew one's own certificate\x12{\n" +
+	"\x01\x05\x10\x01(\x042\x1brenew one's own certificate\x12~\n" +
+	"\x14FetchUserCertificate\x12,.skep.control.v1.FetchUserCertificateRequest\x1a-.skep.control.v1.FetchUserCertificateResponse\"\t\xa2\xbb\x18\x05\n" +
+	"\x01\x01\x10\x01\x12{\n" +
 	"\fListManagers\x12$.skep.control.v1.ListManagersRequest\x1a%.skep.control.v1.ListManagersResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x18\x01(\x042\x11list the managers\x12x\n" +
 	"\vCreateToken\x12#.skep.control.v1.CreateTokenRequest\x1a$.skep.control.v1.CreateTokenResponse\"\x1e\xa2\xbb\x18\x1a\n" +
@@ -9270,306 +9386,308 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
 var file_skep_control_v1_control_proto_goTypes = []any{
-	(ManagerStatus_Reachability)(0),   // 0: skep.control.v1.ManagerStatus.Reachability
-	(*GetRootRequest)(nil),            // 1: skep.control.v1.GetRootRequest
-	(*GetRootResponse)(nil),           // 2: skep.control.v1.GetRootResponse
-	(*RootView)(nil),                  // 3: skep.control.v1.RootView
-	(*CondemnNodeRequest)(nil),        // 4: skep.control.v1.CondemnNodeRequest
-	(*CondemnNodeResponse)(nil),       // 5: skep.control.v1.CondemnNodeResponse
-	(*RotationView)(nil),              // 6: skep.control.v1.RotationView
-	(*RotateRootRequest)(nil),         // 7: skep.control.v1.RotateRootRequest
-	(*RotateRootResponse)(nil),        // 8: skep.control.v1.RotateRootResponse
-	(*AbortRootRotationRequest)(nil),  // 9: skep.control.v1.AbortRootRotationRequest
-	(*AbortRootRotationResponse)(nil), // 10: skep.control.v1.AbortRootRotationResponse
-	(*WatchRootRequest)(nil),          // 11: skep.control.v1.WatchRootRequest
-	(*WatchRootResponse)(nil),         // 12: skep.control.v1.WatchRootResponse
-	(*GetClusterRequest)(nil),         // 13: skep.control.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),        // 14: skep.control.v1.GetClusterResponse
-	(*FeatureLevelStatus)(nil),        // 15: skep.control.v1.FeatureLevelStatus
-	(*NodeFeatureLevel)(nil),          // 16: skep.control.v1.NodeFeatureLevel
-	(*RaiseFeatureLevelRequest)(nil),  // 17: skep.control.v1.RaiseFeatureLevelRequest
-	(*RaiseFeatureLevelResponse)(nil), // 18: skep.control.v1.RaiseFeatureLevelResponse
-	(*UpdateClusterRequest)(nil),      // 19: skep.control.v1.UpdateClusterRequest
-	(*UpdateClusterResponse)(nil),     // 20: skep.control.v1.UpdateClusterResponse
-	(*GetJoinTokenRequest)(nil),       // 21: skep.control.v1.GetJoinTokenRequest
-	(*GetJoinTokenResponse)(nil),      // 22: skep.control.v1.GetJoinTokenResponse
-	(*RotateJoinTokenRequest)(nil),    // 23: skep.control.v1.RotateJoinTokenRequest
-	(*RotateJoinTokenResponse)(nil),   // 24: skep.control.v1.RotateJoinTokenResponse
-	(*NodeView)(nil),                  // 25: skep.control.v1.NodeView
-	(*ManagerStatus)(nil),             // 26: skep.control.v1.ManagerStatus
-	(*ListNodesRequest)(nil),          // 27: skep.control.v1.ListNodesRequest
-	(*Page)(nil),                      // 28: skep.control.v1.Page
-	(*Filter)(nil),                    // 29: skep.control.v1.Filter
-	(*ListNodesResponse)(nil),         // 30: skep.control.v1.ListNodesResponse
-	(*ListVolumesRequest)(nil),        // 31: skep.control.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),       // 32: skep.control.v1.ListVolumesResponse
-	(*GetNodeRequest)(nil),            // 33: skep.control.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),           // 34: skep.control.v1.GetNodeResponse
-	(*CheckNodeNetworkRequest)(nil),   // 35: skep.control.v1.CheckNodeNetworkRequest
-	(*CheckNodeNetworkResponse)(nil),  // 36: skep.control.v1.CheckNodeNetworkResponse
-	(*UpdateNodeRequest)(nil),         // 37: skep.control.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),        // 38: skep.control.v1.UpdateNodeResponse
-	(*PreviewNodeRequest)(nil),        // 39: skep.control.v1.PreviewNodeRequest
-	(*PreviewNodeResponse)(nil),       // 40: skep.control.v1.PreviewNodeResponse
-	(*PreviewServiceRequest)(nil),     // 41: skep.control.v1.PreviewServiceRequest
-	(*PreviewServiceResponse)(nil),    // 42: skep.control.v1.PreviewServiceResponse
-	(*Effect)(nil),                    // 43: skep.control.v1.Effect
-	(*ListNodeFailuresRequest)(nil),   // 44: skep.control.v1.ListNodeFailuresRequest
-	(*ListNodeFailuresResponse)(nil),  // 45: skep.control.v1.ListNodeFailuresResponse
-	(*RemoveNodeRequest)(nil),         // 46: skep.control.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),        // 47: skep.control.v1.RemoveNodeResponse
-	(*CreateServiceRequest)(nil),      // 48: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                // 49: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),     // 50: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),               // 51: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),            // 52: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),       // 53: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),      // 54: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),         // 55: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),        // 56: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),      // 57: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),     // 58: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),      // 59: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),     // 60: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),      // 61: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),     // 62: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),       // 63: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),      // 64: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),         // 65: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),        // 66: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),      // 67: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),     // 68: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),       // 69: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),      // 70: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),        // 71: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),       // 72: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),          // 73: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),         // 74: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),       // 75: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),      // 76: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),       // 77: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),      // 78: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),       // 79: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),      // 80: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),        // 81: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),       // 82: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),          // 83: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 84: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),       // 85: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),      // 86: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),       // 87: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),      // 88: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),       // 89: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),      // 90: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                  // 91: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),          // 92: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 93: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),       // 94: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),      // 95: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),        // 96: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),               // 97: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),       // 98: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                     // 99: skep.control.v1.Event
-	(*IssuedUser)(nil),                // 100: skep.control.v1.IssuedUser
-	(*CreateUserRequest)(nil),         // 101: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),        // 102: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),          // 103: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 104: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),            // 105: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),           // 106: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),         // 107: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),        // 108: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),        // 109: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),       // 110: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),          // 111: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),         // 112: skep.control.v1.RenewUserResponse
-	(*ListManagersRequest)(nil),       // 113: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),      // 114: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),        // 115: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 116: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),         // 117: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 118: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),           // 119: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),          // 120: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),        // 121: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 122: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),         // 123: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),        // 124: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),         // 125: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),        // 126: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),       // 127: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),      // 128: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),    // 129: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),   // 130: skep.control.v1.RotateUnlockKeyResponse
-	(*ReadAuditRequest)(nil),          // 131: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),               // 132: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),         // 133: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                 // 134: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                 // 135: skep.control.v1.AuditSeal
-	nil,                               // 136: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                               // 137: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                               // 138: skep.control.v1.Event.AttributesEntry
-	nil,                               // 139: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),        // 140: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),           // 141: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),        // 142: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),           // 143: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                 // 144: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),          // 145: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),             // 146: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                // 147: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),            // 148: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                      // 149: skep.model.v1.Role
-	(*v1.Node)(nil),                   // 150: skep.model.v1.Node
-	(v1.Membership)(0),                // 151: skep.model.v1.Membership
-	(v1.TaskState)(0),                 // 152: skep.model.v1.TaskState
-	(*VolumeView)(nil),                // 153: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),  // 154: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),              // 155: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),            // 156: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),            // 157: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),           // 158: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),           // 159: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                // 160: skep.model.v1.Service
-	(*v1.NetworkSpec)(nil),            // 161: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                // 162: skep.model.v1.Network
-	(*v1.FileSpec)(nil),               // 163: skep.model.v1.FileSpec
-	(*v1.File)(nil),                   // 164: skep.model.v1.File
-	(*FileUser)(nil),                  // 165: skep.control.v1.FileUser
-	(*v1.Task)(nil),                   // 166: skep.model.v1.Task
-	(*v1.PullProgress)(nil),           // 167: skep.model.v1.PullProgress
-	(*v1.User)(nil),                   // 168: skep.model.v1.User
-	(*v12.ManagerList)(nil),           // 169: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                  // 170: skep.model.v1.UserRole
-	(*v1.JoinToken)(nil),              // 171: skep.model.v1.JoinToken
-	(*BalanceServicesRequest)(nil),    // 172: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),            // 173: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),       // 174: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),       // 175: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),          // 176: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),       // 177: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 178: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),        // 179: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),       // 180: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),               // 181: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),           // 182: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),             // 183: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),          // 184: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),     // 185: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),      // 186: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),         // 187: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),    // 188: skep.control.v1.ReadServiceLogsRequest
-	(*BalanceServicesResponse)(nil),   // 189: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),           // 190: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),      // 191: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),      // 192: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),         // 193: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),      // 194: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),        // 195: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),       // 196: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),      // 197: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),              // 198: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),          // 199: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),            // 200: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),         // 201: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),    // 202: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),     // 203: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),        // 204: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),   // 205: skep.control.v1.ReadServiceLogsResponse
+	(ManagerStatus_Reachability)(0),      // 0: skep.control.v1.ManagerStatus.Reachability
+	(*GetRootRequest)(nil),               // 1: skep.control.v1.GetRootRequest
+	(*GetRootResponse)(nil),              // 2: skep.control.v1.GetRootResponse
+	(*RootView)(nil),                     // 3: skep.control.v1.RootView
+	(*CondemnNodeRequest)(nil),           // 4: skep.control.v1.CondemnNodeRequest
+	(*CondemnNodeResponse)(nil),          // 5: skep.control.v1.CondemnNodeResponse
+	(*RotationView)(nil),                 // 6: skep.control.v1.RotationView
+	(*RotateRootRequest)(nil),            // 7: skep.control.v1.RotateRootRequest
+	(*RotateRootResponse)(nil),           // 8: skep.control.v1.RotateRootResponse
+	(*AbortRootRotationRequest)(nil),     // 9: skep.control.v1.AbortRootRotationRequest
+	(*AbortRootRotationResponse)(nil),    // 10: skep.control.v1.AbortRootRotationResponse
+	(*WatchRootRequest)(nil),             // 11: skep.control.v1.WatchRootRequest
+	(*WatchRootResponse)(nil),            // 12: skep.control.v1.WatchRootResponse
+	(*GetClusterRequest)(nil),            // 13: skep.control.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),           // 14: skep.control.v1.GetClusterResponse
+	(*FeatureLevelStatus)(nil),           // 15: skep.control.v1.FeatureLevelStatus
+	(*NodeFeatureLevel)(nil),             // 16: skep.control.v1.NodeFeatureLevel
+	(*RaiseFeatureLevelRequest)(nil),     // 17: skep.control.v1.RaiseFeatureLevelRequest
+	(*RaiseFeatureLevelResponse)(nil),    // 18: skep.control.v1.RaiseFeatureLevelResponse
+	(*UpdateClusterRequest)(nil),         // 19: skep.control.v1.UpdateClusterRequest
+	(*UpdateClusterResponse)(nil),        // 20: skep.control.v1.UpdateClusterResponse
+	(*GetJoinTokenRequest)(nil),          // 21: skep.control.v1.GetJoinTokenRequest
+	(*GetJoinTokenResponse)(nil),         // 22: skep.control.v1.GetJoinTokenResponse
+	(*RotateJoinTokenRequest)(nil),       // 23: skep.control.v1.RotateJoinTokenRequest
+	(*RotateJoinTokenResponse)(nil),      // 24: skep.control.v1.RotateJoinTokenResponse
+	(*NodeView)(nil),                     // 25: skep.control.v1.NodeView
+	(*ManagerStatus)(nil),                // 26: skep.control.v1.ManagerStatus
+	(*ListNodesRequest)(nil),             // 27: skep.control.v1.ListNodesRequest
+	(*Page)(nil),                         // 28: skep.control.v1.Page
+	(*Filter)(nil),                       // 29: skep.control.v1.Filter
+	(*ListNodesResponse)(nil),            // 30: skep.control.v1.ListNodesResponse
+	(*ListVolumesRequest)(nil),           // 31: skep.control.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),          // 32: skep.control.v1.ListVolumesResponse
+	(*GetNodeRequest)(nil),               // 33: skep.control.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),              // 34: skep.control.v1.GetNodeResponse
+	(*CheckNodeNetworkRequest)(nil),      // 35: skep.control.v1.CheckNodeNetworkRequest
+	(*CheckNodeNetworkResponse)(nil),     // 36: skep.control.v1.CheckNodeNetworkResponse
+	(*UpdateNodeRequest)(nil),            // 37: skep.control.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),           // 38: skep.control.v1.UpdateNodeResponse
+	(*PreviewNodeRequest)(nil),           // 39: skep.control.v1.PreviewNodeRequest
+	(*PreviewNodeResponse)(nil),          // 40: skep.control.v1.PreviewNodeResponse
+	(*PreviewServiceRequest)(nil),        // 41: skep.control.v1.PreviewServiceRequest
+	(*PreviewServiceResponse)(nil),       // 42: skep.control.v1.PreviewServiceResponse
+	(*Effect)(nil),                       // 43: skep.control.v1.Effect
+	(*ListNodeFailuresRequest)(nil),      // 44: skep.control.v1.ListNodeFailuresRequest
+	(*ListNodeFailuresResponse)(nil),     // 45: skep.control.v1.ListNodeFailuresResponse
+	(*RemoveNodeRequest)(nil),            // 46: skep.control.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),           // 47: skep.control.v1.RemoveNodeResponse
+	(*CreateServiceRequest)(nil),         // 48: skep.control.v1.CreateServiceRequest
+	(*NetworkRef)(nil),                   // 49: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),        // 50: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),                  // 51: skep.control.v1.ServiceView
+	(*NetworkSummary)(nil),               // 52: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),          // 53: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),         // 54: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),            // 55: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),           // 56: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),         // 57: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),        // 58: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),         // 59: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),        // 60: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),         // 61: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),        // 62: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),          // 63: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),         // 64: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),            // 65: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),           // 66: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),         // 67: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),        // 68: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),          // 69: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),         // 70: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),           // 71: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),          // 72: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),             // 73: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),            // 74: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),          // 75: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),         // 76: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),          // 77: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),         // 78: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),          // 79: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),         // 80: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),           // 81: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),          // 82: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),             // 83: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),            // 84: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),          // 85: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),         // 86: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),          // 87: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),         // 88: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),          // 89: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),         // 90: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                     // 91: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),             // 92: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),            // 93: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),          // 94: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),         // 95: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),           // 96: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                  // 97: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),          // 98: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                        // 99: skep.control.v1.Event
+	(*IssuedUser)(nil),                   // 100: skep.control.v1.IssuedUser
+	(*CreateUserRequest)(nil),            // 101: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),           // 102: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),             // 103: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),            // 104: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),               // 105: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),              // 106: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),            // 107: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),           // 108: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),           // 109: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),          // 110: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),             // 111: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),            // 112: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),  // 113: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil), // 114: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),          // 115: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),         // 116: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),           // 117: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),          // 118: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),            // 119: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),           // 120: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),              // 121: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),             // 122: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),           // 123: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),          // 124: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),            // 125: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),           // 126: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),            // 127: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),           // 128: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),          // 129: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),         // 130: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),       // 131: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),      // 132: skep.control.v1.RotateUnlockKeyResponse
+	(*ReadAuditRequest)(nil),             // 133: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                  // 134: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),            // 135: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                    // 136: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                    // 137: skep.control.v1.AuditSeal
+	nil,                                  // 138: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                  // 139: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                  // 140: skep.control.v1.Event.AttributesEntry
+	nil,                                  // 141: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),           // 142: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),              // 143: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),           // 144: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),              // 145: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                    // 146: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),             // 147: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                // 148: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                   // 149: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),               // 150: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                         // 151: skep.model.v1.Role
+	(*v1.Node)(nil),                      // 152: skep.model.v1.Node
+	(v1.Membership)(0),                   // 153: skep.model.v1.Membership
+	(v1.TaskState)(0),                    // 154: skep.model.v1.TaskState
+	(*VolumeView)(nil),                   // 155: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),     // 156: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                 // 157: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),               // 158: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),               // 159: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),              // 160: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),              // 161: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                   // 162: skep.model.v1.Service
+	(*v1.NetworkSpec)(nil),               // 163: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                   // 164: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                  // 165: skep.model.v1.FileSpec
+	(*v1.File)(nil),                      // 166: skep.model.v1.File
+	(*FileUser)(nil),                     // 167: skep.control.v1.FileUser
+	(*v1.Task)(nil),                      // 168: skep.model.v1.Task
+	(*v1.PullProgress)(nil),              // 169: skep.model.v1.PullProgress
+	(*v1.User)(nil),                      // 170: skep.model.v1.User
+	(*v12.ManagerList)(nil),              // 171: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                     // 172: skep.model.v1.UserRole
+	(*v1.JoinToken)(nil),                 // 173: skep.model.v1.JoinToken
+	(*BalanceServicesRequest)(nil),       // 174: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),               // 175: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),          // 176: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),          // 177: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),             // 178: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),          // 179: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),            // 180: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),           // 181: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),          // 182: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),                  // 183: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),              // 184: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                // 185: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),             // 186: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),        // 187: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),         // 188: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),            // 189: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),       // 190: skep.control.v1.ReadServiceLogsRequest
+	(*BalanceServicesResponse)(nil),      // 191: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),              // 192: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),         // 193: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),         // 194: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),            // 195: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),         // 196: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),           // 197: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),          // 198: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),         // 199: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),                 // 200: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),             // 201: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),               // 202: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),            // 203: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),       // 204: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),        // 205: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),           // 206: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),      // 207: skep.control.v1.ReadServiceLogsResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	6,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	140, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	141, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	142, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	143, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	142, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	143, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	144, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	145, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	144, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	143, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	145, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	143, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	146, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	146, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	145, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	147, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	145, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	148, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	3,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	143, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	145, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	3,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	147, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	149, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	15,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	16,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	16,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	148, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	146, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	147, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	149, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	149, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	150, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	150, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	148, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	149, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	151, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	151, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	152, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	26,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	0,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	29,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	149, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	151, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	152, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	151, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	153, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	154, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	25,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	29,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	153, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	155, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	25,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	154, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	136, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	149, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	155, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	137, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	156, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	138, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	151, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	157, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	139, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	25,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	155, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	157, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	43,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	57,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	43,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	156, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	157, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	158, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	159, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	158, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	159, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	160, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	161, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	160, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	158, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	158, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	162, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	160, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	160, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	52,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
 	29,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
 	51,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
 	51,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	157, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	158, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	159, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	159, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	160, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	161, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	161, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	163, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
 	29,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	162, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	162, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	163, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	164, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	164, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	165, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	164, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	165, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	164, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	165, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	163, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	163, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	166, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	167, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	166, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	167, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	165, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	165, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	164, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	165, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	164, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	165, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	163, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	159, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	166, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	167, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	158, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	166, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	167, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	166, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	167, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	165, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	161, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	168, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	169, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	160, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
 	29,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
 	91,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
@@ -9577,181 +9695,184 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	91,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
 	97,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
 	99,  // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	138, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	168, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	169, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	170, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	140, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	170, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	171, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	172, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
 	100, // 101: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	28,  // 102: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	168, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	168, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	170, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	170, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
 	100, // 105: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	100, // 106: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	169, // 107: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	149, // 108: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	139, // 109: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	171, // 110: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 111: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	171, // 112: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	171, // 113: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	132, // 114: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	134, // 115: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	135, // 116: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	13,  // 117: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 118: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 119: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 120: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 121: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 122: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 123: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 124: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 125: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 126: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	44,  // 127: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	46,  // 128: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	48,  // 129: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	53,  // 130: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	55,  // 131: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	57,  // 132: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	41,  // 133: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	59,  // 134: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	172, // 135: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	173, // 136: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	61,  // 137: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	63,  // 138: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	65,  // 139: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	67,  // 140: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	69,  // 141: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	71,  // 142: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	73,  // 143: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	75,  // 144: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	174, // 145: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	77,  // 146: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	175, // 147: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 148: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	176, // 149: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	177, // 150: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	178, // 151: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	179, // 152: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	79,  // 153: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	81,  // 154: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	83,  // 155: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	85,  // 156: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	180, // 157: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	87,  // 158: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	89,  // 159: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	92,  // 160: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	181, // 161: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	182, // 162: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	183, // 163: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	184, // 164: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	185, // 165: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	186, // 166: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	187, // 167: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	94,  // 168: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	188, // 169: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	101, // 170: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	103, // 171: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	105, // 172: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	107, // 173: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	109, // 174: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	111, // 175: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	113, // 176: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	115, // 177: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	117, // 178: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	119, // 179: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	121, // 180: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	123, // 181: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	125, // 182: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	96,  // 183: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	127, // 184: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	129, // 185: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	131, // 186: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 187: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 188: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 189: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 190: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 191: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 192: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 193: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 194: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 195: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 196: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 197: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 198: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 199: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 200: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 201: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	45,  // 202: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	47,  // 203: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	50,  // 204: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	54,  // 205: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	56,  // 206: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	58,  // 207: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	42,  // 208: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	60,  // 209: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	189, // 210: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	190, // 211: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	62,  // 212: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	64,  // 213: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	66,  // 214: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	68,  // 215: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	70,  // 216: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	72,  // 217: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	74,  // 218: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	76,  // 219: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	191, // 220: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	78,  // 221: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	192, // 222: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 223: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	193, // 224: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	194, // 225: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	195, // 226: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	196, // 227: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	80,  // 228: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	82,  // 229: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	84,  // 230: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	86,  // 231: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	197, // 232: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	88,  // 233: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	90,  // 234: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	93,  // 235: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	198, // 236: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	199, // 237: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	200, // 238: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	201, // 239: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	202, // 240: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	203, // 241: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	204, // 242: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	95,  // 243: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	205, // 244: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	102, // 245: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	104, // 246: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	106, // 247: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	108, // 248: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	110, // 249: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	112, // 250: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	114, // 251: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	116, // 252: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	118, // 253: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	120, // 254: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	122, // 255: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	124, // 256: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	126, // 257: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	98,  // 258: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	128, // 259: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	130, // 260: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	133, // 261: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 262: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 263: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 264: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 265: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 266: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	192, // [192:267] is the sub-list for method output_type
-	117, // [117:192] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	100, // 107: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	171, // 108: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	151, // 109: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	141, // 110: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	173, // 111: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	28,  // 112: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	173, // 113: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	173, // 114: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	134, // 115: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	136, // 116: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	137, // 117: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	13,  // 118: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 119: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 120: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 121: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 122: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 123: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 124: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 125: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 126: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 127: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	44,  // 128: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	46,  // 129: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	48,  // 130: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	53,  // 131: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	55,  // 132: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	57,  // 133: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	41,  // 134: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	59,  // 135: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	174, // 136: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	175, // 137: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	61,  // 138: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	63,  // 139: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	65,  // 140: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	67,  // 141: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	69,  // 142: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	71,  // 143: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	73,  // 144: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	75,  // 145: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	176, // 146: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	77,  // 147: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	177, // 148: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 149: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	178, // 150: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	179, // 151: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	180, // 152: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	181, // 153: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	79,  // 154: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	81,  // 155: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	83,  // 156: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	85,  // 157: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	182, // 158: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	87,  // 159: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	89,  // 160: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	92,  // 161: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	183, // 162: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	184, // 163: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	185, // 164: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	186, // 165: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	187, // 166: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	188, // 167: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	189, // 168: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	94,  // 169: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	190, // 170: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	101, // 171: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	103, // 172: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	105, // 173: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	107, // 174: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	109, // 175: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	111, // 176: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	113, // 177: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	115, // 178: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	117, // 179: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	119, // 180: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	121, // 181: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	123, // 182: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	125, // 183: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	127, // 184: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	96,  // 185: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	129, // 186: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	131, // 187: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	133, // 188: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 189: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 190: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 191: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 192: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 193: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	14,  // 194: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 195: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 196: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 197: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 198: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 199: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 200: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 201: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 202: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 203: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	45,  // 204: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	47,  // 205: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	50,  // 206: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	54,  // 207: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	56,  // 208: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	58,  // 209: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	42,  // 210: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	60,  // 211: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	191, // 212: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	192, // 213: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	62,  // 214: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	64,  // 215: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	66,  // 216: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	68,  // 217: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	70,  // 218: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	72,  // 219: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	74,  // 220: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	76,  // 221: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	193, // 222: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	78,  // 223: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	194, // 224: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 225: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	195, // 226: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	196, // 227: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	197, // 228: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	198, // 229: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	80,  // 230: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	82,  // 231: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	84,  // 232: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	86,  // 233: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	199, // 234: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	88,  // 235: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	90,  // 236: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	93,  // 237: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	200, // 238: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	201, // 239: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	202, // 240: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	203, // 241: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	204, // 242: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	205, // 243: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	206, // 244: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	95,  // 245: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	207, // 246: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	102, // 247: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	104, // 248: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	106, // 249: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	108, // 250: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	110, // 251: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	112, // 252: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	114, // 253: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	116, // 254: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	118, // 255: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	120, // 256: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	122, // 257: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	124, // 258: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	126, // 259: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	128, // 260: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	98,  // 261: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	130, // 262: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	132, // 263: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	135, // 264: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 265: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 266: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 267: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 268: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 269: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	194, // [194:270] is the sub-list for method output_type
+	118, // [118:194] is the sub-list for method input_type
+	118, // [118:118] is the sub-list for extension type_name
+	118, // [118:118] is the sub-list for extension extendee
+	0,   // [0:118] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -9778,7 +9899,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   139,
+			NumMessages:   141,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

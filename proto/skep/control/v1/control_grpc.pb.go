@@ -27,81 +27,82 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Control_GetCluster_FullMethodName        = "/skep.control.v1.Control/GetCluster"
-	Control_UpdateCluster_FullMethodName     = "/skep.control.v1.Control/UpdateCluster"
-	Control_RaiseFeatureLevel_FullMethodName = "/skep.control.v1.Control/RaiseFeatureLevel"
-	Control_GetJoinToken_FullMethodName      = "/skep.control.v1.Control/GetJoinToken"
-	Control_RotateJoinToken_FullMethodName   = "/skep.control.v1.Control/RotateJoinToken"
-	Control_ListNodes_FullMethodName         = "/skep.control.v1.Control/ListNodes"
-	Control_GetNode_FullMethodName           = "/skep.control.v1.Control/GetNode"
-	Control_CheckNodeNetwork_FullMethodName  = "/skep.control.v1.Control/CheckNodeNetwork"
-	Control_UpdateNode_FullMethodName        = "/skep.control.v1.Control/UpdateNode"
-	Control_PreviewNode_FullMethodName       = "/skep.control.v1.Control/PreviewNode"
-	Control_ListNodeFailures_FullMethodName  = "/skep.control.v1.Control/ListNodeFailures"
-	Control_RemoveNode_FullMethodName        = "/skep.control.v1.Control/RemoveNode"
-	Control_CreateService_FullMethodName     = "/skep.control.v1.Control/CreateService"
-	Control_ListServices_FullMethodName      = "/skep.control.v1.Control/ListServices"
-	Control_GetService_FullMethodName        = "/skep.control.v1.Control/GetService"
-	Control_UpdateService_FullMethodName     = "/skep.control.v1.Control/UpdateService"
-	Control_PreviewService_FullMethodName    = "/skep.control.v1.Control/PreviewService"
-	Control_RemoveService_FullMethodName     = "/skep.control.v1.Control/RemoveService"
-	Control_BalanceServices_FullMethodName   = "/skep.control.v1.Control/BalanceServices"
-	Control_Explain_FullMethodName           = "/skep.control.v1.Control/Explain"
-	Control_CreateNetwork_FullMethodName     = "/skep.control.v1.Control/CreateNetwork"
-	Control_ListNetworks_FullMethodName      = "/skep.control.v1.Control/ListNetworks"
-	Control_GetNetwork_FullMethodName        = "/skep.control.v1.Control/GetNetwork"
-	Control_RemoveNetwork_FullMethodName     = "/skep.control.v1.Control/RemoveNetwork"
-	Control_CreateSecret_FullMethodName      = "/skep.control.v1.Control/CreateSecret"
-	Control_ListSecrets_FullMethodName       = "/skep.control.v1.Control/ListSecrets"
-	Control_GetSecret_FullMethodName         = "/skep.control.v1.Control/GetSecret"
-	Control_UpdateSecret_FullMethodName      = "/skep.control.v1.Control/UpdateSecret"
-	Control_RotateSecret_FullMethodName      = "/skep.control.v1.Control/RotateSecret"
-	Control_RemoveSecret_FullMethodName      = "/skep.control.v1.Control/RemoveSecret"
-	Control_CreateVolume_FullMethodName      = "/skep.control.v1.Control/CreateVolume"
-	Control_ListVolumes_FullMethodName       = "/skep.control.v1.Control/ListVolumes"
-	Control_GetVolume_FullMethodName         = "/skep.control.v1.Control/GetVolume"
-	Control_RemoveVolume_FullMethodName      = "/skep.control.v1.Control/RemoveVolume"
-	Control_MoveVolume_FullMethodName        = "/skep.control.v1.Control/MoveVolume"
-	Control_UnpinVolume_FullMethodName       = "/skep.control.v1.Control/UnpinVolume"
-	Control_CreateConfig_FullMethodName      = "/skep.control.v1.Control/CreateConfig"
-	Control_ListConfigs_FullMethodName       = "/skep.control.v1.Control/ListConfigs"
-	Control_GetConfig_FullMethodName         = "/skep.control.v1.Control/GetConfig"
-	Control_UpdateConfig_FullMethodName      = "/skep.control.v1.Control/UpdateConfig"
-	Control_RotateConfig_FullMethodName      = "/skep.control.v1.Control/RotateConfig"
-	Control_RemoveConfig_FullMethodName      = "/skep.control.v1.Control/RemoveConfig"
-	Control_ResolveImage_FullMethodName      = "/skep.control.v1.Control/ResolveImage"
-	Control_ListTasks_FullMethodName         = "/skep.control.v1.Control/ListTasks"
-	Control_Exec_FullMethodName              = "/skep.control.v1.Control/Exec"
-	Control_CopyFrom_FullMethodName          = "/skep.control.v1.Control/CopyFrom"
-	Control_CopyTo_FullMethodName            = "/skep.control.v1.Control/CopyTo"
-	Control_LoadImage_FullMethodName         = "/skep.control.v1.Control/LoadImage"
-	Control_ReadNodeReport_FullMethodName    = "/skep.control.v1.Control/ReadNodeReport"
-	Control_ListProcesses_FullMethodName     = "/skep.control.v1.Control/ListProcesses"
-	Control_WatchStats_FullMethodName        = "/skep.control.v1.Control/WatchStats"
-	Control_WatchService_FullMethodName      = "/skep.control.v1.Control/WatchService"
-	Control_ReadServiceLogs_FullMethodName   = "/skep.control.v1.Control/ReadServiceLogs"
-	Control_CreateUser_FullMethodName        = "/skep.control.v1.Control/CreateUser"
-	Control_ListUsers_FullMethodName         = "/skep.control.v1.Control/ListUsers"
-	Control_GetUser_FullMethodName           = "/skep.control.v1.Control/GetUser"
-	Control_RemoveUser_FullMethodName        = "/skep.control.v1.Control/RemoveUser"
-	Control_ReissueUser_FullMethodName       = "/skep.control.v1.Control/ReissueUser"
-	Control_RenewUser_FullMethodName         = "/skep.control.v1.Control/RenewUser"
-	Control_ListManagers_FullMethodName      = "/skep.control.v1.Control/ListManagers"
-	Control_CreateToken_FullMethodName       = "/skep.control.v1.Control/CreateToken"
-	Control_ListTokens_FullMethodName        = "/skep.control.v1.Control/ListTokens"
-	Control_GetToken_FullMethodName          = "/skep.control.v1.Control/GetToken"
-	Control_RevokeToken_FullMethodName       = "/skep.control.v1.Control/RevokeToken"
-	Control_AcceptNode_FullMethodName        = "/skep.control.v1.Control/AcceptNode"
-	Control_RejectNode_FullMethodName        = "/skep.control.v1.Control/RejectNode"
-	Control_WatchEvents_FullMethodName       = "/skep.control.v1.Control/WatchEvents"
-	Control_GetUnlockKey_FullMethodName      = "/skep.control.v1.Control/GetUnlockKey"
-	Control_RotateUnlockKey_FullMethodName   = "/skep.control.v1.Control/RotateUnlockKey"
-	Control_ReadAudit_FullMethodName         = "/skep.control.v1.Control/ReadAudit"
-	Control_GetRoot_FullMethodName           = "/skep.control.v1.Control/GetRoot"
-	Control_RotateRoot_FullMethodName        = "/skep.control.v1.Control/RotateRoot"
-	Control_AbortRootRotation_FullMethodName = "/skep.control.v1.Control/AbortRootRotation"
-	Control_CondemnNode_FullMethodName       = "/skep.control.v1.Control/CondemnNode"
-	Control_WatchRoot_FullMethodName         = "/skep.control.v1.Control/WatchRoot"
+	Control_GetCluster_FullMethodName           = "/skep.control.v1.Control/GetCluster"
+	Control_UpdateCluster_FullMethodName        = "/skep.control.v1.Control/UpdateCluster"
+	Control_RaiseFeatureLevel_FullMethodName    = "/skep.control.v1.Control/RaiseFeatureLevel"
+	Control_GetJoinToken_FullMethodName         = "/skep.control.v1.Control/GetJoinToken"
+	Control_RotateJoinToken_FullMethodName      = "/skep.control.v1.Control/RotateJoinToken"
+	Control_ListNodes_FullMethodName            = "/skep.control.v1.Control/ListNodes"
+	Control_GetNode_FullMethodName              = "/skep.control.v1.Control/GetNode"
+	Control_CheckNodeNetwork_FullMethodName     = "/skep.control.v1.Control/CheckNodeNetwork"
+	Control_UpdateNode_FullMethodName           = "/skep.control.v1.Control/UpdateNode"
+	Control_PreviewNode_FullMethodName          = "/skep.control.v1.Control/PreviewNode"
+	Control_ListNodeFailures_FullMethodName     = "/skep.control.v1.Control/ListNodeFailures"
+	Control_RemoveNode_FullMethodName           = "/skep.control.v1.Control/RemoveNode"
+	Control_CreateService_FullMethodName        = "/skep.control.v1.Control/CreateService"
+	Control_ListServices_FullMethodName         = "/skep.control.v1.Control/ListServices"
+	Control_GetService_FullMethodName           = "/skep.control.v1.Control/GetService"
+	Control_UpdateService_FullMethodName        = "/skep.control.v1.Control/UpdateService"
+	Control_PreviewService_FullMethodName       = "/skep.control.v1.Control/PreviewService"
+	Control_RemoveService_FullMethodName        = "/skep.control.v1.Control/RemoveService"
+	Control_BalanceServices_FullMethodName      = "/skep.control.v1.Control/BalanceServices"
+	Control_Explain_FullMethodName              = "/skep.control.v1.Control/Explain"
+	Control_CreateNetwork_FullMethodName        = "/skep.control.v1.Control/CreateNetwork"
+	Control_ListNetworks_FullMethodName         = "/skep.control.v1.Control/ListNetworks"
+	Control_GetNetwork_FullMethodName           = "/skep.control.v1.Control/GetNetwork"
+	Control_RemoveNetwork_FullMethodName        = "/skep.control.v1.Control/RemoveNetwork"
+	Control_CreateSecret_FullMethodName         = "/skep.control.v1.Control/CreateSecret"
+	Control_ListSecrets_FullMethodName          = "/skep.control.v1.Control/ListSecrets"
+	Control_GetSecret_FullMethodName            = "/skep.control.v1.Control/GetSecret"
+	Control_UpdateSecret_FullMethodName         = "/skep.control.v1.Control/UpdateSecret"
+	Control_RotateSecret_FullMethodName         = "/skep.control.v1.Control/RotateSecret"
+	Control_RemoveSecret_FullMethodName         = "/skep.control.v1.Control/RemoveSecret"
+	Control_CreateVolume_FullMethodName         = "/skep.control.v1.Control/CreateVolume"
+	Control_ListVolumes_FullMethodName          = "/skep.control.v1.Control/ListVolumes"
+	Control_GetVolume_FullMethodName            = "/skep.control.v1.Control/GetVolume"
+	Control_RemoveVolume_FullMethodName         = "/skep.control.v1.Control/RemoveVolume"
+	Control_MoveVolume_FullMethodName           = "/skep.control.v1.Control/MoveVolume"
+	Control_UnpinVolume_FullMethodName          = "/skep.control.v1.Control/UnpinVolume"
+	Control_CreateConfig_FullMethodName         = "/skep.control.v1.Control/CreateConfig"
+	Control_ListConfigs_FullMethodName          = "/skep.control.v1.Control/ListConfigs"
+	Control_GetConfig_FullMethodName            = "/skep.control.v1.Control/GetConfig"
+	Control_UpdateConfig_FullMethodName         = "/skep.control.v1.Control/UpdateConfig"
+	Control_RotateConfig_FullMethodName         = "/skep.control.v1.Control/RotateConfig"
+	Control_RemoveConfig_FullMethodName         = "/skep.control.v1.Control/RemoveConfig"
+	Control_ResolveImage_FullMethodName         = "/skep.control.v1.Control/ResolveImage"
+	Control_ListTasks_FullMethodName            = "/skep.control.v1.Control/ListTasks"
+	Control_Exec_FullMethodName                 = "/skep.control.v1.Control/Exec"
+	Control_CopyFrom_FullMethodName             = "/skep.control.v1.Control/CopyFrom"
+	Control_CopyTo_FullMethodName               = "/skep.control.v1.Control/CopyTo"
+	Control_LoadImage_FullMethodName            = "/skep.control.v1.Control/LoadImage"
+	Control_ReadNodeReport_FullMethodName       = "/skep.control.v1.Control/ReadNodeReport"
+	Control_ListProcesses_FullMethodName        = "/skep.control.v1.Control/ListProcesses"
+	Control_WatchStats_FullMethodName           = "/skep.control.v1.Control/WatchStats"
+	Control_WatchService_FullMethodName         = "/skep.control.v1.Control/WatchService"
+	Control_ReadServiceLogs_FullMethodName      = "/skep.control.v1.Control/ReadServiceLogs"
+	Control_CreateUser_FullMethodName           = "/skep.control.v1.Control/CreateUser"
+	Control_ListUsers_FullMethodName            = "/skep.control.v1.Control/ListUsers"
+	Control_GetUser_FullMethodName              = "/skep.control.v1.Control/GetUser"
+	Control_RemoveUser_FullMethodName           = "/skep.control.v1.Control/RemoveUser"
+	Control_ReissueUser_FullMethodName          = "/skep.control.v1.Control/ReissueUser"
+	Control_RenewUser_FullMethodName            = "/skep.control.v1.Control/RenewUser"
+	Control_FetchUserCertificate_FullMethodName = "/skep.control.v1.Control/FetchUserCertificate"
+	Control_ListManagers_FullMethodName         = "/skep.control.v1.Control/ListManagers"
+	Control_CreateToken_FullMethodName          = "/skep.control.v1.Control/CreateToken"
+	Control_ListTokens_FullMethodName           = "/skep.control.v1.Control/ListTokens"
+	Control_GetToken_FullMethodName             = "/skep.control.v1.Control/GetToken"
+	Control_RevokeToken_FullMethodName          = "/skep.control.v1.Control/RevokeToken"
+	Control_AcceptNode_FullMethodName           = "/skep.control.v1.Control/AcceptNode"
+	Control_RejectNode_FullMethodName           = "/skep.control.v1.Control/RejectNode"
+	Control_WatchEvents_FullMethodName          = "/skep.control.v1.Control/WatchEvents"
+	Control_GetUnlockKey_FullMethodName         = "/skep.control.v1.Control/GetUnlockKey"
+	Control_RotateUnlockKey_FullMethodName      = "/skep.control.v1.Control/RotateUnlockKey"
+	Control_ReadAudit_FullMethodName            = "/skep.control.v1.Control/ReadAudit"
+	Control_GetRoot_FullMethodName              = "/skep.control.v1.Control/GetRoot"
+	Control_RotateRoot_FullMethodName           = "/skep.control.v1.Control/RotateRoot"
+	Control_AbortRootRotation_FullMethodName    = "/skep.control.v1.Control/AbortRootRotation"
+	Control_CondemnNode_FullMethodName          = "/skep.control.v1.Control/CondemnNode"
+	Control_WatchRoot_FullMethodName            = "/skep.control.v1.Control/WatchRoot"
 )
 
 // ControlClient is the client API for Control service.
@@ -216,6 +217,10 @@ type ControlClient interface {
 	ReissueUser(ctx context.Context, in *ReissueUserRequest, opts ...grpc.CallOption) (*ReissueUserResponse, error)
 	// Replaces the caller's own certificate. The current certificate identifies the caller.
 	RenewUser(ctx context.Context, in *RenewUserRequest, opts ...grpc.CallOption) (*RenewUserResponse, error)
+	// Returns the current certificate of a user to the holder of its key, and changes nothing. It is
+	// for a client that has lost the answer of RenewUser, and whose previous certificate the managers
+	// reject because a root rotation has ended since.
+	FetchUserCertificate(ctx context.Context, in *FetchUserCertificateRequest, opts ...grpc.CallOption) (*FetchUserCertificateResponse, error)
 	// Returns the addresses of the managers, for a client that stores them.
 	ListManagers(ctx context.Context, in *ListManagersRequest, opts ...grpc.CallOption) (*ListManagersResponse, error)
 	// Creates a join token that is limited in time and number of uses.
@@ -906,6 +911,16 @@ func (c *controlClient) RenewUser(ctx context.Context, in *RenewUserRequest, opt
 	return out, nil
 }
 
+func (c *controlClient) FetchUserCertificate(ctx context.Context, in *FetchUserCertificateRequest, opts ...grpc.CallOption) (*FetchUserCertificateResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FetchUserCertificateResponse)
+	err := c.cc.Invoke(ctx, Control_FetchUserCertificate_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlClient) ListManagers(ctx context.Context, in *ListManagersRequest, opts ...grpc.CallOption) (*ListManagersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListManagersResponse)
@@ -1205,6 +1220,10 @@ type ControlServer interface {
 	ReissueUser(context.Context, *ReissueUserRequest) (*ReissueUserResponse, error)
 	// Replaces the caller's own certificate. The current certificate identifies the caller.
 	RenewUser(context.Context, *RenewUserRequest) (*RenewUserResponse, error)
+	// Returns the current certificate of a user to the holder of its key, and changes nothing. It is
+	// for a client that has lost the answer of RenewUser, and whose previous certificate the managers
+	// reject because a root rotation has ended since.
+	FetchUserCertificate(context.Context, *FetchUserCertificateRequest) (*FetchUserCertificateResponse, error)
 	// Returns the addresses of the managers, for a client that stores them.
 	ListManagers(context.Context, *ListManagersRequest) (*ListManagersResponse, error)
 	// Creates a join token that is limited in time and number of uses.
@@ -1427,6 +1446,9 @@ func (UnimplementedControlServer) ReissueUser(context.Context, *ReissueUserReque
 }
 func (UnimplementedControlServer) RenewUser(context.Context, *RenewUserRequest) (*RenewUserResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RenewUser not implemented")
+}
+func (UnimplementedControlServer) FetchUserCertificate(context.Context, *FetchUserCertificateRequest) (*FetchUserCertificateResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FetchUserCertificate not implemented")
 }
 func (UnimplementedControlServer) ListManagers(context.Context, *ListManagersRequest) (*ListManagersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListManagers not implemented")
@@ -2491,6 +2513,24 @@ func _Control_RenewUser_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Control_FetchUserCertificate_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FetchUserCertificateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).FetchUserCertificate(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_FetchUserCertificate_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).FetchUserCertificate(ctx, req.(*FetchUserCertificateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Control_ListManagers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListManagersRequest)
 	if err := dec(in); err != nil {
@@ -2968,6 +3008,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RenewUser",
 			Handler:    _Control_RenewUser_Handler,
+		},
+		{
+			MethodName: "FetchUserCertificate",
+			Handler:    _Control_FetchUserCertificate_Handler,
 		},
 		{
 			MethodName: "ListManagers",

@@ -3864,8 +3864,11 @@ type NodeDescription struct {
 	History []byte `protobuf:"bytes,25,opt,name=history,proto3" json:"history,omitempty"`
 	// The operator has chosen data_address, so other hosts use no other one.
 	DataAddressChosen bool `protobuf:"varint,26,opt,name=data_address_chosen,json=dataAddressChosen,proto3" json:"data_address_chosen,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Reason why the node has failed to become a manager, as text. It keeps trying. Empty: it has
+	// not failed. Written from feature level 4.
+	PromotionFault string `protobuf:"bytes,27,opt,name=promotion_fault,json=promotionFault,proto3" json:"promotion_fault,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4043,6 +4046,13 @@ func (x *NodeDescription) GetDataAddressChosen() bool {
 		return x.DataAddressChosen
 	}
 	return false
+}
+
+func (x *NodeDescription) GetPromotionFault() string {
+	if x != nil {
+		return x.PromotionFault
+	}
+	return ""
 }
 
 // Resources are the CPU time and memory of a host, or those that a task reserves.
@@ -7943,7 +7953,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x99\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\a\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -7966,7 +7976,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06routes\x18\x17 \x03(\tR\x06routes\x12!\n" +
 	"\fdata_address\x18\x18 \x01(\tR\vdataAddress\x12\x18\n" +
 	"\ahistory\x18\x19 \x01(\fR\ahistory\x12.\n" +
-	"\x13data_address_chosen\x18\x1a \x01(\bR\x11dataAddressChosen\x1a?\n" +
+	"\x13data_address_chosen\x18\x1a \x01(\bR\x11dataAddressChosen\x12'\n" +
+	"\x0fpromotion_fault\x18\x1b \x01(\tR\x0epromotionFault\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
