@@ -52,6 +52,7 @@ type Swarm struct {
 	Services []*controlv1.ServiceView
 	Tasks    []*controlv1.TaskView
 	Tokens   []*modelv1.JoinToken
+	Users    []*modelv1.User
 	Networks []*modelv1.Network
 	Files    []*modelv1.File // secrets and configs
 	Volumes  []*controlv1.VolumeView

@@ -6,6 +6,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -24,7 +25,8 @@ func (s *Swarm) AddVolume(node int, name string, size int64, services ...string)
 
 func (s *Swarm) volume(ref string) (*controlv1.VolumeView, error) {
 	return find("volume", s.Volumes, ref, func(v *controlv1.VolumeView) []string {
-		return []string{v.GetVolume().GetName(), v.GetNodeName() + "/" + v.GetVolume().GetName()}
+		name := v.GetVolume().GetName()
+		return []string{name, v.GetNodeName() + "/" + name, formatter.ID(v.GetNode()) + "/" + name, formatter.ShortID(v.GetNode()) + "/" + name}
 	})
 }
 

@@ -74,6 +74,15 @@ func Read[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A
 	return a, err
 }
 
+// ReadForChange makes a reading call that a change depends on. Like Change, it waits for a manager until ctx ends.
+func ReadForChange[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a A, err error) {
+	err = c.retry(ctx, preparing, func(api controlv1.ControlClient) (err error) {
+		a, err = method(api, ctx, q)
+		return err
+	})
+	return a, err
+}
+
 // Change makes a changing call. It retries the same request until ctx ends, while the
 // outcome is unknown or no manager can serve it. It returns an error about a missing
 // quorum or manager only if every host does and no earlier attempt may have succeeded.
@@ -114,6 +123,8 @@ func classify(err error) outcome {
 type callKind struct {
 	// change is true if the call changes the swarm.
 	change bool
+	// prepares is true for a read that is retried as long as a change.
+	prepares bool
 	// patience is how long the manager may be silent while another one answers. 0: until the keepalive fails.
 	patience time.Duration
 }
@@ -121,6 +132,8 @@ type callKind struct {
 var (
 	reading  = callKind{patience: readPatience}
 	changing = callKind{change: true, patience: longPatience}
+	// preparing is a read before a change.
+	preparing = callKind{prepares: true, patience: readPatience}
 	// opening is the start of a stream that no other manager can continue.
 	opening = callKind{}
 )
@@ -132,7 +145,7 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 		return err
 	}
 	defer func() { c.unsure = false }()
-	change, began, pause, refused := kind.change, time.Now(), firstPause, 0
+	persists, began, pause, refused := kind.change || kind.prepares, time.Now(), firstPause, 0
 	for tries := 1; ; tries++ {
 		stop := c.watchSilence(ctx, kind.patience)
 		err := call(controlv1.NewControlClient(c.cc))
@@ -141,7 +154,7 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 		if result == final {
 			return err
 		}
-		c.unsure = c.unsure || change && result == unknown
+		c.unsure = c.unsure || kind.change && result == unknown
 		if refused++; result == unavailable || result == unknown {
 			refused = 0
 		}
@@ -149,12 +162,12 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 			return c.withUnknownOutcome(err) // waiting does not make the hosts managers
 		}
 		if tries%len(c.hosts) == 0 { // every host had a turn
-			if !change && (len(c.hosts) == 1 || time.Since(began) >= electionTime) || !sleep(ctx, pause) {
+			if !persists && (len(c.hosts) == 1 || time.Since(began) >= electionTime) || !sleep(ctx, pause) {
 				return c.withUnknownOutcome(err)
 			}
 			pause = min(2*pause, lastPause)
 		}
-		if serr := c.switchHost(ctx, err); serr != nil && (!change || result == noQuorum && !c.unsure) {
+		if serr := c.switchHost(ctx, err); serr != nil && (!persists || result == noQuorum && !c.unsure) {
 			return serr
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -127,6 +128,9 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 			return nil, err
 		}
 	}
+	if err := cc.confirmPrefixes(ctx, api); err != nil {
+		return nil, err
+	}
 	for _, ref := range cc.refs {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CondemnNode, &controlv1.CondemnNodeRequest{
 			RequestId: conn.RequestID(), Ref: ref, Remove: cc.ask.GetRemove(), Deadline: cc.ask.GetDeadline(), OnStraggler: cc.ask.GetOnStraggler(),
@@ -141,6 +145,20 @@ func (cc *compromisedCommand) order(ctx context.Context, api *conn.Conn, limit t
 		}
 	}
 	return v, nil
+}
+
+// confirmPrefixes confirms all nodes before the first request, and replaces short prefixes by whole ids.
+func (cc *compromisedCommand) confirmPrefixes(ctx context.Context, api *conn.Conn) (err error) {
+	action := "demote"
+	if cc.ask.GetRemove() {
+		action = "remove"
+	}
+	for i, ref := range cc.refs {
+		if cc.refs[i], err = objects.ConfirmPrefix(objects.Node, action)(ctx, api, ref); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkConfirmed returns nil if everything requested is already in progress. Otherwise it

@@ -37,6 +37,7 @@ var requireNetwork = objects.Required("network", `"ctl network ls" lists them`)
 func rm(s *iostreams.Streams) *cli.Command {
 	return objects.Remove{
 		Usage: "remove networks that no service uses", ArgsUsage: "NETWORK...", Before: requireNetwork, Waiting: "network %s to be removed", Force: true,
+		Confirm: objects.ConfirmPrefix(objects.Network, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveNetwork, &controlv1.RemoveNetworkRequest{RequestId: conn.RequestID(), Ref: ref})
 			return explainOldManager(err)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -24,7 +25,11 @@ func accept(s *iostreams.Streams) *cli.Command {
 func reject(s *iostreams.Streams) *cli.Command {
 	return pendingCommand(s, "reject", "reject pending nodes", func(ctx context.Context, api *conn.Conn, ref string) (string, error) {
 		api.Waiting("node %s to be rejected", ref)
-		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RejectNode, &controlv1.RejectNodeRequest{RequestId: conn.RequestID(), Ref: ref})
+		confirmed, err := objects.ConfirmPrefix(objects.Node, "reject")(ctx, api, ref)
+		if err != nil {
+			return "", err
+		}
+		resp, err := conn.Change(ctx, api, controlv1.ControlClient.RejectNode, &controlv1.RejectNodeRequest{RequestId: conn.RequestID(), Ref: confirmed})
 		if resp.GetUnchanged() {
 			return "Node " + ref + " was already rejected.", err
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
+	"github.com/skep-project/skep/cli/objects"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -27,8 +28,12 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Action: keys.WithCompromised(s, true, conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
 				api.Waiting("node %s to be removed", ref)
+				confirmed, err := objects.ConfirmPrefix(objects.Node, "remove")(ctx, api, ref)
+				if err != nil {
+					return err
+				}
 				resp, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveNode,
-					&controlv1.RemoveNodeRequest{RequestId: conn.RequestID(), Ref: ref, Force: c.Bool("force")})
+					&controlv1.RemoveNodeRequest{RequestId: conn.RequestID(), Ref: confirmed, Force: c.Bool("force")})
 				if err != nil {
 					return err
 				}

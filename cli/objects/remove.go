@@ -17,6 +17,8 @@ type Remove struct {
 	Before cli.BeforeFunc
 	// Waiting describes what the command waits for, with %s for the object.
 	Waiting string
+	// Confirm is required, and runs before Do.
+	Confirm Confirm
 	// Do removes one object.
 	Do func(ctx context.Context, api *conn.Conn, ref string) error
 	// Force adds --force, with which an object that does not exist is no error.
@@ -38,8 +40,7 @@ func (r Remove) Command(s *iostreams.Streams) *cli.Command {
 		Before:    r.Before,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
-				api.Waiting(r.Waiting, ref)
-				if err := r.Do(ctx, api, ref); err != nil {
+				if err := r.remove(ctx, api, ref); err != nil {
 					if r.Force && c.Bool("force") && errdefs.IsNotFound(err) {
 						return nil
 					}
@@ -49,4 +50,13 @@ func (r Remove) Command(s *iostreams.Streams) *cli.Command {
 			})
 		}),
 	}
+}
+
+func (r Remove) remove(ctx context.Context, api *conn.Conn, ref string) error {
+	api.Waiting(r.Waiting, ref)
+	confirmed, err := r.Confirm(ctx, api, ref)
+	if err != nil {
+		return err
+	}
+	return r.Do(ctx, api, confirmed)
 }

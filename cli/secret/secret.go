@@ -30,6 +30,7 @@ type view struct {
 // A noun contains the words and calls that differ between secrets and configs.
 type noun struct {
 	name, object string // "secret", "SECRET"
+	kind         objects.Kind
 	maxBytes     int
 	create       func(ctx context.Context, api *conn.Conn, spec *modelv1.FileSpec, data []byte) (id []byte, err error)
 	list         func(ctx context.Context, api *conn.Conn, filter *controlv1.Filter) ([]*modelv1.File, []*controlv1.FileUser, error)
@@ -42,7 +43,7 @@ type noun struct {
 }
 
 var secrets = noun{
-	name: "secret", object: "SECRET", maxBytes: 500 << 10, list: conn.ListSecrets,
+	name: "secret", object: "SECRET", kind: objects.Secret, maxBytes: 500 << 10, list: conn.ListSecrets,
 	create: func(ctx context.Context, api *conn.Conn, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateSecret, &controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: spec, Data: data})
 		return resp.GetId(), err
@@ -68,7 +69,7 @@ var secrets = noun{
 }
 
 var configs = noun{
-	name: "config", object: "CONFIG", maxBytes: 1000 << 10, list: conn.ListConfigs,
+	name: "config", object: "CONFIG", kind: objects.Config, maxBytes: 1000 << 10, list: conn.ListConfigs,
 	create: func(ctx context.Context, api *conn.Conn, spec *modelv1.FileSpec, data []byte) ([]byte, error) {
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: spec, Data: data})
 		return resp.GetId(), err
@@ -118,6 +119,7 @@ func (n noun) listHint() string { return `"ctl ` + n.name + ` ls" lists them` }
 func (n noun) rm(s *iostreams.Streams) *cli.Command {
 	return objects.Remove{
 		Usage: "remove " + n.name + "s that no service uses", ArgsUsage: n.object + "...", Before: n.requireObject, Waiting: n.name + " %s to be removed",
+		Confirm: objects.ConfirmPrefix(n.kind, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			warnings, err := n.remove(ctx, api, ref)
 			s.Warnings(warnings)

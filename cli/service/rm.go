@@ -14,6 +14,7 @@ import (
 func rm(s *iostreams.Streams) *cli.Command {
 	return objects.Remove{
 		Usage: "remove services and their tasks", ArgsUsage: "SERVICE...", Before: requireService, Waiting: "service %s to be removed",
+		Confirm: objects.ConfirmPrefix(objects.Service, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveService, &controlv1.RemoveServiceRequest{RequestId: conn.RequestID(), Ref: ref})
 			return err

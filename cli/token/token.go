@@ -33,6 +33,7 @@ func revoke(s *iostreams.Streams) *cli.Command {
 	c := objects.Remove{
 		Usage:     "revoke join tokens; nodes that joined remain, pending nodes are rejected",
 		ArgsUsage: "TOKEN...", Before: needTokens, Waiting: "token %s to be revoked",
+		Confirm: objects.ConfirmPrefix(objects.Token, "revoke"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RevokeToken, &controlv1.RevokeTokenRequest{RequestId: conn.RequestID(), Ref: ref})
 			return err

@@ -6,6 +6,7 @@ package volume
 
 import (
 	"context"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -38,8 +39,18 @@ var requireVolume = objects.Required("volume", `"ctl volume ls" lists them`)
 func rm(s *iostreams.Streams) *cli.Command {
 	return objects.Remove{
 		Usage: "delete volumes that no service uses, with their data", ArgsUsage: "VOLUME|NODE/VOLUME...", Before: requireVolume,
-		Waiting: "volume %s to be removed", Force: true, Do: remove,
+		Waiting: "volume %s to be removed", Force: true, Confirm: confirmNode, Do: remove,
 	}.Command(s)
+}
+
+// confirmNode confirms the node in NODE/VOLUME. A volume itself is found only by its whole name.
+func confirmNode(ctx context.Context, api *conn.Conn, ref string) (string, error) {
+	node, name, found := strings.Cut(ref, "/")
+	if !found {
+		return ref, nil
+	}
+	node, err := objects.ConfirmPrefix(objects.Node, "delete volume "+name+" from")(ctx, api, node)
+	return node + "/" + name, err
 }
 
 func remove(ctx context.Context, api *conn.Conn, ref string) error {
