@@ -12,6 +12,7 @@ import (
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/cli/completion"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 )
@@ -152,4 +153,24 @@ func FuzzCompletion(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestCompletionOffersTheIDOfANodeWhoseNameIsNotPlain(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddPing()
+	odd := s.Nodes[3].GetNode()
+	odd.Description.Hostname = "w3$(true)"
+	for _, task := range s.Tasks {
+		task.Task.Slot, task.NodeName = 0, odd.GetDescription().GetHostname()
+	}
+	if got := complete(t, s, "node rm "); !slices.ContainsFunc(got, func(l string) bool { return strings.HasPrefix(l, formatter.ID(odd.GetId())+"\t") }) {
+		t.Errorf("got %q, want the id of the node", got)
+	}
+	for _, line := range []string{"node rm ", "node rm w", "events --filter node=", "exec "} {
+		for _, offer := range complete(t, s, line) {
+			if word, _, _ := strings.Cut(offer, "\t"); strings.Contains(word, "$") {
+				t.Errorf("%q: got the word %q", line, word)
+			}
+		}
+	}
 }

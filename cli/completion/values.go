@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/shell"
 )
 
 // value returns the possible values of a flag. before is the part of the same word that
@@ -136,7 +137,9 @@ func (cur cursor) tasks() []Word {
 	var out []Word
 	for text := range strings.Lines(run(slices.Concat([]string{"node", "ps", "--filter", "state=running", "--format", "{{.Name}}\t{{.Node}}"}, nodes)...)) {
 		name, node, _ := strings.Cut(strings.TrimRight(text, "\n"), "\t")
-		out = append(out, Word{Text: name, Description: node})
+		if shell.IsPlain(name) { // the task of a global service has the name of its node
+			out = append(out, Word{Text: name, Description: node})
+		}
 	}
 	return out
 }
@@ -166,6 +169,9 @@ func (cur cursor) names(kind string, assigned bool) []Word {
 	var out []Word
 	for text := range strings.Lines(cur.Run(cur.ctx, slices.Concat(cur.place.Root, []string{noun, "ls", "--format", format})...)) {
 		name, id, _ := strings.Cut(strings.TrimRight(text, "\n"), "\t")
+		if kind == "NODE" { // bash puts a word into the command line as it is
+			name = shell.NodeRef(name, id)
+		}
 		out = append(out, Word{Text: name + after, Description: id})
 		if cur.typed != "" && id != "" && !strings.HasPrefix(name, cur.typed) {
 			out = append(out, Word{Text: id + after, Description: name})

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -89,6 +90,15 @@ func (l compromisedLine) nodeNames() string {
 		names = append(names, n.Name)
 	}
 	return strings.Join(names, ", ")
+}
+
+// nodeRefs returns the nodes as the arguments of a command.
+func (l compromisedLine) nodeRefs() string {
+	var refs []string
+	for _, n := range l.Nodes {
+		refs = append(refs, shell.NodeRef(n.Name, n.ID))
+	}
+	return strings.Join(refs, " ")
 }
 
 func (l compromisedLine) rotation() *caLine { return l.Rotation }

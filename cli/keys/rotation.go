@@ -48,7 +48,7 @@ func (rot *Rotation) Show(v *controlv1.RootView) error {
 	l := newCALine(v)
 	if v.GetCondemnation() != nil {
 		c := newCompromisedLine(v)
-		s.Warn(fmt.Sprintf("%s may be compromised, and the keys and tokens that it knew are being replaced (%s); show the progress with: ctl node demote --compromised %s", c.nodeNames(), c.Step, c.nodeNames()))
+		s.Warn(fmt.Sprintf("%s may be compromised, and the keys and tokens that it knew are being replaced (%s); show the progress with: ctl node demote --compromised %s", c.nodeNames(), c.Step, c.nodeRefs()))
 	}
 	switch {
 	case v.GetRotation() != nil && l.Overdue:

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -131,4 +132,6 @@ func rows(volumes, all []*controlv1.VolumeView, sizes bool) []formatter.Row {
 }
 
 // ref returns the name by which commands find a volume, whatever other nodes have.
-func ref(v *controlv1.VolumeView) string { return v.GetNodeName() + "/" + v.GetVolume().GetName() }
+func ref(v *controlv1.VolumeView) string {
+	return shell.NodeRef(v.GetNodeName(), formatter.ID(v.GetNode())) + "/" + v.GetVolume().GetName()
+}

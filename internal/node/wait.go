@@ -161,10 +161,10 @@ func (mem *member) prepareLeave(ctx context.Context, force bool) (warnings []str
 }
 
 // voteRemains returns the warning for a node that leaves without its removal from the raft group.
-func voteRemains(node string) []string {
+func voteRemains(ref string) []string {
 	return []string{
 		`other managers may still count on the vote of this node; if they have no leader, start the missing ones ("ctl swarm init --force-new-cluster" only if their disks are lost)`,
-		`when they have a leader, run "ctl node demote ` + node + `" on one of them`,
+		`when they have a leader, run "ctl node demote ` + ref + `" on one of them`,
 	}
 }
 

@@ -39,7 +39,7 @@ func exclusiveWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec) []string
 	loss, remedy := "the loss of the only manager", "use three managers: ctl node promote NODE"
 	if voters == 2 {
 		loss = "the loss of one of the two managers"
-		if worker := possibleWitness(snap, id.ID{}); worker != "" {
+		if worker := possibleWitnessRef(snap, id.ID{}); worker != "" {
 			remedy = "let a worker vote: ctl node promote --witness " + worker
 		}
 	}

@@ -97,7 +97,7 @@ func evenManagers(snap *store.Snapshot, n *modelv1.Node, managers int) string {
 	if managers%2 != 0 || managers == 0 || otherWitness(snap, n) != nil {
 		return ""
 	}
-	worker := possibleWitness(snap, idOf(n.GetId()))
+	worker := possibleWitnessRef(snap, idOf(n.GetId()))
 	switch {
 	case managers == 2 && worker == "":
 		return twoManagers + "; add a third manager, or use only one"
@@ -110,11 +110,11 @@ func evenManagers(snap *store.Snapshot, n *modelv1.Node, managers int) string {
 		managers, (managers-1)/2, managers-1, worker)
 }
 
-// possibleWitness returns the name of a node other than except that can be the witness, or "".
-func possibleWitness(snap *store.Snapshot, except id.ID) string {
+// possibleWitnessRef returns a node other than except that can be the witness, or "".
+func possibleWitnessRef(snap *store.Snapshot, except id.ID) string {
 	for o := range snap.Nodes() {
 		if idOf(o.GetId()) != except && o.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && checkNewWitness(snap, o, "") == nil {
-			return display.NodeName(o)
+			return display.NodeRef(o)
 		}
 	}
 	return ""

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/skep-project/skep/internal/shell"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -41,3 +42,6 @@ func ConditionText(c modelv1.NodeConditionType) (one, many string) {
 
 // name returns the host name of the node, or its id if it has none. Commands accept both.
 func (n *Node) name() string { return cmp.Or(n.Hostname, n.ID.String()) }
+
+// ref returns what names the node in a command to copy.
+func (n *Node) ref() string { return shell.NodeRef(n.Hostname, n.ID.String()) }

@@ -49,7 +49,7 @@ var filters = []*filter{
 		cause:   Cloned,
 		refuses: func(s *nodeLoad, _ *Group) bool { return s.Cloned },
 		words: func(_ *Group, refused []*nodeLoad) string {
-			inspect := "cloned, see ctl node inspect " + refused[0].name()
+			inspect := "cloned, see ctl node inspect " + refused[0].ref()
 			return count(len(refused), "is "+inspect, "are "+inspect)
 		},
 	},
@@ -82,7 +82,7 @@ var filters = []*filter{
 		cause:   NoNetworks,
 		refuses: func(s *nodeLoad, g *Group) bool { return g.Networks && s.NetworkFault },
 		words: func(_ *Group, refused []*nodeLoad) string {
-			fault := "cannot connect containers to networks, see ctl node inspect " + refused[0].name()
+			fault := "cannot connect containers to networks, see ctl node inspect " + refused[0].ref()
 			return count(len(refused), fault, fault)
 		},
 	},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -90,8 +91,9 @@ func (s *Swarm) addNodes(f *facts) {
 		uses[n.Name]++
 	}
 	for _, n := range s.Nodes {
-		if n.Ref = n.Name; uses[n.Name] > 1 || !plainName.MatchString(n.Name) || n.Name == "self" {
-			n.Ref = formatter.ID(n.GetNode().GetId())
+		n.Ref = formatter.ID(n.GetNode().GetId())
+		if uses[n.Name] == 1 {
+			n.Ref = shell.NodeRef(n.Name, n.Ref)
 		}
 	}
 	slices.SortStableFunc(s.Nodes, func(a, b *Node) int { return formatter.CompareNatural(a.Name, b.Name) })

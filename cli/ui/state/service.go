@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -105,7 +106,7 @@ func (s *Swarm) addServices(f *facts) {
 		if view.GetService().GetRemoving() && uses[svc.Name] > 1 { // the name is free before the last task has ended
 			svc.Name = svc.ID()
 		}
-		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; plainName.MatchString(stack) {
+		if stack := spec.GetLabels()[stackspec.NamespaceLabel]; shell.IsPlain(stack) {
 			svc.Stack = stack
 		}
 		svc.Slots = s.slots(svc, tasks[id])

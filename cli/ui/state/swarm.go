@@ -11,7 +11,6 @@
 package state
 
 import (
-	"regexp"
 	"slices"
 	"time"
 
@@ -182,7 +181,3 @@ func first[T any](list []*T, ok func(*T) bool) *T {
 	}
 	return nil
 }
-
-// plainName matches the names that are the same in a URL and in a shell. A node chooses its own host name, and an
-// admin copies the commands that contain it.
-var plainName = regexp.MustCompile(`^[A-Za-z0-9][\w.-]*$`)

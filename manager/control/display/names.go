@@ -15,6 +15,7 @@ import (
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -25,7 +26,7 @@ const MaxNames = 8
 // MaxText limits a text that a node or a user wrote, in bytes. The rest is cut off.
 const MaxText = 1 << 10
 
-// NodeName returns the name, the host name or the id of a node.
+// NodeName returns the name, the host name or the id of a node. A node chooses its host name, so commands use NodeRef.
 func NodeName(n *modelv1.Node) string {
 	switch {
 	case n.GetSpec().GetName() != "":
@@ -34,6 +35,14 @@ func NodeName(n *modelv1.Node) string {
 		return n.GetDescription().GetHostname()
 	}
 	return idOf(n.GetId()).String()
+}
+
+// NodeRef returns what names a node in a command to copy.
+func NodeRef(n *modelv1.Node) string { return shell.NodeRef(NodeName(n), idOf(n.GetId()).String()) }
+
+// NodeRefOf is NodeRef for a node that may have been removed.
+func NodeRefOf(snap *store.Snapshot, x id.ID) string {
+	return shell.NodeRef(NodeNameOf(snap, x), x.String())
 }
 
 // NodeNameOf returns the name of a node, or the beginning of its id if the node was removed.

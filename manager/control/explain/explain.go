@@ -224,8 +224,8 @@ func (e *explainer) sorted() []*controlv1.Finding {
 // nodeName returns the name of a node, also of one that was removed.
 func (e *explainer) nodeName(x id.ID) string { return display.NodeNameOf(e.snap, x) }
 
-// nodeRef returns the name of a node for a command. It returns the beginning of the id if another node has
-// the name, as after a host has joined again, or a service.
+// nodeRef returns what names a node in a command. That is also the id if another node has the name, as after a host has
+// joined again, or a service.
 func (e *explainer) nodeRef(x id.ID) string {
 	if e.names == nil {
 		e.names = make(map[string]int)
@@ -237,11 +237,11 @@ func (e *explainer) nodeRef(x id.ID) string {
 			}
 		}
 	}
-	name := e.nodeName(x)
-	if e.names[name] > 1 || e.snap.ServiceByName(name) != nil {
-		return x.Short()
+	ref := display.NodeRefOf(e.snap, x)
+	if e.names[ref] > 1 || e.snap.ServiceByName(ref) != nil {
+		return x.String()
 	}
-	return name
+	return ref
 }
 
 // duration formats the time since at, in Unix nanoseconds of log time: "3 minutes".

@@ -234,7 +234,7 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 			fault: func(w *world) {
 				w.certify(2, &modelv1.Certificate{Generation: 1, NotAfter: ago(w, -time.Hour)}, 1)
 			}},
-		{name: "host that has joined again", ref: num(2).String(), cause: "dev01: it gets no tasks, because it is drained", command: "ctl node update --availability active " + num(2).Short(),
+		{name: "host that has joined again", ref: num(2).String(), cause: "dev01: it gets no tasks, because it is drained", command: "ctl node update --availability active " + num(2).String(),
 			fault: func(w *world) {
 				w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{Node: num(2).Bytes(), Status: &modelv1.NodeStatus{State: ready},
 					Description: &modelv1.NodeDescription{Hostname: "dev01", FeatureLevel: 2, WireguardKey: []byte{2}}}}})

@@ -226,12 +226,16 @@ func shortServiceName(snap *store.Snapshot, t *store.Task) string {
 	return snap.Service(t.Service).GetSpec().GetName()
 }
 
+// pinCommand matches the command at the end of the reason of a task whose volume needs a node. The rest of a reason can
+// contain host names and constraints, which must not become a command.
+var pinCommand = regexp.MustCompile(`ctl volume create --opt pin=true --node NODE \w[\w.-]*$`)
+
 // pending explains a task without a node.
 func (e *explainer) pending(t *store.Task) reason {
 	service := shortServiceName(e.snap, t)
 	text := cmp.Or(display.Task(e.snap, t).GetTask().GetReason(), "the managers have not chosen a node yet")
-	if _, command, found := strings.Cut(text, " with: ctl "); found { // an operator must decide
-		return reason{rank: rankFailing, text: text, command: "ctl " + command}
+	if command := pinCommand.FindString(text); command != "" { // an operator must decide
+		return reason{rank: rankFailing, text: text, command: command}
 	}
 	return reason{rank: rankFailing, text: text, command: "ctl service ps --no-trunc " + service, complete: func(r *reason) {
 		if e.awaitedRemoval(t, r) {

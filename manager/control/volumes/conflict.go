@@ -83,7 +83,7 @@ func moveHint(snap *store.Snapshot, svc *modelv1.Service, v *modelv1.Volume) str
 	switch {
 	case v.GetUsed():
 	case !locatedByTasks(snap, svc)[v.GetName()].IsZero(): // the data is older than the pin
-		hint += "ctl volume create --opt pin=true --node " + volumeNode(snap, v) + " " + v.GetName() + ", then "
+		hint += "ctl volume create --opt pin=true --node " + display.NodeRefOf(snap, idOf(v.GetNode())) + " " + v.GetName() + ", then "
 	default:
 		return "or end the pin, which no task has used, to start with an empty volume: ctl volume unpin " + v.GetName()
 	}

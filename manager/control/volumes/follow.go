@@ -149,8 +149,8 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 		}
 		for _, o := range OwnVolumes(snap, svc, slices.Collect(snap.TasksByService(idOf(svc.GetId())))) {
 			if o.Left && o.Pinned == v {
-				warnings = append(warnings, fmt.Sprintf("service %s runs with the volume %s on node %s; keep that data with: ctl volume create --opt pin=true --node %[3]s %[2]s",
-					svc.GetSpec().GetName(), v.GetName(), display.NodeName(snap.Node(o.Tasks[0].Node))))
+				warnings = append(warnings, fmt.Sprintf("service %s runs with the volume %s on node %s; keep that data with: ctl volume create --opt pin=true --node %s %[2]s",
+					svc.GetSpec().GetName(), v.GetName(), display.NodeNameOf(snap, o.Tasks[0].Node), display.NodeRefOf(snap, o.Tasks[0].Node)))
 			}
 		}
 	}

@@ -336,7 +336,7 @@ func (m *volumeMove) abandon(ctx context.Context, err error) error {
 	}
 	remedy := "mend the cause"
 	if name := m.volume.GetName(); m.to.GetDescription().GetVolumes()[name] != nil {
-		remedy = fmt.Sprintf(`compare the copy on node %s, which can be the newer one; if it is old, delete it with "ctl volume rm %[1]s/%s"`, display.NodeName(m.to), name)
+		remedy = fmt.Sprintf(`compare the copy on node %s, which can be the newer one; if it is old, delete it with "ctl volume rm %s/%s"`, display.NodeName(m.to), display.NodeRef(m.to), name)
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "move volume %s from node %s to node %s: %v", m.volume.GetName(), display.NodeName(m.from), display.NodeName(m.to), err),
 		fmt.Sprintf("the volume is unchanged on node %s; %s, then repeat the command", display.NodeName(m.from), remedy))
@@ -349,7 +349,7 @@ func (m *volumeMove) finish(ctx context.Context) (warnings []string, err error) 
 		v := proto.CloneOf(tx.Volume(x))
 		if !m.isCurrent(v) || !store.IsMoving(v, tx.Now()) || len(v.GetAlsoOn()) > 0 {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the move of volume %s was interrupted: its data is still on node %s", m.volume.GetName(), display.NodeName(m.from)),
-				fmt.Sprintf("delete the incomplete move with: ctl volume rm %s/%s", display.NodeName(m.to), m.volume.GetName()))
+				fmt.Sprintf("delete the incomplete move with: ctl volume rm %s/%s", display.NodeRef(m.to), m.volume.GetName()))
 		}
 		v.Node, v.Move = m.to.GetId(), nil
 		return tx.PutVolume(v)
@@ -373,7 +373,7 @@ func (m *volumeMove) removeOld(ctx context.Context) (warnings []string) {
 			continue
 		}
 		if err := m.removeCopy(ctx, n, v); err != nil {
-			warnings = append(warnings, fmt.Sprintf("volume %s: node %s still has the old data (%v); delete it with: ctl volume rm %s/%s", name, display.NodeName(n), err, display.NodeName(n), name))
+			warnings = append(warnings, fmt.Sprintf("volume %s: node %s still has the old data (%v); delete it with: ctl volume rm %s/%s", name, display.NodeName(n), err, display.NodeRef(n), name))
 		}
 	}
 	return warnings

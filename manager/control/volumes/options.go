@@ -82,7 +82,7 @@ func refuseOtherOptions(service string, mounts []*modelv1.Mount, found []*contro
 			if concerned && !v.GetVolume().GetUnused() && !maps.Equal(have, want) {
 				return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: volume %s exists on node %s with %s, and the service would have %s",
 					service, name, v.GetNodeName(), exec.DifferingOptions(have, want), exec.DifferingOptions(want, have)),
-					"keep the options, or use another name for the volume; or remove its services and then the volume with its data: ctl volume rm "+v.GetNodeName()+"/"+name)
+					"keep the options, or use another name for the volume; or remove its services and then the volume with its data: ctl volume rm "+nodeRef(v)+"/"+name)
 			}
 		}
 	}

@@ -104,9 +104,9 @@ func hasOtherCopy(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) bool
 
 // repinCommand returns the command that pins v to n.
 func repinCommand(snap *store.Snapshot, v *modelv1.Volume, n *modelv1.Node) string {
-	ref := display.NodeName(n)
+	ref := display.NodeRef(n)
 	if len(lookup.LiveNodesNamed(snap, ref)) > 1 {
-		ref = idOf(n.GetId()).Short()
+		ref = idOf(n.GetId()).String()
 	}
 	return fmt.Sprintf("ctl volume create --opt pin=true --node %s %s", ref, v.GetName())
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -199,11 +200,16 @@ func singleVolume(ref string, found []*controlv1.VolumeView, warnings []string) 
 	return nil, lookup.NotFound("volume", ref)
 }
 
-// nodeRefs returns the name of the node of each volume, or the ids of all nodes if two have the same name.
+// nodeRef returns what names the node of a volume in a command to copy.
+func nodeRef(v *controlv1.VolumeView) string {
+	return shell.NodeRef(v.GetNodeName(), idOf(v.GetNode()).String())
+}
+
+// nodeRefs returns the nodeRef of each volume, or the ids of all nodes if two have the same name.
 func nodeRefs(views []*controlv1.VolumeView) (refs []string) {
 	names := make(map[string]bool)
 	for _, v := range views {
-		refs, names[v.GetNodeName()] = append(refs, v.GetNodeName()), true
+		refs, names[v.GetNodeName()] = append(refs, nodeRef(v)), true
 	}
 	if len(names) < len(views) {
 		for i, v := range views {
