@@ -35,7 +35,10 @@ type bundle struct {
 	limit, since time.Duration
 
 	// mask has all values before the first file is added.
-	mask    report.Mask
+	mask report.Mask
+	// knowsSettings is true if mask has the settings of the whole swarm.
+	knowsSettings bool
+
 	files   []file
 	missing []string
 
@@ -58,7 +61,7 @@ func (b *bundle) collect(ctx context.Context, nodes []string) error {
 		b.addSwarm(ctx)
 	}
 	if b.daemon != nil {
-		b.addJSON("daemon.json", listed(b.daemon.ProtoReflect(), &b.mask))
+		b.addJSON("daemon.json", listed(b.daemon.ProtoReflect(), b.mask.Apply))
 	}
 	if who == nil {
 		b.addThisHost(ctx)
@@ -88,7 +91,7 @@ func (b *bundle) addJSON(name string, value any) {
 func addList[M proto.Message](b *bundle, name string, objects []M) {
 	out := []any{}
 	for _, m := range objects {
-		out = append(out, listed(m.ProtoReflect(), &b.mask))
+		out = append(out, listed(m.ProtoReflect(), b.message))
 	}
 	b.addJSON(name, out)
 }
@@ -123,8 +126,22 @@ func (b *bundle) addSwarm(ctx context.Context) {
 		}
 		b.lacks("the state of the swarm", errors.New("no quorum has confirmed it"))
 	}
-	var networks []*modelv1.Network
-	var tasks []*controlv1.TaskView
+	networks, tasks := b.readLists(ctx)
+	b.learnSettings(cluster.GetCluster(), networks)
+	b.learnOldErrors(tasks)
+	formatter.SortNodes(b.nodes)
+	b.addJSON("swarm.json", listed(cluster.ProtoReflect(), b.message))
+	addList(b, "nodes.json", b.nodes)
+	addList(b, "services.json", b.services)
+	addList(b, "tasks.json", tasks)
+	addList(b, "networks.json", networks)
+	b.try(ctx, "explain.json", b.addExplanations)
+	b.try(ctx, "events.json", func(ctx context.Context) error { return b.addEvents(ctx, cluster.GetLogTimeAhead()) })
+}
+
+// readLists reads the objects of the swarm. The tasks come last, so that they show the revisions that were created meanwhile.
+func (b *bundle) readLists(ctx context.Context) (networks []*modelv1.Network, tasks []*controlv1.TaskView) {
+	before := len(b.missing)
 	b.try(ctx, "nodes.json", func(ctx context.Context) (err error) { b.nodes, _, err = conn.ListNodes(ctx, b.api, nil); return err })
 	b.try(ctx, "services.json", func(ctx context.Context) (err error) {
 		b.services, err = conn.ListServices(ctx, b.api, nil)
@@ -135,34 +152,10 @@ func (b *bundle) addSwarm(ctx context.Context) {
 		tasks, _, err = conn.ListTasks(ctx, b.api, nil, false)
 		return err
 	})
-	b.learnValues(cluster.GetCluster(), networks)
-	formatter.SortNodes(b.nodes)
-	b.addJSON("swarm.json", listed(cluster.ProtoReflect(), &b.mask))
-	addList(b, "nodes.json", b.nodes)
-	addList(b, "services.json", b.services)
-	addList(b, "tasks.json", tasks)
-	addList(b, "networks.json", networks)
-	b.try(ctx, "explain.json", b.addExplanations)
-	b.try(ctx, "events.json", func(ctx context.Context) error { return b.addEvents(ctx, cluster.GetLogTimeAhead()) })
-}
-
-// learnValues adds the values that never enter to the mask, because a message can quote them.
-func (b *bundle) learnValues(c *modelv1.Cluster, networks []*modelv1.Network) {
-	b.mask.AddLabels(c.GetSpec().GetLabels())
-	for _, n := range networks {
-		b.mask.AddLabels(n.GetSpec().GetLabels())
-		b.mask.Keep(n.GetSpec().GetName())
+	if b.knowsSettings = len(b.missing) == before; !b.knowsSettings {
+		b.lacks("messages", errors.New("left out, because they can quote settings that are not known"))
 	}
-	for _, v := range b.nodes {
-		b.mask.AddLabels(v.GetNode().GetSpec().GetLabels())
-		b.mask.Keep(v.GetNode().GetSpec().GetName(), v.GetNode().GetDescription().GetHostname())
-	}
-	for _, v := range b.services {
-		b.mask.AddLabels(v.GetService().GetSpec().GetLabels())
-		b.mask.AddTemplate(v.GetTemplate())
-		b.mask.AddTemplate(v.GetPreviousTemplate())
-		b.mask.Keep(v.GetService().GetSpec().GetName())
-	}
+	return networks, tasks
 }
 
 // addExplanations adds the findings about nodes and services. Services with missing tasks come before the others.

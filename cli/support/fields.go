@@ -11,34 +11,18 @@ import (
 	"github.com/skep-project/skep/internal/node/report"
 )
 
-// The lists name the fields with text or bytes that enter a support file, as "Message.field". Numbers, times and states always
-// enter. A new field with text stays out until it is in a list.
+// The lists name what enters a support file beside the texts that package report lists. Numbers, times and states always enter.
 var (
 	// idFields contain ids of objects.
 	idFields = strings.Fields(`Cluster.id Cluster.history Node.id Service.id Task.id Task.service Task.node Network.id Attachment.network
 		NetworkMembership.network NetworkSummary.id FileReference.file InfoResponse.node InfoResponse.cluster Event.id`)
-	// nameFields contain names, addresses and versions. They enter as they are.
-	nameFields = strings.Fields(`GetClusterResponse.manager_addresses GetClusterResponse.witness ClusterSpec.name NetworkSettings.address_pools
-		BackupStatus.saved_by NodeFeatureLevel.hostname NodeFeatureLevel.version NodeSpec.name Node.joined_from NodeStatus.observed_address NodeStatus.twin_address
-		NodeDescription.hostname NodeDescription.os NodeDescription.architecture NodeDescription.version NodeDescription.address NodeDescription.runtime
-		NodeDescription.devices NodeDescription.routes NodeDescription.data_address ManagerStatus.address
-		ServiceSpec.name Schedule.cron Schedule.timezone ContainerSpec.image ContainerSpec.user ContainerSpec.groups ContainerSpec.stop_signal
-		ContainerSpec.cap_add ContainerSpec.cap_drop DNSConfig.nameservers Ulimit.name Mount.target Mount.propagation Mount.volume_driver
-		Device.source Device.target LogDriver.name Placement.spread NetworkMembership.aliases FileReference.name NetworkSummary.name
-		TaskView.service_name TaskView.node_name TaskView.image NetworkSpec.name Network.subnets
-		InfoResponse.hostname InfoResponse.address InfoResponse.manager_addresses InfoResponse.version InfoResponse.runtime
-		InfoResponse.unreachable_managers InfoResponse.state_dir InfoResponse.fips_module ExplainResponse.object Event.type Event.action Event.name`)
-	// textFields contain messages, which can quote anything. They enter masked.
-	textFields = strings.Fields(`BackupStatus.failure ExternalHealth.error Node.role_reason RenewalWait.reason NodeStatus.message NodeCondition.message
-		NodeDescription.network_fault Service.refusal UpdateStatus.message JobStatus.skipped_reason JobRun.message Placement.constraints Mount.source
-		Task.reason TaskStatus.error InfoResponse.error Finding.cause Finding.evidence Finding.command Event.reason`)
 	// attributes lists the attributes of events whose values enter, masked. Each also stands for NAME.old and NAME.new.
 	attributes = strings.Fields(`address ahead availability bytes exitcode hostname image mode name node phase replicas revision role service slot state
 		step term updatestate version`)
 )
 
-// listed returns the fields of m that may enter a support file, for encoding as JSON.
-func listed(m protoreflect.Message, mask *report.Mask) map[string]any {
+// listed returns the fields of m that may enter a support file, for encoding as JSON. mask returns what enters of a message.
+func listed(m protoreflect.Message, mask func(string) string) map[string]any {
 	out := map[string]any{}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		var value any
@@ -58,18 +42,14 @@ func listed(m protoreflect.Message, mask *report.Mask) map[string]any {
 	return out
 }
 
-func fieldName(f protoreflect.FieldDescriptor) string {
-	return string(f.ContainingMessage().Name()) + "." + string(f.Name())
-}
-
 // mapValue returns the keys of a map. Of the values, it returns numbers and the listed attributes of events.
-func mapValue(f protoreflect.FieldDescriptor, m protoreflect.Map, mask *report.Mask) map[string]any {
+func mapValue(f protoreflect.FieldDescriptor, m protoreflect.Map, mask func(string) string) map[string]any {
 	out := map[string]any{}
 	m.Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
 		var value any = report.Masked
 		switch name := strings.TrimSuffix(strings.TrimSuffix(k.String(), ".old"), ".new"); {
-		case fieldName(f) == "Event.attributes" && slices.Contains(attributes, strings.ToLower(name)):
-			value = mask.Apply(v.String())
+		case report.FieldName(f) == "Event.attributes" && slices.Contains(attributes, strings.ToLower(name)):
+			value = mask(v.String())
 		case f.MapValue().Kind() == protoreflect.Int64Kind:
 			value = v.Int()
 		}
@@ -80,7 +60,7 @@ func mapValue(f protoreflect.FieldDescriptor, m protoreflect.Map, mask *report.M
 }
 
 // listValue returns nil for a list whose elements do not enter.
-func listValue(f protoreflect.FieldDescriptor, list protoreflect.List, mask *report.Mask) any {
+func listValue(f protoreflect.FieldDescriptor, list protoreflect.List, mask func(string) string) any {
 	var out []any
 	for i := range list.Len() {
 		value := single(f, list.Get(i), mask)
@@ -93,14 +73,14 @@ func listValue(f protoreflect.FieldDescriptor, list protoreflect.List, mask *rep
 }
 
 // single returns a value that is no list and no map. A text that does not enter becomes a mark, and bytes become nil.
-func single(f protoreflect.FieldDescriptor, v protoreflect.Value, mask *report.Mask) any {
+func single(f protoreflect.FieldDescriptor, v protoreflect.Value, mask func(string) string) any {
 	switch f.Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
 		return listed(v.Message(), mask)
 	case protoreflect.StringKind:
-		return text(fieldName(f), v.String(), mask)
+		return text(report.FieldName(f), v.String(), mask)
 	case protoreflect.BytesKind:
-		if slices.Contains(idFields, fieldName(f)) {
+		if slices.Contains(idFields, report.FieldName(f)) {
 			return formatter.ID(v.Bytes())
 		}
 		return nil
@@ -117,12 +97,12 @@ func single(f protoreflect.FieldDescriptor, v protoreflect.Value, mask *report.M
 	return v.Interface()
 }
 
-func text(field, value string, mask *report.Mask) string {
+func text(field, value string, mask func(string) string) string {
 	switch {
-	case slices.Contains(nameFields, field):
+	case slices.Contains(report.NameFields, field):
 		return value
-	case slices.Contains(textFields, field):
-		return mask.Apply(value)
+	case slices.Contains(report.MessageFields, field):
+		return mask(value)
 	case field == "ContainerSpec.env":
 		if name, _, ok := strings.Cut(value, "="); ok {
 			return new(report.Mask).Apply(name) + "=" + report.Masked

@@ -20,12 +20,12 @@ import (
 func plant(m protoreflect.Message, seen map[string]bool) {
 	for i := range m.Descriptor().Fields().Len() {
 		f := m.Descriptor().Fields().Get(i)
-		seen[fieldName(f)] = true
+		seen[report.FieldName(f)] = true
 		secret := protoreflect.ValueOfString("planted")
 		switch {
-		case slices.Contains(nameFields, fieldName(f)), slices.Contains(idFields, fieldName(f)):
+		case slices.Contains(report.NameFields, report.FieldName(f)), slices.Contains(idFields, report.FieldName(f)):
 			continue
-		case slices.Contains(textFields, fieldName(f)):
+		case slices.Contains(report.MessageFields, report.FieldName(f)):
 			secret = protoreflect.ValueOfString("failed with password=planted and h0ney-planted")
 		case f.Kind() == protoreflect.BytesKind:
 			secret = protoreflect.ValueOfBytes([]byte("planted-16-bytes"))
@@ -56,12 +56,12 @@ func TestOnlyListedFieldsEnter(t *testing.T) {
 		&controlv1.ExplainResponse{}, &controlv1.WatchEventsResponse{}, &localv1.InfoResponse{},
 	} {
 		plant(m.ProtoReflect(), seen)
-		text, err := json.Marshal(listed(m.ProtoReflect(), mask))
+		text, err := json.Marshal(listed(m.ProtoReflect(), mask.Apply))
 		if err != nil || strings.Contains(string(text), "planted") || strings.Contains(string(text), "cGxhbnRl") || !strings.Contains(string(text), report.Masked) {
 			t.Errorf("%T: %s, %v; want marks in place of all secrets", m, text, err)
 		}
 	}
-	for _, name := range slices.Concat(idFields, nameFields, textFields) {
+	for _, name := range slices.Concat(idFields, report.NameFields, report.MessageFields) {
 		if !seen[name] {
 			t.Errorf("the listed field %s is in no message of the file", name)
 		}
@@ -85,5 +85,54 @@ func TestANodeCannotNameTheFilesOfItsReport(t *testing.T) {
 	endless := &localv1.ReadReportResponse{Name: report.Journal, Data: make([]byte, 1<<20)}
 	if err := b.addReport("n", func() (*localv1.ReadReportResponse, error) { return endless, nil }); err == nil {
 		t.Error("an endless report was accepted")
+	}
+}
+
+func TestTheMaskLearnsEachSettingThatDoesNotEnter(t *testing.T) {
+	t.Parallel()
+	for _, m := range []proto.Message{&modelv1.TaskTemplate{}, &modelv1.ServiceSpec{}, &modelv1.NodeSpec{}, &modelv1.NetworkSpec{}, &modelv1.ClusterSpec{}} {
+		plant(m.ProtoReflect(), map[string]bool{})
+		eachPlanted(m.ProtoReflect(), func(field string, set func(string)) {
+			set("A=Honey-" + field)
+			var mask report.Mask
+			if mask.Learn(m); strings.Contains(mask.Apply("got Honey-"+field+" here"), "Honey") {
+				t.Errorf("a message can quote %s", field)
+			}
+		})
+	}
+}
+
+// eachPlanted calls visit for each text of m and of its messages that plant has set to "planted".
+func eachPlanted(m protoreflect.Message, visit func(field string, set func(string))) {
+	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		set := func(v protoreflect.Value) { m.Set(f, v) }
+		if f.IsList() {
+			list := v.List()
+			v, set = list.Get(0), func(v protoreflect.Value) { list.Set(0, v) }
+		} else if f.IsMap() {
+			entries, key := v.Map(), protoreflect.ValueOfString("label.name.old").MapKey()
+			v, set = entries.Get(key), func(v protoreflect.Value) { entries.Set(key, v) }
+		}
+		if inner, ok := v.Interface().(protoreflect.Message); ok {
+			eachPlanted(inner, visit)
+		} else if v.String() == "planted" {
+			visit(report.FieldName(f), func(text string) { set(protoreflect.ValueOfString(text)) })
+		}
+		return true
+	})
+}
+
+func TestWithoutTheServicesAJournalHasNoErrorsOfTasks(t *testing.T) {
+	t.Parallel()
+	const journal = `level=WARN msg="a step failed" task=web.1 step=start err="exec planted: not found"
+{"level":"WARN","msg":"a check failed","container":"a1","err":"exec planted"}
+level=ERROR msg="listening failed" err="address in use"
+`
+	for _, known := range []bool{false, true} {
+		b := &bundle{knowsSettings: known}
+		b.addReportFiles("n", map[string][]byte{report.Journal: []byte(journal)}, nil)
+		if got := b.files[0].text; strings.Contains(got, "planted") != known || !strings.Contains(got, "address in use") || !strings.Contains(got, "task=web.1") {
+			t.Errorf("the settings are known: %t; got the journal %q", known, got)
+		}
 	}
 }

@@ -47,7 +47,7 @@ func (b *bundle) addThisHost(ctx context.Context) {
 		return
 	}
 	for _, f := range report.Host(ctx, &b.mask, b.api.Streams().Now().Add(-b.since), "/var/lib/skep", "/var/log/skep", "/run") {
-		b.add(dir+"/"+f.Name, f.Text)
+		b.add(dir+"/"+f.Name, b.hostText(f.Name, f.Text))
 		if f.Err != nil {
 			b.lacks(dir+"/"+f.Name, f.Err)
 		}
@@ -108,11 +108,7 @@ func (b *bundle) addReport(dir string, recv func() (*localv1.ReadReportResponse,
 
 func (b *bundle) addReportFiles(dir string, files map[string][]byte, faults map[string]string) {
 	for _, name := range reportFiles {
-		text := string(files[name])
-		if name != report.Metrics && name != report.Disks { // they have only names and numbers, and a value can look like a number
-			text = b.mask.Apply(text)
-		}
-		b.add(dir+"/"+name, text)
+		b.add(dir+"/"+name, b.hostText(name, string(files[name])))
 		if faults[name] != "" {
 			b.lacks(dir+"/"+name, errors.New(faults[name]))
 		}

@@ -1,10 +1,10 @@
 // Package support implements "ctl support", which saves what others need to find a fault of a swarm.
 //
-// It owns the content of the file and the lists of the fields that enter it. Package internal/node/report collects the
-// part of each host and masks texts.
+// It owns the content of the file. Package internal/node/report collects the part of each host, lists the texts that enter and
+// masks them.
 //
 // Invariants: the values of variables, arguments, labels and options never enter, and neither does the output of containers. A part
-// that cannot be read is named in the file, and does not stop the command.
+// that cannot be read is named in the file, and does not stop the command. If that part has settings, no message of the swarm enters.
 package support
 
 import (
@@ -31,7 +31,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 		Name:      "support",
 		Usage:     "save the state of the swarm and the logs of its daemons for a bug report, without secrets",
 		ArgsUsage: "FILE",
-		Description: "FILE is a tar archive, compressed with gzip. It has versions, nodes, services, tasks, networks, explanations and events, and of each chosen node the metrics, " +
+		Description: "FILE is a tar archive, compressed with gzip; - is standard output. It has versions, nodes, services, tasks, networks, explanations and events, and of each chosen node the metrics, " +
 			"the daemon's journal, the firewall and the disks. It contains names and addresses, but no values of variables, arguments or labels, and no output of containers. " +
 			"Tokens, keys and passwords in messages are masked.\n" +
 			"The command also works on a worker, without a quorum, and without a daemon. The file missing.txt then names what it could not read.",
@@ -56,8 +56,10 @@ func Command(s *iostreams.Streams) *cli.Command {
 
 func run(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Duration) error {
 	s, path := api.Streams(), c.Args().First()
-	if _, err := os.Lstat(path); err == nil && !c.Bool("list") { // before the work
-		return errExists(path)
+	if !c.Bool("list") {
+		if err := checkTarget(s, path); err != nil {
+			return err
+		}
 	}
 	b := &bundle{api: api, limit: limit, since: c.Duration("since")}
 	if err := b.collect(ctx, c.StringSlice("node")); err != nil {
@@ -67,10 +69,33 @@ func run(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Duratio
 	if c.Bool("list") {
 		return list(s, b.files)
 	}
+	const saved = "Saved %s in %s. It contains names and addresses: read it before you pass it on."
+	count := formatter.Count(uint64(len(b.files)), "file")
+	if path == stdout {
+		if err := writeArchive(s.Out, b.files, s.Now()); err != nil {
+			return fmt.Errorf("support file: %w", err)
+		}
+		s.Info(saved, count, "the archive")
+		return nil
+	}
 	if err := save(path, b.files, s.Now()); err != nil {
 		return err
 	}
-	return s.Println("Saved %s in %s. It contains names and addresses: read it before you pass it on.", formatter.Count(uint64(len(b.files)), "file"), path)
+	return s.Println(saved, count, path)
+}
+
+// stdout is the FILE that means standard output.
+const stdout = "-"
+
+// checkTarget returns an error if the archive cannot go to path, before the work begins.
+func checkTarget(s *iostreams.Streams, path string) error {
+	if path == stdout && s.Width() > 0 {
+		return iostreams.WithHint(iostreams.UsageError("support: standard output is a terminal, and the archive is binary data"), "name a file, or pipe the output into another command")
+	}
+	if _, err := os.Lstat(path); err == nil && path != stdout {
+		return errExists(path)
+	}
+	return nil
 }
 
 func errExists(path string) error {

@@ -71,7 +71,7 @@ func (n *Node) reportMask() *report.Mask {
 	if _, life, _ := n.get(); life != nil {
 		containers, _, _ := life.agent.Containers() // an agent that does not run has no templates
 		for _, c := range containers {
-			m.AddTemplate(c.Spec.Template)
+			m.Learn(c.Spec.Template)
 			m.Keep(c.Spec.ServiceName)
 		}
 	}

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"unicode"
-
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // Masked replaces a text that may be secret.
@@ -45,20 +43,20 @@ var shapes = []*regexp.Regexp{
 // longWord matches a text that is a key if it has upper-case letters, lower-case letters and digits. Ids and digests do not.
 var longWord = regexp.MustCompile(`[A-Za-z0-9+/_-]{24,}`)
 
-// A Mask replaces secrets in texts: those with a known form, and the values that were added to it. The zero Mask has no values.
+// A Mask replaces secrets in texts: those with a known form, and the values that were added to it, also if a cut has left only
+// their beginning. The zero Mask has no values. A Mask is not safe for concurrent use.
 type Mask struct {
-	// values are indexed by their first minValue bytes.
-	values map[string][]string
+	values valueSet
 	public map[string]bool
 }
 
 // Add adds values that may be secret. It also adds their parts, such as the password in a URL, and their escaped forms.
 func (m *Mask) Add(values ...string) {
 	for _, v := range values {
-		m.add(v)
+		m.AddWhole(v)
 		for part := range strings.FieldsFuncSeq(v, isSeparator) {
 			if len(part) >= minWord || strings.ContainsFunc(part, func(r rune) bool { return !unicode.IsLower(r) }) {
-				m.add(part)
+				m.AddWhole(part)
 			}
 		}
 	}
@@ -66,18 +64,14 @@ func (m *Mask) Add(values ...string) {
 
 func isSeparator(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(`"'=:@;,&?/\`, r) }
 
-func (m *Mask) add(value string) {
+// AddWhole adds a text that may be secret and its escaped forms, but not its parts.
+func (m *Mask) AddWhole(value string) {
 	if _, err := netip.ParseAddr(value); err == nil || len(value) < minValue { // a report is useless without addresses
 		return
 	}
-	if m.values == nil {
-		m.values = map[string][]string{}
-	}
 	quoted := strconv.Quote(value)
-	for _, form := range []string{value, quoted[1 : len(quoted)-1], url.QueryEscape(value)} {
-		if start := form[:minValue]; !slices.Contains(m.values[start], form) {
-			m.values[start] = append(m.values[start], form)
-		}
+	for _, form := range slices.Compact([]string{value, quoted[1 : len(quoted)-1], url.QueryEscape(value)}) {
+		m.values.add(form)
 	}
 }
 
@@ -86,27 +80,6 @@ func (m *Mask) AddVariables(variables ...string) {
 	for _, v := range variables {
 		_, value, _ := strings.Cut(v, "=")
 		m.Add(value)
-	}
-}
-
-// AddLabels adds the values of labels, except those that name the stack and the image of a service.
-func (m *Mask) AddLabels(labels map[string]string) {
-	for key, value := range labels {
-		if key != "com.docker.stack.namespace" && key != "com.docker.stack.image" {
-			m.Add(value)
-		}
-	}
-}
-
-// AddTemplate adds the variables, arguments, labels and options of volumes in a template.
-func (m *Mask) AddTemplate(t *modelv1.TaskTemplate) {
-	c := t.GetContainer()
-	m.AddVariables(c.GetEnv()...)
-	m.Add(slices.Concat(c.GetCommand(), c.GetArgs(), c.GetHealth().GetTest())...)
-	m.AddLabels(c.GetLabels())
-	for _, mount := range c.GetMounts() {
-		m.AddLabels(mount.GetVolumeLabels())
-		m.AddLabels(mount.GetVolumeOptions())
 	}
 }
 
@@ -140,14 +113,20 @@ func (m *Mask) Apply(text string) string {
 			hide(at[0], at[1])
 		}
 	}
-	for i := 0; len(m.values) > 0 && i+minValue <= len(text); i++ {
-		for _, v := range m.values[text[i:i+minValue]] {
-			if strings.HasPrefix(text[i:], v) && !m.public[v] {
-				hide(i, i+len(v))
-			}
+	for i := range len(text) {
+		if n := m.values.match(text[i:]); n > 0 && !m.public[text[i:i+n]] {
+			hide(i, i+n)
 		}
 	}
 	return replaceHidden(text, hidden)
+}
+
+// taskError matches the error in a log line about a task or a container, as text or JSON. The first group is the part before it.
+var taskError = regexp.MustCompile(`(\b(?:task|container)(?:=|":).*?\berr(?:=|":)).+`)
+
+// WithoutTaskErrors returns a journal without the errors of tasks, which can quote any setting of a service.
+func WithoutTaskErrors(journal string) string {
+	return taskError.ReplaceAllString(journal, "${1}"+Masked)
 }
 
 // replaceHidden replaces each run of hidden bytes with Masked.

@@ -1,13 +1,15 @@
 // Package report collects what a host knows about its daemon for "ctl support": the journal, the firewall and the disks.
 // The daemon uses it, and so does the command if no daemon answers.
 //
-// It owns the [Mask] that replaces secrets in texts. Package cli/support adds the state of the swarm and writes the file.
+// It owns the lists of the fields that enter the file, and the [Mask] that replaces secrets in texts.
+// Package cli/support adds the state of the swarm and writes the file.
 //
 // Invariant: no output of a program leaves the package unmasked. The output of containers is never read.
 package report
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -73,11 +75,20 @@ func (m *Mask) AddSettings(text string) {
 	}
 }
 
+// errNoJournal explains a journal without any line of the daemon. journalctl reports no error for that.
+var errNoJournal = errors.New("journalctl shows no line of skep.service: the host keeps no journal, systemd does not run the daemon, or the caller is not root")
+
 // journal returns the daemon's own output and the messages of systemd about it. The output of containers arrives in the journal
 // through another transport.
 func journal(ctx context.Context, since time.Time) File {
-	f := run(ctx, Journal, "journalctl", "--quiet", "--no-pager", "--utc", "--output=short-iso-precise", "--reverse", fmt.Sprintf("--since=@%d", max(0, since.Unix())),
-		"_SYSTEMD_UNIT=skep.service", "_TRANSPORT=stdout", "+", "_PID=1", "UNIT=skep.service")
+	read := func(limit string) File {
+		return run(ctx, Journal, "journalctl", "--quiet", "--no-pager", "--utc", "--output=short-iso-precise", "--reverse", limit,
+			"_SYSTEMD_UNIT=skep.service", "_TRANSPORT=stdout", "+", "_PID=1", "UNIT=skep.service")
+	}
+	f := read(fmt.Sprintf("--since=@%d", max(0, since.Unix())))
+	if f.Text == "" && f.Err == nil && read("--lines=1").Text == "" {
+		f.Err = errNoJournal
+	}
 	lines := slices.Collect(strings.Lines(f.Text))
 	slices.Reverse(lines)
 	f.Text = strings.Join(lines, "")

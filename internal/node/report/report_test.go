@@ -1,6 +1,9 @@
 package report
 
 import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,7 +42,7 @@ func TestSecretsWithAKnownFormAreMasked(t *testing.T) {
 func TestKnownValuesAreMaskedInEveryForm(t *testing.T) {
 	t.Parallel()
 	var m Mask
-	m.AddTemplate(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{
+	m.Learn(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{
 		Env:  []string{"A=postgres://app:h0ney-1@database/shop", `B=say "hi" & go`, "C=true", "D=10.0.0.17", "E=postgres", "F=password"},
 		Args: []string{"--key=h0ney-2"}, Labels: map[string]string{"auth": "h0ney-3", "com.docker.stack.namespace": "my-shop"},
 		Mounts: []*modelv1.Mount{{VolumeOptions: map[string]string{"o": "user=a,pass=h0ney-4"}}},
@@ -55,6 +58,68 @@ func TestKnownValuesAreMaskedInEveryForm(t *testing.T) {
 		if got := m.Apply(text); got != want {
 			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
+	}
+}
+
+func TestTheBeginningOfAValueIsMaskedWhereAMessageWasCut(t *testing.T) {
+	t.Parallel()
+	var m Mask
+	m.AddWhole("honey-1")
+	m.AddWhole("honey-1-comb-a")
+	m.AddWhole("honey-1-comb-bé")
+	m.AddWhole("wax-and-pollen")
+	for text, want := range map[string]string{
+		"got wax-and-pol":                   "got ***",
+		`err="got wax-and-pol …" n=1`:       `err="got *** …" n=1`,
+		"got wax-and…; it is replaced":      "got ***…; it is replaced",
+		"got honey-1-comb-b\uFFFD …":        "got ***\uFFFD …",
+		"wax-and-honey, wax-a":              "wax-and-honey, wax-a",
+		"honey-1-comb-c and honey-1-comb-a": "***-comb-c and ***",
+	} {
+		if got := m.Apply(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestTheLongestValueIsFoundAmongManyThatBeginAlike(t *testing.T) {
+	t.Parallel()
+	random := rand.New(rand.NewPCG(1, 2))
+	word := func() string { return fmt.Sprintf("https:%b", random.IntN(1<<random.IntN(12))) }
+	for range 100 {
+		var set valueSet
+		values := make([]string, 1+random.IntN(50))
+		for i := range values {
+			values[i] = word()
+			set.add(values[i])
+		}
+		for range 100 {
+			text, want := word()+".", 0
+			for _, v := range values {
+				if strings.HasPrefix(text, v) {
+					want = max(want, len(v))
+				}
+			}
+			if got := set.match(text); got != want {
+				t.Fatalf("%q in %q: got %d, want %d", text, values, got, want)
+			}
+		}
+	}
+}
+
+// BenchmarkMask shows that the work grows with the number of services, and not with its square.
+func BenchmarkMask(b *testing.B) {
+	for _, services := range []int{200, 2000} {
+		b.Run(fmt.Sprint(services), func(b *testing.B) {
+			journal := strings.Repeat(`level=WARN msg="pull failed" err="Head \"https://registry.test/v2/app\": timeout"`+"\n", 10*services)
+			for b.Loop() {
+				var m Mask
+				for i := range 10 * services {
+					m.Add(fmt.Sprintf("https://app%05d.test/v1", i))
+				}
+				m.Apply(journal)
+			}
+		})
 	}
 }
 
@@ -91,5 +156,19 @@ func TestALongJournalKeepsItsNewestWholeLines(t *testing.T) {
 	}
 	if f := files[2]; !strings.Contains(f.Text, "MiB free") {
 		t.Errorf("the disks are %q", f.Text)
+	}
+}
+
+// The test sets PATH, so it cannot run in parallel.
+func TestAHostWithoutAJournalSaysSoAndAQuietDaemonDoesNot(t *testing.T) {
+	for script, want := range map[string]bool{"": true, `case "$*" in *--since*) ;; *) echo an old line ;; esac`: false} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "journalctl"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("PATH", dir)
+		if f := journal(t.Context(), time.Now()); f.Text != "" || errors.Is(f.Err, errNoJournal) != want {
+			t.Errorf("script %q: got %q and the error %v; want no lines, and an error: %t", script, f.Text, f.Err, want)
+		}
 	}
 }
