@@ -36,7 +36,7 @@ func (s *Server) Exec(client grpc.BidiStreamingServer[controlv1.ExecRequest, con
 		return err
 	}
 	node, err := s.openTask(client.Context(), dispatchv1.StreamKind_STREAM_KIND_EXEC, start, &start.Ref,
-		"asked to run "+usedName(start.GetCommand()[0]))
+		"asked to run "+usedProgram(start.GetCommand()[0]))
 	if err != nil {
 		return err
 	}

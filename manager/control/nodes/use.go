@@ -1,9 +1,11 @@
 package nodes
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"path"
+	"strings"
 
 	"github.com/skep-project/skep/internal/rpc"
 )
@@ -16,10 +18,25 @@ const (
 	digestDigits = 4 // bytes
 )
 
-// usedName returns the name of a program or file for the audit trail. Another spelling of a path, such as "/./etc//shadow",
-// does not hide it, and different long names stay different.
-func usedName(name string) string {
-	name = path.Clean(name)
+// usedName returns the name of a file for the audit trail. Another spelling of a path, such as "/./etc//shadow", does not
+// hide it. The node cleans the path in the same way.
+func usedName(name string) string { return shortened(path.Clean(name)) }
+
+// usedProgram returns the name of a program for the audit trail. It drops only what cannot change the program: the kernel
+// follows a link before it applies "..", and looks for "./sh" elsewhere than for "sh".
+func usedProgram(name string) string {
+	parts := strings.Split(name, "/")
+	kept := parts[:1]
+	for _, part := range parts[1:] {
+		if part != "" && part != "." {
+			kept = append(kept, part)
+		}
+	}
+	return shortened(cmp.Or(strings.Join(kept, "/"), name))
+}
+
+// shortened returns a name within the limit. Different long names stay different.
+func shortened(name string) string {
 	if len(name) <= maxUsedName {
 		return rpc.OneLine(name, maxUsedName)
 	}

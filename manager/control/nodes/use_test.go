@@ -109,3 +109,29 @@ func TestAnotherSpellingDoesNotHideAFile(t *testing.T) {
 		t.Errorf("two long names have the records %q and %q, want different ones with the end", a, b)
 	}
 }
+
+func TestTheTrailNamesTheProgramThatRuns(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 2)
+	w.RaiseToLevelTwo()
+	w.Task(21, w.PutService(web()), 1, 2, taskstate.Running)
+	w.cfg.OpenNode = func(context.Context, id.ID, dispatchv1.StreamKind, proto.Message) (Stream, error) {
+		return nil, rpc.Errorf(errdefs.ErrUnavailable, "no node")
+	}
+	for program, want := range map[string]string{
+		"sh":                                   "sh",
+		"./sh":                                 "./sh",
+		"/":                                    "/",
+		"/link/../bin/true":                    "/link/../bin/true",
+		strings.Repeat("/.", 500) + "//bin/sh": "/bin/sh",
+	} {
+		got := ""
+		w.cfg.RecordUse = func(_ context.Context, _ rpc.Caller, e *logv1.AuditEvent) error {
+			got = e.GetObjects()[0].GetBecame()
+			return nil
+		}
+		if _, err := w.exec(&controlv1.ExecStart{Ref: "web.1", Command: []string{program}}); got != "asked to run "+want {
+			t.Errorf("%.40q: got the record %q and %v, want %q", program, got, err, want)
+		}
+	}
+}
