@@ -141,16 +141,46 @@ func (e *explainer) ended(t *store.Task) reason {
 	}
 	if t.Observed == taskstate.Complete {
 		if again { // the program of a service must not end, so this is a fault, although the program reports none
-			return reason{rank: rankFailing, text: "its program has ended, and the service starts it again and again", command: "ctl service logs --tail 20 " + t.ID.Short(),
-				evidence: []string{next, "a program that is to end needs a job: ctl service create --mode replicated-job"}}
+			return endsAgain(t, next)
 		}
 		return reason{rank: rankNoted, text: "it has completed", command: "ctl service update --force " + svc.GetSpec().GetName(), evidence: []string{next}}
 	}
+	return e.failed(t, next, again)
+}
+
+// failed explains a task that has failed. next says what follows, and again is true if that is another task.
+func (e *explainer) failed(t *store.Task, next string, again bool) reason {
 	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}}
 	if count, _ := e.preview.Failures(t); count > 1 {
 		r.evidence = append(r.evidence, "its slot has had "+countFailures(count))
+		if again {
+			r.text += ", again and again"
+		}
 	}
 	return r
+}
+
+// endsAgain explains a task that has completed, although its service is no job. next says what follows.
+func endsAgain(t *store.Task, next string) reason {
+	return reason{rank: rankFailing, text: "its program has ended, and the service starts it again and again", command: "ctl service logs --tail 20 " + t.ID.Short(),
+		evidence: []string{next, "a program that is to end needs a job: ctl service create --mode replicated-job"}}
+}
+
+// loop explains a task that is being started after tasks of the same revision have ended again and again. The text is the one from
+// before the start, because the start is a part of the loop. It is empty if there is no loop.
+func (e *explainer) loop(t *store.Task) reason {
+	before := e.preview.Predecessor(t)
+	if before == nil || before.Revision != t.Revision || before.Run != t.Run {
+		return reason{}
+	}
+	next := fmt.Sprintf("the next task has been starting on %s for %s", e.nodeName(t.Node), e.duration(t.CreatedAt))
+	switch count, last := e.preview.Failures(t); {
+	case count > 1 && last == before:
+		return e.failed(before, next, true)
+	case before.Observed == taskstate.Complete && before.Reason == "" && !orchestrate.IsJob(e.snap.Service(t.Service).GetSpec()):
+		return endsAgain(before, next)
+	}
+	return reason{}
 }
 
 // noRestart explains why the restart policy of a service starts no other task.
@@ -191,6 +221,9 @@ func (e *explainer) errorCommand(t *store.Task) string {
 // reason.
 func (e *explainer) starting(t *store.Task) reason {
 	r := e.startingStep(t)
+	if loop := e.loop(t); loop.text != "" && r.rank == rankWaiting { // a fault of the node comes first
+		return loop
+	}
 	if _, last := e.preview.Failures(t); last != nil {
 		r.evidence = append(r.evidence, "the last task in its slot failed: "+errorText(last))
 	} else if before, why, _ := e.replaced(t); before != nil {

@@ -3,9 +3,12 @@ package explain_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -30,5 +33,27 @@ func TestTheErrorOfATaskIsShownBesideItsReason(t *testing.T) {
 		if err != nil || !strings.Contains(resp.String(), want) {
 			t.Errorf("explain %s: got %v, %v; want %q", ref, resp, err, want)
 		}
+	}
+}
+
+func TestALoopIsTheCauseAtEachStepOfTheNextTask(t *testing.T) {
+	t.Parallel()
+	for want, end := range map[string]*modelv1.TaskStatus{
+		"web.1: task: non-zero exit (3), again and again\n":                         {State: taskstate.Failed, Error: "task: non-zero exit (3)"},
+		"web.1: its program has ended, and the service starts it again and again\n": {State: taskstate.Complete},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1)
+			w.OneWeb(nil)
+			for round := range 4 {
+				for _, status := range []*modelv1.TaskStatus{{State: taskstate.Assigned}, {State: taskstate.Preparing}, {State: taskstate.Starting}, end} {
+					w.Settle(func(*store.Task) *modelv1.TaskStatus { return status })
+					if got := w.FormatAnswer("web"); round > 1 && (!strings.HasPrefix(got, want) || strings.Contains(got, "health")) {
+						t.Errorf("task %d is %v: got %q, want it to begin with %q", round+1, status.GetState(), got, want)
+					}
+				}
+				w.Pass(20 * time.Second)
+			}
+		})
 	}
 }
