@@ -116,6 +116,8 @@ func Node(s *state.Swarm, n *state.Node) string {
 		return text
 	case all == 0:
 		return text + " It has no tasks."
+	case all == 1 && up == 0:
+		return text + " Its task does not run."
 	case up == all:
 		return text + Verb(all, " Its task runs.", " All its "+Count(all, "task")+" run.")
 	}

@@ -75,6 +75,8 @@ func replicas(s *state.Service) string {
 	switch up, wanted := s.Up(), s.Wanted(); {
 	case wanted == 0 && up == 0:
 		return "It has no tasks."
+	case wanted == 1 && up == 0:
+		return "Its task does not run."
 	case up != wanted:
 		return fmt.Sprintf("%s of %s %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"))
 	case up == 1:
@@ -125,6 +127,9 @@ func Stack(stack *state.Stack) string {
 	up, wanted := 0, 0
 	for _, s := range stack.Services {
 		up, wanted = up+s.Up(), wanted+s.Wanted()
+	}
+	if wanted == 1 && up == 0 {
+		return "Its task does not run."
 	}
 	if up < wanted {
 		return fmt.Sprintf("%s of %s %s, in %s.", Number(up), Count(wanted, "task"), Verb(up, "runs", "run"), Count(len(stack.Services), "service"))

@@ -1,6 +1,7 @@
 package summary_test
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -151,4 +152,21 @@ func TestValuesAreShort(t *testing.T) {
 			t.Errorf("got %q, want %q", c[0], c[1])
 		}
 	}
+}
+
+func TestASingleTaskIsNotCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		swarm := uitest.New(1, 0)
+		swarm.AddService("shop_crash", "1.0", 1)
+		swarm.Replace("shop_crash", 1, "m1", taskstate.Starting, ago(1))
+		s, err := state.Read(t.Context(), swarm.List)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, got := range []string{summary.Service(s.Services[0]), summary.Stack(s.Stacks[0]), summary.Node(s, s.Nodes[0])} {
+			if !strings.HasSuffix(got, "Its task does not run.") {
+				t.Errorf("got %q, want it to end with: Its task does not run.", got)
+			}
+		}
+	})
 }
