@@ -57,8 +57,8 @@ type slotRow struct {
 
 // An attempt is an earlier task of a slot that fails.
 type attempt struct {
-	Icon                            icon
-	State, Node, Version, End, When string
+	Icon                       icon
+	Text, Node, Version, Since string
 }
 
 const (
@@ -171,8 +171,11 @@ func attempts(s *state.Swarm, slo *state.Slot) (all []attempt) {
 	for _, task := range atMost(state.Where(slo.Tasks, func(o *controlv1.TaskView) bool { return o != slo.Task }), maxAttempts) {
 		status := task.GetTask().GetStatus()
 		a := attempt{
-			Icon: iconOff, State: formatter.Title(taskstate.Name(status.GetState())), Node: task.GetNodeName(), Version: summary.Version(task.GetImage()),
-			End: cut(summary.TaskEnd(task), maxOutputLine), When: summary.Age(s.Since(cmp.Or(task.GetStateSince(), status.GetAt()))) + " ago",
+			Icon: iconOff, Text: formatter.Title(taskstate.Name(status.GetState())), Node: task.GetNodeName(), Version: summary.Version(task.GetImage()),
+			Since: summary.Age(s.Since(cmp.Or(task.GetStateSince(), status.GetAt()))),
+		}
+		if end := summary.TaskEnd(task); end != "" {
+			a.Text += ": " + cut(end, maxOutputLine)
 		}
 		if status.GetState() == taskstate.Failed || status.GetState() == taskstate.Rejected {
 			a.Icon = iconBad
