@@ -24,6 +24,12 @@ var networkMetrics = []metric{
 	gauge("network_encrypted_links_without_handshake", "Encrypted links without a handshake in the last 3 minutes.", ofRouter(func(r *network.RouterStats, send emit) {
 		send(float64(r.SilentLinks))
 	})),
+	gauge("network_tracked_connections", "Connections of containers that the router of this node tracks.", ofRouter(func(r *network.RouterStats, send emit) {
+		send(float64(r.Connections.Tracked))
+	})),
+	gauge("network_tracked_connections_limit", "Tracked connections from which the router drops new ones.", ofRouter(func(r *network.RouterStats, send emit) {
+		send(float64(r.Connections.Limit))
+	})),
 	gauge("network_reachable_nodes", "Hosts with tasks of this node's services that answer.", func(f *Sample, send emit) {
 		if f.Network != nil {
 			send(float64(f.Network.ReachableNodes))
