@@ -30,7 +30,7 @@ func cloudInitCommand(s *iostreams.Streams) *cli.Command {
 		Name:  "cloud-init",
 		Usage: "print user data with which the hosts of a group install Skep and join as workers",
 		Description: "The user data is a shell script with a new join token. Programs on a host can often read it, so the token is only for workers, and only for hosts in --from. " +
-			"The command checks the signature of the release, and the hosts run only its install.sh. They need curl or wget, and ssh-keygen.",
+			"The command checks the signature of the release, and the hosts install only the files that it has signed. They need curl or wget.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "from", Usage: "accept only hosts that connect from `NETWORK`, such as 10.0.0.0/16 (required)"},
 			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, KeepSpace: true, Usage: "add the label `KEY=VALUE` to the nodes"},
@@ -90,7 +90,7 @@ func printUserData(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 	if err != nil {
 		return err
 	}
-	data := userData{managers: cluster.GetManagerAddresses(), fips: cluster.GetCluster().GetFips(), unsigned: c.Bool("unsigned")}
+	data := userData{managers: cluster.GetManagerAddresses(), fips: cluster.GetCluster().GetFips()}
 	api.Waiting("the release")
 	if data.installer, err = findInstaller(ctx, c, s); err != nil {
 		return err
@@ -123,8 +123,10 @@ func printUserData(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // An installer is the install.sh of a release.
 type installer struct {
-	// url and version are those of the release, and sum is the SHA-256 of the script.
-	url, version, sum string
+	// url and version are those of the release.
+	url, version string
+	// scriptSum and listSum are the SHA-256 of the script and of SHA256SUMS, with which the script checks the other files.
+	scriptSum, listSum string
 }
 
 // findInstaller checks the release that the flags name.
@@ -151,25 +153,22 @@ func findInstaller(ctx context.Context, c *cli.Context, s *iostreams.Streams) (i
 		url, _ = release.Locate(src.version)
 	}
 	sum, err := src.release.Sum(installScript)
-	return installer{url: strings.TrimSuffix(url, "/"), version: src.version, sum: sum}, err
+	return installer{url: strings.TrimSuffix(url, "/"), version: src.version, scriptSum: sum, listSum: src.release.ListSum}, err
 }
 
 // userData is what a new host needs to join.
 type userData struct {
 	installer
 
-	token          ca.Token
-	managers       []string
-	fips, unsigned bool
+	token    ca.Token
+	managers []string
+	fips     bool
 }
 
 // script returns a script for sh. It repeats the steps that need the network, because that is often late at the first start.
-// The token is in no command line.
+// The token is in no command line. The script downloads the files itself, because install.sh would take any signed list from the
+// server. It limits them as package release does; ulimit counts blocks of 512 bytes.
 func (d userData) script() string {
-	install := []string{"--from", d.url}
-	if d.unsigned {
-		install = append(install, "--unsigned")
-	}
 	settings := ""
 	if d.fips {
 		settings = fipsScript + "\n"
@@ -180,6 +179,8 @@ set -eu
 PATH=$PATH:/usr/local/bin
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
+cd "$dir"
+from=%s
 retry() {
 	for pause in 5 10 20 40 80; do
 		"$@" && return
@@ -187,17 +188,26 @@ retry() {
 	done
 	"$@"
 }
-get() {
-	if command -v curl >/dev/null; then curl -fsSL --max-time 60 -o "$2" "$1"; else timeout 60 wget -q -O "$2" "$1"; fi
-}
+# get FILE MIB SECONDS
+get() (
+	trap '' XFSZ
+	ulimit -f $(($2 * 2048)) 2>/dev/null || true
+	if command -v curl >/dev/null; then curl -fsSL --max-time "$3" -o "$1" "$from/$1"; else timeout "$3" wget -q -O "$1" "$from/$1"; fi
+)
 join() {
 	ctl %s <<'TOKEN'
 %s
 TOKEN
 }
-retry get %s "$dir/install.sh"
-echo "%s  $dir/install.sh" | sha256sum -c
-%sretry sh "$dir/install.sh" %s
+for file in install.sh SHA256SUMS VERSION; do retry get $file 1 60; done
+# ctl has checked the release with these sums, so install.sh needs no signature.
+sha256sum -c <<SUMS
+%s  install.sh
+%s  SHA256SUMS
+SUMS
+case $(uname -m) in aarch64 | arm64) arch=arm64 ;; *) arch=amd64 ;; esac
+retry get ctl_linux_$arch.gz 1024 3600
+%sretry sh install.sh --from . --unsigned
 retry join
-`, quote(joinArgs(d.managers)...), d.token.Reveal(), quote(d.url+"/"+installScript), d.sum, settings, quote(install...))
+`, quote(d.url), quote(joinArgs(d.managers)...), d.token.Reveal(), d.scriptSum, d.listSum, settings)
 }

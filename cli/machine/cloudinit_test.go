@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -29,18 +30,26 @@ func newGroupHost(t *testing.T) *groupHost {
 	t.Helper()
 	h := &groupHost{t: t, dir: t.TempDir(), swarm: clitest.ThreeManagers()}
 	h.swarm.Cluster.FeatureLevel = &controlv1.FeatureLevelStatus{Level: 3}
-	sums := ""
-	for name, text := range map[string]string{"VERSION": "v0.1.0\n", "install.sh": `echo "install $*" >>"$HOME/calls"`} {
-		h.write(name, text)
-		sums += fmt.Sprintf("%x  %s\n", sha256.Sum256([]byte(text)), name)
-	}
-	h.write("SHA256SUMS", sums)
+	h.publish("v0.1.0")
 	h.write("sleep", "#!/bin/sh\n")
 	h.write("ctl", "#!/bin/sh\n"+`echo "ctl $*" >>"$HOME/calls"; [ -e "$HOME/token" ]; found=$?; cat >"$HOME/token"; exit $found`)
 	server := httptest.NewServer(http.FileServer(http.Dir(h.dir)))
 	t.Cleanup(server.Close)
 	h.url = server.URL
 	return h
+}
+
+// publish writes a release. Its install.sh, which is the same in all versions, records the files that it finds.
+func (h *groupHost) publish(version string) {
+	sums := ""
+	for name, text := range map[string]string{
+		"VERSION": version + "\n", "ctl_linux_" + runtime.GOARCH + ".gz": "program",
+		"install.sh": `echo install $(cat "$2/VERSION" "$2"/ctl_linux_*.gz) >>"$HOME/calls"`,
+	} {
+		h.write(name, text)
+		sums += fmt.Sprintf("%x  %s\n", sha256.Sum256([]byte(text)), name)
+	}
+	h.write("SHA256SUMS", sums)
 }
 
 func (h *groupHost) write(name, text string) {
@@ -84,7 +93,7 @@ func TestUserDataInstallsTheReleaseAndJoinsWithALimitedToken(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	join := "ctl swarm join --token-file - -- 192.0.2.1:2377 192.0.2.2:2377 192.0.2.3:2377\n"
-	if got, want := h.read("calls"), "install --from "+h.url+" --unsigned\n"+join+join; got != want {
+	if got, want := h.read("calls"), "install v0.1.0 program\n"+join+join; got != want {
 		t.Errorf("the host ran\n%swant\n%s", got, want)
 	}
 	sent, err := ca.ParseToken(strings.TrimSpace(h.read("token")))
@@ -99,6 +108,24 @@ func TestUserDataRunsNoChangedInstallScript(t *testing.T) {
 	h.write("install.sh", `echo changed >>"$HOME/calls"`)
 	if out, err := h.boot(r.Out); err == nil || !strings.Contains(string(out), "FAILED") || h.read("calls") != "" {
 		t.Errorf("got %v, %s and the calls %q; want a failed check and no call", err, out, h.read("calls"))
+	}
+}
+
+func TestUserDataInstallsNoOtherReleaseFromTheSameServer(t *testing.T) {
+	h := newGroupHost(t)
+	r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url)
+	h.publish("v0.0.1")
+	if out, err := h.boot(r.Out); err == nil || !strings.Contains(string(out), "SHA256SUMS: FAILED") || h.read("calls") != "" {
+		t.Errorf("got %v, %s and the calls %q; want a failed check and no call", err, out, h.read("calls"))
+	}
+}
+
+func TestUserDataStopsAtAFileThatIsTooLarge(t *testing.T) {
+	h := newGroupHost(t)
+	r := h.userData("--from 10.0.0.0/16 --unsigned --program " + h.url)
+	h.write("VERSION", strings.Repeat("\n", 2<<20))
+	if out, err := h.boot(r.Out); err == nil || h.read("calls") != "" {
+		t.Errorf("got %v, %s and the calls %q; want a failed download and no call", err, out, h.read("calls"))
 	}
 }
 

@@ -44,6 +44,8 @@ const (
 type Release struct {
 	// Version is the version in the list, such as v0.1.0.
 	Version string
+	// ListSum is the SHA-256 of the list itself, in hexadecimal digits.
+	ListSum string
 
 	place string
 	sums  map[string]string // by the name of the file
@@ -109,6 +111,7 @@ func (r *Release) readList(ctx context.Context, trust Trust) error {
 			return err
 		}
 	}
+	r.ListSum = fmt.Sprintf("%x", sha256.Sum256(list.Bytes()))
 	var err error
 	r.sums, err = parseList(list.String())
 	return err
