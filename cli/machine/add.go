@@ -225,16 +225,17 @@ func (a *addition) inspect(ctx context.Context, h *host) error {
 	return a.checkPort(ctx, h)
 }
 
-// checkPort returns an error if the host reaches no manager. Without bash, the join finds that out.
+// checkPort returns an error if the host reaches no manager. Without bash, the join finds that out. Below sshd, bash would read
+// .bashrc, which can print text or end it.
 func (a *addition) checkPort(ctx context.Context, h *host) error {
 	script := "command -v bash >/dev/null && command -v timeout >/dev/null || exit 0; "
 	for _, manager := range a.managers {
 		if ip, port, err := net.SplitHostPort(manager); err == nil {
-			script += quote("timeout", "5", "bash", "-c", `exec 3<>"/dev/tcp/$0/$1"`, ip, port) + " || "
+			script += quote("timeout", "5", "bash", "--norc", "-c", `exec 3<>"/dev/tcp/$0/$1"`, ip, port) + " >/dev/null || "
 		}
 	}
 	out, err := h.shell.run(ctx, script+"echo blocked", nil)
-	if err == nil && out != "" {
+	if err == nil && strings.HasPrefix(out, "blocked\n") {
 		return iostreams.WithHint(fmt.Errorf("it reaches no manager at %s", strings.Join(a.managers, ", ")), "open that TCP port in the firewalls between the hosts")
 	}
 	return err

@@ -180,12 +180,16 @@ type connection struct {
 // preamble begins each script. sudo and ssh can set a PATH without these directories.
 const preamble = `export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin"; echo; echo ` + marker + "; "
 
+// forLoginShell encodes for printf what a login shell may change or refuse between single quotes: csh line breaks and !, and fish
+// backslashes. So the line needs no other quoting.
+var forLoginShell = strings.NewReplacer("\n", `\n`, "!", `\0041`, `\`, `\0134`, "'", `\0047`)
+
 func (c *connection) run(ctx context.Context, script string, input io.Reader) (string, error) {
 	inputs := []io.Reader{bytes.NewReader(c.password.Reveal())}
 	if input != nil {
 		inputs = append(inputs, input)
 	}
-	line := quote(slices.Concat(c.sudo, []string{"sh", "-c", preamble + script})...)
+	line := quote(slices.Concat(c.sudo, []string{"sh", "-c", `eval "$(printf %b "$1")"`, "sh", forLoginShell.Replace(preamble + script)})...)
 	out, err := capture(ctx, slices.Concat(c.argv, []string{line}), io.MultiReader(inputs...))
 	_, out, _ = strings.Cut(out, "\n"+marker+"\n")
 	return out, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -79,6 +80,43 @@ func TestAScriptGetsItsInputButNeverThePasswordOfSudo(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestAScriptPassesEveryLoginShellUnchanged(t *testing.T) {
+	const text = "two\nlines, it's !1 \\ \\\\ \\' \\0101 \\c %s $HOME"
+	for name, argv := range map[string][]string{
+		"sh": {"sh", "-c"}, "bash": {"bash", "-c"}, "zsh": {"zsh", "-fc"}, "fish": {"fish", "--no-config", "-c"}, "tcsh": {"tcsh", "-fc"},
+		"a shell that refuses what tcsh does": {"sh", "-c", "case $0 in *!* | *'\n'*) exit 1 ;; esac; eval \"$0\""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if _, err := exec.LookPath(argv[0]); err != nil {
+				t.Skip(err)
+			}
+			script := "sh -c " + quote("printf %s "+quote(text))
+			if out, err := (&connection{argv: argv}).run(t.Context(), script, nil); out != text || err != nil {
+				t.Errorf("got %q, %v; want %q", out, err, text)
+			}
+		})
+	}
+}
+
+func TestAStartFileOfBashDoesNotChangeTheCheckOfThePort(t *testing.T) {
+	manager, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer manager.Close()
+	home := t.TempDir()
+	if err := os.WriteFile(home+"/.bashrc", []byte("echo hello; exit 1\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h := &host{shell: &connection{argv: []string{"env", "HOME=" + home, "SSH_CLIENT=192.0.2.1 1 22", "SHLVL=0", "sh", "-c"}}}
+	a := &addition{managers: []string{manager.Addr().String()}}
+	if err := a.checkPort(t.Context(), h); err != nil {
+		t.Errorf("got %v for an open port", err)
+	}
+	a.managers = []string{"127.0.0.1:0"}
+	wantError(t, a.checkPort(t.Context(), h), "it reaches no manager")
 }
 
 func TestAHostThatSSHDoesNotReachIsAnErrorWithTheCommandToTry(t *testing.T) {
