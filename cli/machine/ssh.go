@@ -3,6 +3,7 @@ package machine
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/mattn/go-shellwords"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
@@ -42,7 +44,8 @@ var errConnection = errors.New("the connection is lost")
 
 const (
 	// marker precedes the output of a script. The files that a login shell reads can print text before it.
-	marker = "--- skep ---"
+	marker     = "--- skep ---"
+	markerLine = "\n" + marker + "\n"
 	// maxOutput limits what is kept of each output of a script, in bytes. The rest is dropped.
 	maxOutput = 1 << 20
 	// endWait is the time that ssh gets to end, and to close its outputs.
@@ -68,7 +71,7 @@ type sshProgram struct {
 }
 
 func (p *sshProgram) resolve(ctx context.Context, a address) (address, error) {
-	out, err := capture(ctx, slices.Concat(p.argv, []string{"-T", "-G"}, a.args()), nil)
+	out, err := capture(ctx, slices.Concat(p.argv, []string{"-T", "-G"}, a.args()), sealed.Secret{}, nil)
 	if err != nil {
 		return a, fmt.Errorf("read the configuration of ssh: %w", err)
 	}
@@ -154,8 +157,11 @@ func (p *sshProgram) useSudo(ctx context.Context, c *connection) (err error) {
 	if _, err = c.run(ctx, "true", nil); err == nil {
 		return nil
 	}
-	if !p.askSudo {
-		return iostreams.WithHint(fmt.Errorf("become root: %w", err), "connect as root, or use --ask-sudo")
+	switch {
+	case strings.Contains(err.Error(), "must have a tty"):
+		return iostreams.WithHint(fmt.Errorf("become root: %w", err), `connect as root, or add "Defaults:USER !requiretty" to the sudoers of the host`)
+	case !p.askSudo:
+		return iostreams.WithHint(fmt.Errorf("become root: %w", err), "connect as root; if sudo wants a password, use --ask-sudo")
 	}
 	if p.password.IsZero() {
 		if p.password, err = p.s.Ask(ctx, "Password for sudo: "); err != nil {
@@ -185,28 +191,53 @@ const preamble = `export PATH="$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/s
 var forLoginShell = strings.NewReplacer("\n", `\n`, "!", `\0041`, `\`, `\0134`, "'", `\0047`)
 
 func (c *connection) run(ctx context.Context, script string, input io.Reader) (string, error) {
-	inputs := []io.Reader{bytes.NewReader(c.password.Reveal())}
-	if input != nil {
-		inputs = append(inputs, input)
-	}
 	line := quote(slices.Concat(c.sudo, []string{"sh", "-c", `eval "$(printf %b "$1")"`, "sh", forLoginShell.Replace(preamble + script)})...)
-	out, err := capture(ctx, slices.Concat(c.argv, []string{line}), io.MultiReader(inputs...))
-	_, out, _ = strings.Cut(out, "\n"+marker+"\n")
+	out, err := capture(ctx, slices.Concat(c.argv, []string{line}), c.password, input)
+	_, out, _ = strings.Cut(out, markerLine)
 	return out, err
 }
 
 func (c *connection) close() { c.end() }
 
-// capture runs a program without the terminal, so that an interrupt there does not end it.
-func capture(ctx context.Context, argv []string, input io.Reader) (string, error) {
-	var out, errs limitedBuffer
+// capture runs a program without the terminal, so that an interrupt there does not end it. input may be nil. After a password, the
+// input waits for the marker, because the sudo-rs of Debian 13 drops what follows the password in its buffer.
+func capture(ctx context.Context, argv []string, password sealed.Secret, input io.Reader) (string, error) {
+	var errs limitedBuffer
+	out := &markedBuffer{marked: make(chan struct{})}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = input, &out, &errs, endWait
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, &errs, endWait
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err := cmd.Run()
+	stdin, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return "", cmp.Or(ctx.Err(), err)
+	}
+	ended := make(chan struct{})
+	var sender errgroup.Group
+	sender.Go(func() error {
+		defer stdin.Close()
+		if _, err := stdin.Write(password.Reveal()); err != nil || input == nil {
+			return err
+		}
+		if !password.IsZero() {
+			select {
+			case <-out.marked:
+			case <-ended:
+			}
+		}
+		_, err := io.Copy(stdin, input)
+		return err
+	})
+	err = cmd.Wait()
+	close(ended)
+	if sendErr := sender.Wait(); !errors.Is(sendErr, syscall.EPIPE) && !errors.Is(sendErr, os.ErrClosed) { // a script need not read its input
+		err = cmp.Or(err, sendErr)
+	}
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {
 	case err == nil || errors.Is(err, exec.ErrWaitDelay):
-		return string(out), nil
+		return string(out.text), nil
 	case ctx.Err() != nil:
 		return "", ctx.Err()
 	case exited:
@@ -252,6 +283,22 @@ type limitedBuffer []byte
 func (b *limitedBuffer) Write(p []byte) (int, error) {
 	*b = append(*b, p[:min(len(p), maxOutput-len(*b))]...)
 	return len(p), nil
+}
+
+// A markedBuffer is a limitedBuffer that closes marked when it has the marker.
+type markedBuffer struct {
+	text   limitedBuffer
+	marked chan struct{}
+	seen   bool
+}
+
+func (b *markedBuffer) Write(p []byte) (int, error) {
+	n, err := b.text.Write(p)
+	if !b.seen && bytes.Contains(b.text, []byte(markerLine)) {
+		b.seen = true
+		close(b.marked)
+	}
+	return n, err
 }
 
 // fields returns the values of lines such as KEY=VALUE by their keys.

@@ -10,12 +10,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/sealed"
 )
 
 // fakePrograms stand in for ssh, id and sudo. ssh records its arguments and runs its command on this machine, after a greeting.
+// sudo reads its password through a buffer, as sudo-rs does.
 var fakePrograms = map[string]string{
 	"ssh": `echo "$*" >>"$FAKES/log"
 case " $* " in
@@ -26,9 +28,11 @@ printf 'Welcome'
 for last; do :; done
 exec sh -c "$last"`,
 	"id": `echo "$FAKE_UID"`,
-	"sudo": `if [ -n "$FAKE_PASSWORD" ]; then
+	"sudo": `[ "$FAKE_PASSWORD" != requiretty ] || { echo 'sudo: sorry, you must have a tty to run sudo' >&2; exit 1; }
+if [ -n "$FAKE_PASSWORD" ]; then
 	[ "$2" = -S ] || { echo 'sudo: a password is required' >&2; exit 1; }
-	read -r typed; [ "$typed" = "$FAKE_PASSWORD" ] || { echo 'sudo: 1 incorrect password attempt' >&2; exit 1; }
+	typed=$(dd bs=8192 count=1 2>/dev/null | head -n 1)
+	[ "$typed" = "$FAKE_PASSWORD" ] || { echo 'sudo: 1 incorrect password attempt' >&2; exit 1; }
 fi
 while [ "$1" != sh ]; do shift; done
 exec "$@"`,
@@ -60,6 +64,7 @@ func TestAScriptGetsItsInputButNeverThePasswordOfSudo(t *testing.T) {
 		"sudo without a password": {uid: "1000", typed: "hunter2"},
 		"sudo with a password":    {uid: "1000", password: "hunter2", typed: "hunter2"},
 		"a wrong password":        {uid: "1000", password: "other", typed: "hunter2", wantErr: "become root: sudo: 1 incorrect password attempt"},
+		"requiretty":              {uid: "1000", password: "requiretty", typed: "hunter2", wantErr: "!requiretty"},
 		"no password":             {uid: "1000", password: "hunter2", wantErr: "become root: sudo: a password is required"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -79,6 +84,20 @@ func TestAScriptGetsItsInputButNeverThePasswordOfSudo(t *testing.T) {
 				t.Errorf("ssh got the arguments:\n%s", got)
 			}
 		})
+	}
+}
+
+func TestInputThatAScriptDoesNotReadIsNoErrorButInputThatBreaksOffIs(t *testing.T) {
+	for _, password := range []sealed.Secret{{}, sealed.NewSecret([]byte("hunter2\n"))} {
+		c := &connection{argv: []string{"sh", "-c"}, password: password}
+		if _, err := c.run(t.Context(), "true", strings.NewReader(strings.Repeat("x", 1<<20))); err != nil {
+			t.Errorf("got %v for input that is left", err)
+		}
+		_, err := c.run(t.Context(), "cat", iotest.ErrReader(errors.New("it broke")))
+		wantError(t, err, "it broke")
+		c.sudo = []string{"false"} // it ends before the marker
+		_, err = c.run(t.Context(), "cat", strings.NewReader("x"))
+		wantError(t, err, "exit code 1")
 	}
 }
 
