@@ -109,6 +109,18 @@ func TestAManagerThatCannotBeDemotedKeepsItsDaemon(t *testing.T) {
 	})
 }
 
+func TestAHostThatIsLostWhileItJoinsIsToldToLeaveBeforeARepeat(t *testing.T) {
+	inWorld(t, "m1 b", func(w *world) {
+		b := w.hosts["b"]
+		w.failAt("AcceptNode")
+		w.after["b leave"] = func() error { b.state = "error"; return errConnection }
+		wantError(t, w.add(manager, w.own(v1), "b"), "the host has not left", `run "ctl swarm leave --force", and then repeat the command`)
+		w.wantEvents("b demote, RemoveNode", "demote", "RemoveNode")
+		b.state = inactive
+		w.must(w.add(manager, w.own(v1), "b"))
+	})
+}
+
 func TestOnlyTheKeyThatTheHostShowsIsAccepted(t *testing.T) {
 	for name, steal := range map[string]func(w *world){
 		"CreateToken": func(w *world) { w.use(w.tokens[0], "b", keyOf("thief")) },

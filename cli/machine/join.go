@@ -180,8 +180,17 @@ func (j *joining) undo(ctx context.Context) error {
 			return err
 		}
 	}
-	if err = j.host.leave(ctx); accepted {
-		return errors.Join(err, j.removeNode(ctx, id)) // also if the host is gone
+	err = j.host.leave(ctx)
+	if accepted { // also if the host is gone
+		if removeErr := j.removeNode(ctx, id); removeErr != nil {
+			return errors.Join(err, removeErr)
+		}
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotLeft, err)
+	}
+	return nil
 }
+
+// errNotLeft means that the swarm has no node for a host, which can still have the files of one.
+var errNotLeft = errors.New("the host has not left")

@@ -149,8 +149,13 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 	steps = append(steps, step{name: "drain", do: func(ctx context.Context) error { return j.drain(ctx, h, all) }})
 	// A volume can have moved to the node since the first check.
 	steps = append(steps, step{name: "check the volumes", do: func(ctx context.Context) error { return j.checkVolumes(ctx, h, purge) }})
-	if h.facts.hasNode() {
-		steps = append(steps, step{name: "leave", do: h.leave})
+	member := h.facts.hasNode()
+	if member {
+		steps = append(steps, step{name: "leave", do: func(ctx context.Context) error {
+			err := h.leave(ctx)
+			member = err != nil
+			return err
+		}})
 	}
 	if h.facts.format != "" {
 		steps = append(steps, step{name: "uninstall", do: func(ctx context.Context) error {
@@ -164,12 +169,43 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 	// The node is last, because its label is the way to the host for a repeated command.
 	steps = append(steps, step{name: "remove the node", do: func(ctx context.Context) error { return j.removeNode(ctx, id) }})
 	if err := j.one(ctx, h, steps...); err != nil {
-		return alsoHint(err, `repeat the command to go on; to keep the nodes, use "ctl node update --availability active NODE"`)
+		return alsoHint(err, unfinishedHint(all[slices.Index(all, h):], member))
 	}
 	if purge && h.facts.format != "" {
 		return j.s.Println("%s is removed.", h.name)
 	}
 	return j.s.Println("%s is removed. Its volumes and images stay in %s on the host.", h.name, stateDir)
+}
+
+// unfinishedHint returns both ways out of a removal that has stopped at the first of the hosts, and has paused the others. member
+// is false if that host has left the swarm.
+func unfinishedHint(hosts []*host, member bool) string {
+	var names, back []string
+	for i, h := range hosts {
+		names = append(names, h.name)
+		was := h.node.GetNode().GetSpec().GetAvailability()
+		switch {
+		case i == 0 && !member:
+			continue
+		case i == 0 && roleOf(h.node) == "witness":
+			back = append(back, ctlLine("node", "promote", "--witness", h.name))
+		case i == 0 && roleOf(h.node) == "manager":
+			back = append(back, ctlLine("node", "promote", h.name))
+		}
+		if was == modelv1.Availability_AVAILABILITY_ACTIVE {
+			back = append(back, ctlLine("node", "update", "--availability", "active", h.name))
+		} else if i == 0 && was == modelv1.Availability_AVAILABILITY_PAUSE {
+			back = append(back, ctlLine("node", "update", "--availability", "pause", h.name))
+		}
+	}
+	hint := "to go on, repeat the command for " + strings.Join(names, " ")
+	if !member {
+		hint += "; " + names[0] + ` has left the swarm, and can then return with "ctl machine add"`
+	}
+	if len(back) > 0 {
+		hint += fmt.Sprintf("; to go back: %q", strings.Join(back, "; "))
+	}
+	return hint
 }
 
 // drain waits until the tasks of a node have ended and their replacements run. It first pauses the other nodes that the command

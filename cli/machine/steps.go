@@ -49,10 +49,11 @@ func (j *job) undo(ctx context.Context, h *host, begun []step, cause error) erro
 	}
 	for _, s := range slices.Backward(begun) {
 		if err := j.do(ctx, h, "undo "+s.name, s.undo); err != nil {
-			return &iostreams.Error{
-				Code: iostreams.ExitError, Err: fmt.Errorf("%w; then %s", cause, err.Error()),
-				Hint: `the host may keep Skep, and the swarm its node: repeat the command, or use "ctl uninstall --purge" on the host and "ctl node rm"`,
+			hint := `the host may keep Skep, and the swarm its node: repeat the command, or use "ctl uninstall --purge" on the host and "ctl node rm"`
+			if errors.Is(err, errNotLeft) {
+				hint = `the swarm has no node for it; on the host, run "ctl swarm leave --force", and then repeat the command or run "ctl uninstall --purge" there`
 			}
+			return &iostreams.Error{Code: iostreams.ExitError, Err: fmt.Errorf("%w; then %s", cause, err.Error()), Hint: hint}
 		}
 	}
 	if h.facts.format != "" && h.payload != nil && len(begun) > 1 {

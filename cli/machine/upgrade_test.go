@@ -238,6 +238,22 @@ func TestRemovalGoesOnAfterAnErrorInAnyStep(t *testing.T) {
 	}
 }
 
+func TestAnUnfinishedRemovalNamesTheNodesThatAreLeftAndTheWholeWayBack(t *testing.T) {
+	const activeM2, activeM3 = "ctl node update --availability active m2", "ctl node update --availability active m3"
+	for event, want := range map[string]string{
+		"w1 drain": `for w1 m2 m3; to go back: "ctl node update --availability pause w1; ` + activeM2 + "; " + activeM3 + `"`,
+		"m2 drain": `for m2 m3; to go back: "ctl node promote m2; ` + activeM2 + "; " + activeM3 + `"`,
+		"m3 drain": `for m3; to go back: "ctl node promote --witness m3; ` + activeM3 + `"`,
+		"m2 purge": `for m2 m3; m2 has left the swarm, and can then return with "ctl machine add"; to go back: "` + activeM3 + `"`,
+	} {
+		inWorld(t, "m1 m2 m3 w1", func(w *world) {
+			w.nodes[2].Manager.Witness, w.nodes[3].Node.Spec.Availability = true, modelv1.Availability_AVAILABILITY_PAUSE
+			w.failAt(event)
+			wantError(t, w.remove(w.ctx, []string{"m2", "m3", "w1"}, true), "to go on, repeat the command "+want)
+		})
+	}
+}
+
 func TestNodesThatTheSwarmNeedsAreNotRemoved(t *testing.T) {
 	for want, run := range map[string]func(w *world) error{
 		"no manager left":                      func(w *world) error { return w.remove(w.ctx, []string{"m1", "m2"}, false) },
