@@ -323,6 +323,7 @@ func (a *addition) report(ctx context.Context, fresh []*host, errs []error) erro
 		}
 	}
 	a.cleanUp(ctx, joined)
+	a.checkNames(ctx, joined)
 	a.checkNetworks(ctx, joined)
 	if slices.Contains(errs, nil) {
 		for i := range errs {
@@ -330,6 +331,25 @@ func (a *addition) report(ctx context.Context, fresh []*host, errs []error) erro
 		}
 	}
 	return errors.Join(append(errs, printErr)...)
+}
+
+// checkNames warns of new nodes whose name another node has, as clones of one machine do. The name is certain only after the
+// join, because a flag of the daemon can set it.
+func (j *job) checkNames(ctx context.Context, hosts []*host) {
+	ctx, stop := context.WithTimeout(ctx, conn.AnswerTimeout)
+	defer stop()
+	all, _ := j.listNodes(ctx) // the hosts have joined, whether or not a manager answers this
+	for _, h := range hosts {
+		other := namesake(h.node, all)
+		if other == nil {
+			continue
+		}
+		next := fmt.Sprintf("change the hostname of this host, and run %q", ctlLine("machine", "restart", idOf(h.node)))
+		if !ready(other) {
+			next = fmt.Sprintf("if that is its former node, run %q; otherwise %s", ctlLine("node", "rm", idOf(other)), next)
+		}
+		j.s.Warn(fmt.Sprintf("%s: the node %s has the same name, so commands need the id: %s", h.name, idOf(other), next))
+	}
 }
 
 // networkTime is the time that a new node gets for its first handshakes, before their lack is a warning.

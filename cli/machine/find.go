@@ -38,6 +38,14 @@ func hasName(n *node, name string) bool {
 	return name != "" && (hostnameOf(n) == name || n.GetNode().GetSpec().GetName() == name)
 }
 
+// namesake returns another node that has the hostname of n as a name, or nil.
+func namesake(n *node, nodes []*node) *node {
+	if at := slices.IndexFunc(nodes, func(other *node) bool { return hasName(other, hostnameOf(n)) && !sameNode(other, n) }); at >= 0 {
+		return nodes[at]
+	}
+	return nil
+}
+
 // hasAddress reports whether "ctl machine add" has reached a node at a destination, as any user.
 func hasAddress(n *node, destination string) bool {
 	typed, invalid := parseAddress(destination)
@@ -68,7 +76,7 @@ func (j *job) findHosts(ctx context.Context, refs []string) (hosts []*host, all 
 		if err != nil {
 			return nil, nil, err
 		}
-		h, err := j.hostOf(ctx, n)
+		h, err := j.hostOf(ctx, n, nodes)
 		if err != nil {
 			return nil, nil, err
 		}

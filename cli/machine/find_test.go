@@ -47,3 +47,20 @@ func TestANodeIsFoundByItsNameItsAddressOrTwelveCharactersOfItsID(t *testing.T) 
 		}
 	})
 }
+
+func TestASecondNodeWithTheSameNameGetsAWarningAndIsCalledByItsID(t *testing.T) {
+	inWorld(t, "m1 w1 b c", func(w *world) {
+		w.hosts["b"].name = "w1"
+		w.must(w.add(worker, w.own(v1), "b", "c"))
+		first, second := idOf(w.hosts["w1"].node), idOf(w.hosts["b"].node)
+		got := w.err.String()
+		if !strings.Contains(got, "b: the node "+first+" has the same name") || !strings.Contains(got, "ctl machine restart "+second) || strings.Count(got, "warning") != 1 {
+			t.Errorf("got the messages:\n%s", got)
+		}
+		w.out.Reset()
+		w.must(w.restart(w.ctx, []string{"b", "c"}, false))
+		if got, want := w.out.String(), second+" is restarted.\nc is restarted.\n"; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}

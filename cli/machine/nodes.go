@@ -82,9 +82,12 @@ func (j *job) filterNodes(ctx context.Context, filter *controlv1.Filter) (nodes 
 // isLocal reports whether this command runs on the host of a node, and calls its daemon.
 func (j *job) isLocal(n *node) bool { return j.local && n.GetSelf() }
 
-// hostOf returns the host of a node. A job that only prints needs no address.
-func (j *job) hostOf(ctx context.Context, n *node) (h *host, err error) {
+// hostOf returns the host of one of the nodes. A job that only prints needs no address.
+func (j *job) hostOf(ctx context.Context, n *node, nodes []*node) (h *host, err error) {
 	h = &host{name: nameOf(n), node: n}
+	if namesake(n, nodes) != nil {
+		h.name = idOf(n)
+	}
 	if !j.isLocal(n) && !j.print {
 		h.address, err = j.addressOf(ctx, n)
 	}

@@ -92,7 +92,7 @@ func (u *upgrade) upgrade(ctx context.Context, refs []string) error {
 // that needs the upgrade.
 func (u *upgrade) wholeSwarm(ctx context.Context, all []*node) (hosts []*host, skipped []error, _ error) {
 	for _, n := range all {
-		h, err := u.hostOf(ctx, n)
+		h, err := u.hostOf(ctx, n, all)
 		if err == nil && !inRaft(n) && !ready(n) && !u.print {
 			err = iostreams.WithHint(fmt.Errorf("node %s is %s", h.name, formatter.NodeState(n.GetNode())), "name it to try its host all the same")
 		}
