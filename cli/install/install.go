@@ -20,6 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/agent/containerd/bundle"
+	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/cli/completion"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
@@ -136,8 +137,8 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	if err != nil {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), "remove the cause and repeat the command; a daemon that runs is not changed yet")
 	}
-	if _, err := exec.LookPath("nft"); err != nil {
-		s.Warn("this host has no program nft, which networks and published ports need; install the package nftables")
+	if err := nftables.CheckProgram(ctx); err != nil {
+		s.Warn(err.Error() + "; until then, this host runs only services with --network host")
 	}
 	if o.noStart {
 		return s.Println("Installed %s. To start its daemon: systemctl restart skep", version.Version)

@@ -358,8 +358,8 @@ const networkTime = 15 * time.Second
 // checkNetworks warns of faults in the container networks of new nodes, such as a blocked UDP port.
 func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 	faults := j.each(ctx, hosts, func(h *host) error {
-		if !h.facts.nft {
-			return errors.New("it has no program nft, which networks and published ports need; install the package nftables")
+		if err := h.facts.checkNft(); err != nil {
+			return err
 		}
 		limited, stop := context.WithTimeout(ctx, networkTime)
 		defer stop()

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/release"
@@ -36,7 +37,7 @@ const (
 const inspectScript = `echo system=$(uname -s); echo processor=$(uname -m); echo name="$(uname -n)"
 echo boot=$(cat /proc/sys/kernel/random/boot_id)
 [ -d /run/systemd/system ] && echo systemd=yes
-command -v nft >/dev/null && echo nft=yes
+echo nft="$(nft --version)"
 echo programSpace=$(df -Pk /usr/local | tail -n 1)
 echo stateSpace=$( (df -Pk ` + stateDir + ` || df -Pk /var/lib) | tail -n 1)
 [ -e ` + settingsFile + ` ] && echo settings=yes
@@ -59,7 +60,9 @@ echo info="$($ctl` + ownDaemon + infoArgs + `)"`
 // facts describe a host before a command changes it.
 type facts struct {
 	system, processor, name, boot string
-	systemd, nft                  bool
+	systemd                       bool
+	// nft is the output of "nft --version", or "" without that program.
+	nft string
 	// programSpace and stateSpace are the free bytes for the program and the node, or -1 if they are unknown.
 	programSpace, stateSpace int64
 	// data means that the host has settings, state or logs of Skep. identity means that these include a node.
@@ -104,7 +107,7 @@ const (
 func parseFacts(text string) facts {
 	v := fields(text, "=")
 	f := facts{
-		system: v["system"], processor: v["processor"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: v["nft"] != "",
+		system: v["system"], processor: v["processor"], name: v["name"], boot: v["boot"], systemd: v["systemd"] != "", nft: rpc.OneLine(v["nft"], 100),
 		programSpace: freeBytes(v["programSpace"]), stateSpace: freeBytes(v["stateSpace"]),
 		data: v["data"] != "", identity: v["identity"] != "", settings: v["settings"] != "", foreign: v["foreign"] != "",
 		build: parseBuild(v["build"]), previous: parseBuild(v["previous"]), daemon: parseInfo(v["info"]),
@@ -175,6 +178,18 @@ func (f facts) checkSystem(space int64) error {
 		return fmt.Errorf("%s are free in /usr/local, want %s", formatter.Bytes(f.programSpace), formatter.Bytes(programSpace))
 	case f.stateSpace >= 0 && f.stateSpace < space:
 		return fmt.Errorf("%s are free in %s, want %s", formatter.Bytes(f.stateSpace), stateDir, formatter.Bytes(space))
+	}
+	return nil
+}
+
+// checkNft returns an error if the host cannot run tasks with networks. Such a host may still join.
+func (f facts) checkNft() error {
+	err := nftables.CheckVersion(f.nft)
+	if f.nft == "" {
+		err = nftables.ErrNoProgram
+	}
+	if err != nil {
+		return fmt.Errorf("%w; until then, the host runs only services with --network host", err)
 	}
 	return nil
 }

@@ -98,6 +98,9 @@ func (f *founding) init(ctx context.Context) error {
 		return err
 	}
 	f.cleanUp(ctx, []*host{h})
+	if err := h.facts.checkNft(); err != nil {
+		f.s.Warn(h.name + ": " + err.Error())
+	}
 	return f.report(ctx)
 }
 

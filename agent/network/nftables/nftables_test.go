@@ -38,7 +38,7 @@ func TestNftablesMustBe106OrLater(t *testing.T) {
 		{"nftables v1.0\n", "nftables 1.0 is too old for container networks: install version 1.0.6 or later"},
 	} {
 		got := ""
-		if err := checkVersion(test.output); err != nil {
+		if err := CheckVersion(test.output); err != nil {
 			got = err.Error()
 		}
 		if got != test.want {

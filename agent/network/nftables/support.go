@@ -15,21 +15,24 @@ import (
 // oldestNft is the oldest version of nft that accepts the rules.
 var oldestNft = []int{1, 0, 6}
 
+// ErrNoProgram means that a host has no nft in its PATH.
+var ErrNoProgram = errors.New("the program nft is missing: install the package nftables")
+
 // CheckProgram returns why the program nft cannot load the rules, in one sentence, or nil.
 func CheckProgram(ctx context.Context) error {
 	out, err := exec.CommandContext(ctx, "nft", "--version").Output()
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return errors.New("the program nft is missing: install the package nftables")
+		return ErrNoProgram
 	case err != nil:
 		return fmt.Errorf("nft --version: %w", err)
 	}
-	return checkVersion(string(out))
+	return CheckVersion(string(out))
 }
 
-// checkVersion checks the output of "nft --version", for example
+// CheckVersion checks the output of "nft --version", for example
 // "nftables v1.0.6 (Lester Gooch #5)". It accepts a version that it does not understand.
-func checkVersion(output string) error {
+func CheckVersion(output string) error {
 	version := make([]int, len(oldestNft))
 	if n, _ := fmt.Sscanf(output, "nftables v%d.%d.%d", &version[0], &version[1], &version[2]); n < 2 || slices.Compare(version, oldestNft) >= 0 {
 		return nil
