@@ -167,16 +167,14 @@ func (a *addition) prepare(ctx context.Context) (fresh []*host, err error) {
 			fresh = append(fresh, h)
 		}
 	}
-	if len(fresh) > 0 && a.role == modelv1.Role_ROLE_WORKER {
-		all, err := a.listNodes(ctx)
-		if err == nil {
-			err = checkNewWorkers(all, a.source.version)
-		}
-		if err != nil {
-			return nil, err
-		}
+	if err := a.choosePayloads(ctx, a.source, fresh); err != nil || len(fresh) == 0 || a.role != modelv1.Role_ROLE_WORKER {
+		return fresh, err
 	}
-	return fresh, a.choosePayloads(ctx, a.source, fresh)
+	all, err := a.listNodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return fresh, checkNewWorkers(all, a.source.version)
 }
 
 // checkNewWorkers returns an error if workers with a version would be newer than a manager.

@@ -175,7 +175,7 @@ func (*fakeHost) close() {}
 // scriptNames has a part of each script with its name. The first match counts.
 var scriptNames = [][2]string{
 	{"uname -s", "inspect"}, {"/dev/tcp", "port"}, {"info --timeout", "info"}, {"version --timeout", "version"}, {"sha256sum", "copy"}, {"rm -rf", "unstage"},
-	{"uninstall --purge", "purge"}, {"uninstall", "uninstall"}, {"dpkg --remove", "uninstall"}, {"--previous", "back"}, {"ctl install", "install"}, {"dpkg --force-confold -i", "dpkg"},
+	{"uninstall --purge", "purge"}, {"uninstall", "uninstall"}, {"dpkg --remove", "uninstall"}, {"dpkg --purge", "purge"}, {"--previous", "back"}, {"ctl install", "install"}, {"dpkg --force-confold -i", "dpkg"},
 	{"swarm join", "join"}, {"swarm leave", "leave"}, {"swarm init", "init"}, {"node update", "label"}, {"user create", "user"},
 	{"--fips", "fips"}, {"rm -f /etc/default/skep", "unset"}, {"MainPID", "start"}, {"systemctl restart", "restart"}, {"systemctl reboot", "reboot"},
 }
@@ -257,7 +257,7 @@ func (h *fakeHost) read(name string) (out string, err error) {
 func (h *fakeHost) change(name, input string) (string, error) {
 	switch name {
 	case "copy":
-		h.staged = input
+		h.staged = strings.TrimPrefix(strings.TrimPrefix(input, magicNumbers[release.OneFile]), magicNumbers[release.Deb])
 		return sumOf(input) + "  -\n", nil
 	case "unstage":
 		h.staged = ""
@@ -265,9 +265,7 @@ func (h *fakeHost) change(name, input string) (string, error) {
 		if h.staged != "" {
 			h.previous, h.program = h.program, h.staged
 		}
-		if h.data = true; name == "install" {
-			h.format = release.OneFile
-		}
+		h.data, h.format = true, map[string]release.Format{"install": release.OneFile, "dpkg": release.Deb}[name]
 		return "", h.start()
 	case "back":
 		h.program, h.previous = h.previous, ""

@@ -69,7 +69,7 @@ func (h *host) change(ctx context.Context, script string, input io.Reader) (stri
 
 // program returns the path of the installed ctl.
 func (h *host) program() string {
-	if h.facts.packaged() {
+	if h.facts.packaged() || h.payload != nil && h.payload.format != release.OneFile {
 		return packagedProgram
 	}
 	return installedProgram
@@ -154,9 +154,9 @@ func (h *host) installScript() string {
 		return start
 	case h.payload == nil:
 		return installedProgram + " install"
-	case h.facts.format == release.Deb:
+	case h.payload.format == release.Deb:
 		return "DEBIAN_FRONTEND=noninteractive dpkg --force-confold -i " + h.payload.staged() + " && " + start
-	case h.facts.format == release.RPM:
+	case h.payload.format == release.RPM:
 		return "rpm -U --oldpackage --replacepkgs " + h.payload.staged() + " && " + start
 	}
 	return h.payload.staged() + " install"
@@ -186,14 +186,23 @@ func (j *job) installOnFreeHost(ctx context.Context, h *host) error {
 	return h.facts.checkFree()
 }
 
-// undoInstall removes the one file from a host that had none. It deletes data only if the host had none either.
+// undoInstall removes Skep from a host that had none. It deletes data only if the host had none either.
 func (h *host) undoInstall(ctx context.Context) error {
 	if h.facts.format != "" {
 		return nil
 	}
-	script := fmt.Sprintf("if [ -e %s ] || [ -e %s ]; then %s uninstall --purge; fi", installedList, stateDir, h.payload.staged())
-	if h.facts.data {
+	var script string
+	switch format := h.payload.format; {
+	case format == release.RPM:
+		script = "! rpm -q skep || rpm -e skep"
+	case format == release.Deb && h.facts.data:
+		script = "! dpkg-query -W skep || dpkg --remove skep"
+	case format == release.Deb:
+		script = "! dpkg-query -W skep || dpkg --purge skep"
+	case h.facts.data:
 		script = fmt.Sprintf("if [ -e %s ]; then %s uninstall; fi", installedList, h.payload.staged())
+	default:
+		script = fmt.Sprintf("if [ -e %s ] || [ -e %s ]; then %s uninstall --purge; fi", installedList, stateDir, h.payload.staged())
 	}
 	_, err := h.change(ctx, script, nil)
 	return err

@@ -39,6 +39,10 @@ func ctlLine(args ...string) string { return "ctl " + quote(args...) }
 
 // install adds the command that installs from src.
 func (l *listing) install(h *host, src *source, more ...string) {
+	if src.isFile() {
+		l.on(h.name+", beside a copy of the file", src.fileCommand())
+		return
+	}
 	if src.name == "" && (src.self != "" || !release.IsVersion(src.version)) {
 		l.on(h.name+", beside a copy of the one file", "./ctl install")
 		return

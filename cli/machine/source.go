@@ -25,13 +25,13 @@ const maxKeyFile = 64 << 10
 // sourceFlags returns the flags that newSource reads. name is that of the flag for the release.
 func sourceFlags(name string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: name, Usage: "install `RELEASE`: a folder, a URL, a version or latest (default: this ctl, or the release of its version)"},
+		&cli.StringFlag{Name: name, Usage: "install `RELEASE`: a folder, a URL, a version or latest; with --unsigned also the one file or a package (default: this ctl, or the release of its version)"},
 		&cli.StringFlag{Name: "key", Usage: "check the signature of the release with the public key in `FILE` (default: the key of Skep's releases)"},
 		&cli.BoolFlag{Name: "unsigned", Usage: "do not check the signature of the release"},
 	}
 }
 
-// A source has the files that a command installs: this program, or a release. It is not safe for concurrent use.
+// A source has the files that a command installs: this program, a release, or a single file. It is not safe for concurrent use.
 type source struct {
 	// flag selects the release, and name is its value. Without a name, hosts get this program if it fits them.
 	flag, name string
@@ -42,6 +42,7 @@ type source struct {
 	self    string
 	version string
 
+	file     *payload         // nil unless name is a single file
 	release  *release.Release // nil until it is needed
 	dir      string           // for the files of the release
 	payloads map[payloadKind]*payload
@@ -122,8 +123,11 @@ func (s *source) close() {
 
 // openSource reads the release that the operator has named, so that a wrong one fails before ssh asks for anything.
 func (j *job) openSource(ctx context.Context, s *source) error {
-	if s.name == "" {
+	switch {
+	case s.name == "":
 		return nil
+	case s.isFile():
+		return s.openFile()
 	}
 	ctx, stop := context.WithTimeout(ctx, j.limit)
 	defer stop()
@@ -150,7 +154,7 @@ func (s *source) payloadFor(ctx context.Context, f facts) (*payload, error) {
 	if f.build.Version == s.version && (f.packaged() || s.name == "" && !own) {
 		return nil, nil
 	}
-	p := s.payloads[kind]
+	p := cmp.Or(s.file, s.payloads[kind])
 	if p == nil {
 		var err error
 		if own {
@@ -176,7 +180,7 @@ func (s *source) fetch(ctx context.Context, kind payloadKind) (_ *payload, err e
 	if s.release == nil {
 		if !release.IsVersion(s.version) {
 			return nil, iostreams.WithHint(fmt.Errorf("it needs the %s for %s, which this ctl is not, and the version %s has no release", kind.format, kind.arch, s.version),
-				fmt.Sprintf(`name a release with --%s DIR; "make release" builds one`, s.flag))
+				fmt.Sprintf(`name the one file or a package with "--%[1]s FILE --unsigned", or a release with --%[1]s DIR`, s.flag))
 		}
 		if err := s.open(ctx, s.version); err != nil {
 			return nil, iostreams.WithHint(err, fmt.Sprintf("name a copy of the release with --%s DIR", s.flag))
@@ -217,6 +221,11 @@ func newPayload(path string, format release.Format, compressed bool) (*payload, 
 
 // choosePayloads sets the payloads of the hosts.
 func (j *job) choosePayloads(ctx context.Context, src *source, hosts []*host) error {
+	if src.file != nil && len(hosts) > 0 {
+		if err := j.readVersion(ctx, src, hosts); err != nil {
+			return err
+		}
+	}
 	for _, h := range hosts {
 		err := j.do(ctx, h, "get the program", func(ctx context.Context) (err error) {
 			h.payload, err = src.payloadFor(ctx, h.facts)

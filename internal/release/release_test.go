@@ -183,6 +183,17 @@ func TestNamesLeadToPlaces(t *testing.T) {
 	}
 }
 
+func TestTheVersionOfACommitHasNoRelease(t *testing.T) {
+	for version, want := range map[string]bool{
+		"v0.2.0": true, "v0.2.0-rc1": true, "v0.2.0-rc.0": true,
+		"v0.2.0-0": false, "v0.2.0-0.20261226230049-2779dd64b918": false, "v0.0.0-20261226230049-2779dd64b918": false, "v0.2.0+dirty": false, "dev": false,
+	} {
+		if got := IsVersion(version); got != want {
+			t.Errorf("IsVersion(%s) = %t, want %t", version, got, want)
+		}
+	}
+}
+
 func TestKeysAreReadFromPublicKeysAndListsOfSigners(t *testing.T) {
 	key, _ := newKey(t, "ed25519")
 	public := strings.TrimSpace(read(t, key+".pub"))

@@ -10,10 +10,13 @@ import (
 // described matches a version from "git describe": a tag, and the number of commits after it.
 var described = regexp.MustCompile(`^(.*?)(?:-([0-9]+)-g[0-9a-f]+)?(?:-dirty)?$`)
 
-// IsVersion reports whether text can be the tag of a release, such as v0.1.0 or v0.2.0-rc1.
+// ofCommit matches the end of the version of a build between releases: v0.2.0-0, or one with the time and the hash of its commit.
+var ofCommit = regexp.MustCompile(`(-0|[-.][0-9]{14}-[0-9a-f]+)$`)
+
+// IsVersion reports whether text can be the version of a release, such as v0.1.0 or v0.2.0-rc1.
 func IsVersion(text string) bool {
 	tag, _ := split(text)
-	return tag == text && text != "" && semver.Canonical(text) == text
+	return tag == text && text != "" && semver.Canonical(text) == text && !ofCommit.MatchString(text)
 }
 
 func split(version string) (tag, commits string) {

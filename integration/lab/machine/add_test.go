@@ -4,6 +4,7 @@ package machine
 
 import (
 	"fmt"
+	"os"
 	"testing"
 )
 
@@ -112,4 +113,16 @@ func TestAnAddThatFailsOrIsInterruptedLeavesNothing(t *testing.T) {
 		s.long("a", fmt.Sprintf(inTerminal, "wrong"), 1, "incorrect password")
 		s.long("a", fmt.Sprintf(inTerminal, password), 0, "admin@b joined the swarm")
 	})
+}
+
+func TestAnEmptyHostGetsAPackageThatHasNoRelease(t *testing.T) {
+	skipIfShort(t)
+	s := newStage(t, "", "a", "b")
+	s.found()
+	add := "ctl machine add --unsigned --program " + s.give("a", s.pack("deb", os.Getenv("SKEP_BIN"))) + " root@b"
+	s.fault("b", "swarm join", "exit 1")
+	s.long("a", add, 1, "the changes were undone")
+	s.wantNothingLeft()
+	s.long("a", add, 0, "root@b joined the swarm as the worker b.")
+	s.Must("b", "dpkg-query -W skep")
 }
