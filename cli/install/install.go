@@ -124,7 +124,7 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	}
 	// Here, so that a full disk stops the installation before it changes anything, and the restart is short.
 	if _, err := bundle.Unpack(bundle.Self, bundle.Parents(readDirs().state)); errors.Is(err, bundle.ErrNone) {
-		return iostreams.WithHint(fmt.Errorf("install: %w", err), `in the source directory, run "make install"`)
+		return iostreams.WithHint(fmt.Errorf("install: %w", err), bundle.InstallHint)
 	} else if err != nil {
 		return fmt.Errorf("install: %w", err)
 	}

@@ -142,6 +142,12 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.lock.Close(), n.state.Close()) }()
+	var containerd *supervisor.Supervisor
+	if cfg.Containerd == "" && cfg.Environment == nil {
+		if containerd, err = n.newSupervisor(); err != nil { // before the daemon counts as started
+			return err
+		}
+	}
 	socket, told, err := n.listenAll()
 	if err != nil {
 		return err
@@ -162,8 +168,8 @@ func Run(ctx context.Context, cfg Config, started func()) (err error) {
 	for _, d := range docker {
 		g.Go(func() error { n.serveDocker(ctx, d); return nil })
 	}
-	if cfg.Containerd == "" && cfg.Environment == nil {
-		g.Go(func() error { return n.superviseContainerd(ctx) })
+	if containerd != nil {
+		g.Go(func() error { return superviseContainerd(ctx, containerd) })
 	}
 	g.Go(func() error {
 		err := n.run(ctx)
@@ -274,16 +280,17 @@ func (n *Node) listenUnix() (net.Listener, error) {
 	return l, nil
 }
 
-// superviseContainerd keeps the bundled containerd running. It does not stop containerd
-// when ctx ends, so that containers survive a restart of the daemon.
-func (n *Node) superviseContainerd(ctx context.Context) error {
-	sup, err := supervisor.New(supervisor.Config{
+// newSupervisor returns an error if this host has no container runtime.
+func (n *Node) newSupervisor() (*supervisor.Supervisor, error) {
+	return supervisor.New(supervisor.Config{
 		StateDir: filepath.Join(n.cfg.StateDir, "containerd"), RunDir: n.containerdRun(),
 		BundleDirs: bundle.Parents(n.cfg.StateDir), HostsDir: n.cfg.HostsDir, CgroupPath: n.privateCgroup(), Log: n.cfg.Log,
 	})
-	if err != nil {
-		return err
-	}
+}
+
+// superviseContainerd keeps the bundled containerd running. It does not stop containerd
+// when ctx ends, so that containers survive a restart of the daemon.
+func superviseContainerd(ctx context.Context, sup *supervisor.Supervisor) error {
 	if err := sup.Run(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}

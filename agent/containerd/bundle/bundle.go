@@ -28,6 +28,9 @@ const Self = "/proc/self/exe"
 // ErrNone means that a program contains no runtime.
 var ErrNone = errors.New("this build of ctl contains no container runtime")
 
+// InstallHint is the hint for [ErrNone]. After "go install", its reader has neither the sources nor the docs.
+const InstallHint = `this ctl is only a client; a host needs a release, or "make install" in a clone: https://github.com/skep-project/skep/blob/main/docs/install.md`
+
 // Parents returns the directories for the runtimes of the node in stateDir. The second one is for hosts that run no
 // programs from /var.
 func Parents(stateDir string) []string {

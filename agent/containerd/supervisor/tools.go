@@ -59,7 +59,7 @@ func findTools(dir string) (tools, error) {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return tools{}, fmt.Errorf("%w\n\"make install\" installs a ctl that contains them; or use a running containerd with --containerd", err)
+		return tools{}, fmt.Errorf("%w\nwithout them or a running containerd (--containerd), %s", err, bundle.InstallHint)
 	}
 	t.path = strings.Join(append(dirs, os.Getenv("PATH")), string(os.PathListSeparator))
 	return t, nil

@@ -40,7 +40,7 @@ func provideRuntime(l *hosts.Lab, bin string) (string, error) {
 			path, err = exec.LookPath(name)
 		}
 		if err != nil {
-			return "", iostreams.WithHint(fmt.Errorf("%w, and %s is neither beside it nor in PATH", bundle.ErrNone, name), `in the source directory, run "make runtime"`)
+			return "", iostreams.WithHint(fmt.Errorf("%w, and %s is neither beside it nor in PATH", bundle.ErrNone, name), `for bin/ctl of a clone, run "make runtime"; otherwise `+bundle.InstallHint)
 		}
 		if err := copyFile(path, filepath.Join(bin, name)); err != nil {
 			return "", err
