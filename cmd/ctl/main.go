@@ -2,7 +2,10 @@
 // is a client of a daemon.
 //
 // Releases are built with a frozen Go Cryptographic Module (GOFIPS140), whose default is
-// FIPS 140-3 mode. A setting in go.mod turns the mode off, and "ctl daemon --fips" turns it on.
+// FIPS 140-3 mode. The directive below turns the mode off, and "ctl daemon --fips" turns it on.
+// go.mod has the same setting for tests, but "go install" ignores that one.
+//
+//go:debug fips140=off
 package main
 
 import (
