@@ -30,7 +30,7 @@ func cloudInitCommand(s *iostreams.Streams) *cli.Command {
 		Name:  "cloud-init",
 		Usage: "print user data with which the hosts of a group install Skep and join as workers",
 		Description: "The user data is a shell script with a new join token. Programs on a host can often read it, so the token is only for workers, and only for hosts in --from. " +
-			"The command checks the signature of the release, and the hosts install only the files that it has signed. They need curl or wget.",
+			"The command checks the signature of the release, and the hosts install only the files of that release. They need curl or wget.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "from", Usage: "accept only hosts that connect from `NETWORK`, such as 10.0.0.0/16 (required)"},
 			&cli.StringSliceFlag{Name: "label", Aliases: []string{"l"}, KeepSpace: true, Usage: "add the label `KEY=VALUE` to the nodes"},
