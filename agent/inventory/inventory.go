@@ -1,5 +1,5 @@
-// Package inventory shows the containers of this node to programs at a socket of the daemon: their tasks, networks, output,
-// usage and events, in the types of the control API. It needs no manager, and changes nothing.
+// Package inventory shows the containers of this node to programs at a socket of the daemon: their tasks, networks, volumes,
+// output, usage and events, in the types of the control API. It needs no manager, and changes nothing.
 //
 // Package agent knows the containers, and package cli/dockerapi translates the answers.
 //
@@ -32,6 +32,7 @@ type Agent interface {
 	WatchEvents(ctx context.Context, send func([]worker.Event) error) error
 	WatchUsage(ctx context.Context, req *controlv1.NodeStatsRequest, send func(*controlv1.NodeStatsResponse) error) error
 	Processes(ctx context.Context, req *controlv1.ListProcessesRequest) (*controlv1.ListProcessesResponse, error)
+	ListVolumes(ctx context.Context, req *dispatchv1.ListVolumesRequest) (*dispatchv1.ListVolumesResponse, error)
 	// ReadLogs sends [localv1.ReadLogsResponse] messages.
 	ReadLogs(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error
 }
@@ -122,6 +123,29 @@ func (inv Inventory) Networks() (out []*modelv1.Network, err error) {
 			Id: n.GetId(), Subnets: n.GetSubnets(), Removing: n.GetName() == "",
 			Spec: &modelv1.NetworkSpec{Name: n.GetName(), Internal: n.GetInternal(), Isolated: n.GetIsolated(), Ipv6: n.GetIpv6()},
 		})
+	}
+	return out, err
+}
+
+// Volumes returns the volumes of the node, without the node itself. The services of a volume are those whose containers use it.
+func (inv Inventory) Volumes(ctx context.Context, sizes bool) (out []*controlv1.VolumeView, err error) {
+	containers, _, err := inv.containers(controlv1.Control_ListVolumes_FullMethodName)
+	if err != nil {
+		return nil, err
+	}
+	services := make(map[string]string, len(containers))
+	for _, c := range containers {
+		services[string(c.Spec.Task.Bytes())] = c.Spec.ServiceName
+	}
+	resp, err := inv.Agent.ListVolumes(ctx, &dispatchv1.ListVolumesRequest{Sizes: sizes})
+	for _, v := range resp.GetVolumes() {
+		view := &controlv1.VolumeView{Volume: v}
+		for _, task := range v.GetTasks() {
+			if name, known := services[string(task)]; known && !slices.Contains(view.Services, name) {
+				view.Services = append(view.Services, name)
+			}
+		}
+		out = append(out, view)
 	}
 	return out, err
 }

@@ -58,7 +58,7 @@ func (s *Server) listContainers(r *http.Request) (response, error) {
 		if !ended && taskstate.Terminal(v.GetTask().GetStatus().GetState()) {
 			continue
 		}
-		if c := containerSummary(v.TaskView, v.service); f.matchContainer(c, names, v.GetTask().GetStatus()) && f.matchImage(familiarImage(v.GetImage())) {
+		if c := containerSummary(v.TaskView, v.service); f.matchContainer(c, names, v.TaskView) && f.matchImage(familiarImage(v.GetImage())) {
 			out = append(out, c)
 		}
 	}
@@ -69,17 +69,17 @@ func (s *Server) listContainers(r *http.Request) (response, error) {
 	return response{body: out}, nil
 }
 
-func (f filters) matchContainer(c container.Summary, names filter.Names, status *modelv1.TaskStatus) bool {
+func (f filters) matchContainer(c container.Summary, names filter.Names, v *controlv1.TaskView) bool {
 	networks := slices.Collect(maps.Keys(c.NetworkSettings.Networks))
 	for _, n := range c.NetworkSettings.Networks {
 		networks = append(networks, n.NetworkID)
 	}
 	var volumes []string
 	for _, m := range c.Mounts {
-		volumes = append(volumes, m.Name, m.Destination)
+		volumes = append(volumes, m.Name, v.GetNodeName()+"/"+m.Name, m.Destination)
 	}
 	return f.hasPrefix("id", c.ID) && (names.Match(c.Names[0]) || names.Match(strings.TrimPrefix(c.Names[0], "/"))) && f.hasLabels("label", c.Labels) && f.has("status", string(c.State)) &&
-		(len(f["exited"]) == 0 || c.State == container.StateExited && f.has("exited", strconv.Itoa(int(status.GetExitCode())))) &&
+		(len(f["exited"]) == 0 || c.State == container.StateExited && f.has("exited", strconv.Itoa(int(v.GetTask().GetStatus().GetExitCode())))) &&
 		f.hasAny("network", networks) && f.hasAny("volume", volumes) && f.has("is-task", "true") && f.has("health", string(c.Health.Status))
 }
 

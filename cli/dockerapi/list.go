@@ -50,16 +50,6 @@ func (s *Server) networks(ctx context.Context) ([]*modelv1.Network, error) {
 	}, (*controlv1.ListNetworksResponse).GetNetworks)
 }
 
-// volumes also returns warnings about nodes that do not answer.
-func (s *Server) volumes(ctx context.Context, sizes bool) (all []*controlv1.VolumeView, warnings []string, err error) {
-	all, err = readPages(func(p *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
-		resp, err := s.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Page: p, Sizes: sizes})
-		warnings = append(warnings, resp.GetWarnings()...)
-		return resp, err
-	}, (*controlv1.ListVolumesResponse).GetVolumes)
-	return all, warnings, err
-}
-
 func (s *Server) secrets(ctx context.Context) ([]*modelv1.File, error) {
 	return readPages(func(p *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
 		return s.api.ListSecrets(ctx, &controlv1.ListSecretsRequest{Page: p})

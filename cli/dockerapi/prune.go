@@ -43,30 +43,29 @@ func (s *Server) pruneNetworks(r *http.Request) (response, error) {
 // has removed it.
 func mayStay(err error) bool { return filter.IsInUse(err) || errdefs.IsNotFound(err) }
 
-// pruneVolumes removes the volumes that no service uses, of all nodes. Without the filter all, it removes only
+// pruneVolumes removes the listed volumes that no service uses. Without the filter all, it removes only
 // anonymous ones. It keeps volumes that are or were pinned, like "ctl volume prune".
 func (s *Server) pruneVolumes(r *http.Request) (response, error) {
 	f, selected, err := readPruneFilters(r, "label", "label!", "all")
 	if err != nil {
 		return response{}, err
 	}
-	all, _, err := s.volumes(r.Context(), true)
+	all, _, err := s.volumeSource().volumes(r.Context(), true)
 	if err != nil {
 		return response{}, err
 	}
-	out := volume.PruneReport{VolumesDeleted: []string{}}
-	for _, v := range all {
+	out, listed := volume.PruneReport{VolumesDeleted: []string{}}, listedNames(all)
+	for i, v := range all {
 		from := v.GetVolume()
 		_, unnamed := from.GetLabels()[anonymousLabel]
 		if len(v.GetServices()) > 0 || v.GetPinned() || len(from.GetId()) > 0 || !selected.Matches(from.GetLabels(), 0) ||
 			!from.GetAnonymous() && !unnamed && (len(f["all"]) == 0 || !isTrue(f["all"][0])) {
 			continue
 		}
-		ref := v.GetNodeName() + "/" + from.GetName()
-		_, err := s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: ref})
+		_, err := s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: exactRef(v)})
 		switch {
 		case err == nil:
-			out.VolumesDeleted = append(out.VolumesDeleted, ref)
+			out.VolumesDeleted = append(out.VolumesDeleted, listed[i])
 			out.SpaceReclaimed += uint64(max(0, from.GetSize()))
 		case !mayStay(err):
 			return response{}, err

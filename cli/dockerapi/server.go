@@ -3,7 +3,7 @@
 //
 // It translates the requests into calls of the control API, and the answers back. The managers check
 // each request and the permissions of the caller. In the daemon of a worker, an [Inventory] does so for the requests
-// that read the node's containers. The package stores nothing but the exit codes of
+// that read the node's containers and volumes. The package stores nothing but the exit codes of
 // programs in containers. Whoever opens the listener decides who may connect to it.
 //
 // Invariant: a request with a setting of Docker that the swarm does not have is refused by the name of the
@@ -58,6 +58,9 @@ type Config struct {
 	// Node is set if the server runs in the daemon of a node. It then lists only the containers of that node, as a Docker
 	// daemon does.
 	Node Node
+	// OwnVolumes limits the volumes to those of Node, under their plain names, also on a worker. Otherwise the server has those of
+	// all nodes.
+	OwnVolumes bool
 	// CheckLogin asks a registry whether it accepts credentials. Its errors do not quote them. If nil,
 	// "docker login" accepts all credentials.
 	CheckLogin func(ctx context.Context, auth *modelv1.RegistryAuth) error
@@ -71,6 +74,7 @@ type Server struct {
 	local      localv1.LocalClient
 	role       modelv1.UserRole
 	own        Node
+	ownVolumes bool
 	checkLogin func(ctx context.Context, auth *modelv1.RegistryAuth) error
 	log        *slog.Logger
 	execs      executions
@@ -79,7 +83,10 @@ type Server struct {
 
 // New returns a server. Call Serve to start it.
 func New(cfg Config) *Server {
-	return &Server{api: cfg.Control, local: cfg.Local, role: cfg.Role, own: cfg.Node, checkLogin: cfg.CheckLogin, log: cfg.Log, bodies: make(chan struct{}, maxBodies)}
+	return &Server{
+		api: cfg.Control, local: cfg.Local, role: cfg.Role, own: cfg.Node, ownVolumes: cfg.OwnVolumes,
+		checkLogin: cfg.CheckLogin, log: cfg.Log, bodies: make(chan struct{}, maxBodies),
+	}
 }
 
 // permits reports whether the user has a permission.

@@ -32,7 +32,7 @@ func (c taskContainer) withTemplate(t *modelv1.TaskTemplate) taskContainer {
 	return c
 }
 
-// A source answers the requests that read containers and their networks. It checks the caller's permissions. Its
+// A source answers the requests that read containers, their networks and volumes. It checks the caller's permissions. Its
 // methods with send return when the stream has ended, and at once with an error of send.
 type source interface {
 	// containers returns the containers that the server lists.
@@ -53,6 +53,10 @@ type source interface {
 	network(ctx context.Context, ref string) (*modelv1.Network, error)
 	// tasksIn returns at least those tasks of a network whose containers the server lists.
 	tasksIn(ctx context.Context, n *modelv1.Network) ([]*controlv1.TaskView, error)
+
+	// volumes returns the volumes that the server lists, and warnings about nodes that do not answer.
+	volumes(ctx context.Context, sizes bool) (all []*controlv1.VolumeView, warnings []string, err error)
+	volume(ctx context.Context, ref string) (*controlv1.VolumeView, error)
 }
 
 var errExited = rpc.Errorf(errdefs.ErrNotFound, "the container has exited")
@@ -61,6 +65,14 @@ var errExited = rpc.Errorf(errdefs.ErrNotFound, "the container has exited")
 func (s *Server) source() source {
 	if own, isWorker := s.inventory(); isWorker {
 		return nodeSource{s.own, own}
+	}
+	return managerSource{s}
+}
+
+// volumeSource returns the source that has the server's volumes. Only the managers know those of all nodes.
+func (s *Server) volumeSource() source {
+	if s.ownVolumes {
+		return s.source()
 	}
 	return managerSource{s}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
@@ -175,4 +176,28 @@ func (m managerSource) tasksIn(ctx context.Context, n *modelv1.Network) ([]*cont
 	where := m.listedNodes()
 	where.Networks = []string{idText(n.GetId())}
 	return m.tasks(ctx, where)
+}
+
+func (m managerSource) volumes(ctx context.Context, sizes bool) (all []*controlv1.VolumeView, warnings []string, err error) {
+	var where *controlv1.Filter
+	if m.ownVolumes {
+		where = &controlv1.Filter{Nodes: []string{"self"}}
+	}
+	all, err = readPages(func(p *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+		resp, err := m.api.ListVolumes(ctx, &controlv1.ListVolumesRequest{Filter: where, Page: p, Sizes: sizes})
+		warnings = append(warnings, resp.GetWarnings()...)
+		return resp, err
+	}, (*controlv1.ListVolumesResponse).GetVolumes)
+	return all, warnings, err
+}
+
+func (m managerSource) volume(ctx context.Context, ref string) (*controlv1.VolumeView, error) {
+	if m.ownVolumes {
+		if strings.Contains(ref, "/") { // NODE/VOLUME
+			return nil, notFound("volume", ref)
+		}
+		ref = "self/" + ref
+	}
+	resp, err := m.api.GetVolume(ctx, &controlv1.GetVolumeRequest{Ref: ref})
+	return resp.GetVolume(), err
 }

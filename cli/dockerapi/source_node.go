@@ -25,11 +25,12 @@ type Node interface {
 	Inventory() (inventory Inventory, isManager bool)
 }
 
-// An Inventory shows the containers of a node without a manager, and checks the role as managers do. Package agent/inventory
+// An Inventory shows the containers and volumes of a node without a manager, and checks the role as managers do. Package agent/inventory
 // describes its methods.
 type Inventory interface {
 	Tasks() ([]*controlv1.TaskView, error)
 	Networks() ([]*modelv1.Network, error)
+	Volumes(ctx context.Context, sizes bool) ([]*controlv1.VolumeView, error)
 	Processes(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error)
 	ProcessIDs(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error)
 	ReadLogs(ctx context.Context, task []byte, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error
@@ -139,4 +140,25 @@ func (n nodeSource) network(_ context.Context, ref string) (*modelv1.Network, er
 
 func (n nodeSource) tasksIn(context.Context, *modelv1.Network) ([]*controlv1.TaskView, error) {
 	return n.inventory.Tasks()
+}
+
+func (n nodeSource) volumes(ctx context.Context, sizes bool) (all []*controlv1.VolumeView, warnings []string, err error) {
+	all, err = n.inventory.Volumes(ctx, sizes)
+	own := n.node.Info()
+	for _, v := range all {
+		v.Node, v.NodeName = own.GetNode(), own.GetHostname()
+	}
+	return all, nil, err
+}
+
+func (n nodeSource) volume(ctx context.Context, name string) (*controlv1.VolumeView, error) {
+	all, _, err := n.volumes(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all, func(v *controlv1.VolumeView) bool { return v.GetVolume().GetName() == name })
+	if i < 0 {
+		return nil, notFound("volume", name)
+	}
+	return all[i], nil
 }

@@ -68,6 +68,15 @@ func (n *fakeNode) Containers() ([]worker.Container, []*dispatchv1.Network, erro
 	return append([]worker.Container(nil), n.containers...), []*dispatchv1.Network{{Id: n.network.Bytes(), Name: "front", Subnets: []string{"10.0.1.0/24"}}}, nil
 }
 
+// ListVolumes has the volume share of both containers, and the unused one spare.
+func (n *fakeNode) ListVolumes(_ context.Context, req *dispatchv1.ListVolumesRequest) (*dispatchv1.ListVolumesResponse, error) {
+	share := &modelv1.NodeVolume{Name: "share", Tasks: [][]byte{n.containers[0].Spec.Task.Bytes(), n.containers[1].Spec.Task.Bytes()}}
+	if req.GetSizes() {
+		share.Size = 4096
+	}
+	return &dispatchv1.ListVolumesResponse{Volumes: []*modelv1.NodeVolume{share, {Name: "spare"}}}, nil
+}
+
 // WatchEvents has the past event that web.1 has started at second 10, and the new one that web.2 has exited at second 20.
 func (n *fakeNode) WatchEvents(_ context.Context, send func([]worker.Event) error) error {
 	if err := send([]worker.Event{{Action: worker.Started, At: time.Unix(10, 0), Container: n.containers[0]}}); err != nil {
@@ -97,11 +106,11 @@ func (n *fakeNode) ReadLogs(_ context.Context, req *localv1.ReadLogsRequest, sen
 	return send(&localv1.ReadLogsResponse{Lines: []*localv1.LogLine{{Task: req.GetTasks()[0].GetTask(), Text: fmt.Appendf(nil, "last %d", req.GetTail())}}})
 }
 
-// atSocket returns a client of a socket of the node. No manager answers.
+// atSocket returns a client of a socket of the node, which has only the node's volumes. No manager answers.
 func (n *fakeNode) atSocket(t *testing.T, role modelv1.UserRole) client {
 	t.Helper()
 	n.socket = role
-	return newClient(t, clitest.ThreeManagers(), func(cfg *dockerapi.Config) { cfg.Control, cfg.Node, cfg.Role = nil, n, role })
+	return newClient(t, clitest.ThreeManagers(), func(cfg *dockerapi.Config) { cfg.Control, cfg.Node, cfg.Role, cfg.OwnVolumes = nil, n, role, true })
 }
 
 func TestAWorkerDescribesItselfAndItsContainers(t *testing.T) {
@@ -253,7 +262,7 @@ func TestARoleSeesNoMoreAtAWorkerThanAtAManager(t *testing.T) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
-	for path, role := range map[string]string{"/containers/web.1/logs?stdout=1": "viewer", "/containers/web.1/stats": "viewer", "/events": "viewer", "/containers/web.1/top": "operator"} {
+	for path, role := range map[string]string{"/containers/web.1/logs?stdout=1": "viewer", "/containers/web.1/stats": "viewer", "/events": "viewer", "/volumes": "viewer", "/volumes/share": "viewer", "/containers/web.1/top": "operator"} {
 		c.refused(c.send("GET", path, "", nil), 403, "the role "+role+" is required")
 	}
 }

@@ -1,18 +1,20 @@
 package dockerapi
 
 import (
+	"bytes"
+	"context"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// listVolumes returns the volumes of all nodes. If several nodes have one with the same name, the names
-// begin with the node, as in ctl.
 func (s *Server) listVolumes(r *http.Request) (response, error) {
 	f, err := readFilters(r, "name", "label", "driver", "dangling")
 	if err != nil {
@@ -22,38 +24,48 @@ func (s *Server) listVolumes(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	all, warnings, err := s.volumes(r.Context(), false)
+	all, warnings, err := s.volumeSource().volumes(r.Context(), false)
 	if err != nil {
 		return response{}, err
 	}
-	out := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}
-	nodes := map[string]int{}
-	for _, v := range all {
-		nodes[v.GetVolume().GetName()]++
-	}
-	for _, v := range all {
-		vol := dockerVolume(v)
-		unused := "false"
-		if len(v.GetServices()) == 0 {
-			unused = "true"
+	out, listed := volume.ListResponse{Volumes: []volume.Volume{}, Warnings: warnings}, listedNames(all)
+	for i, v := range all {
+		vol, unused := dockerVolume(v), strconv.FormatBool(len(v.GetServices()) == 0)
+		if names.Match(vol.Name) && f.hasLabels("label", vol.Labels) && f.has("driver", vol.Driver) && f.has("dangling", unused) {
+			vol.Name = listed[i]
+			out.Volumes = append(out.Volumes, vol)
 		}
-		if !names.Match(vol.Name) || !f.hasLabels("label", vol.Labels) || !f.has("driver", vol.Driver) || !f.has("dangling", unused) {
-			continue
-		}
-		if nodes[vol.Name] > 1 {
-			vol.Name = v.GetNodeName() + "/" + vol.Name
-		}
-		out.Volumes = append(out.Volumes, vol)
 	}
 	return response{body: out}, nil
 }
 
+// listedNames returns the name that clients see of each volume. If several nodes have a volume with the same name, the names
+// begin with the node, as in ctl.
+func listedNames(all []*controlv1.VolumeView) []string {
+	nodes := map[string]int{}
+	for _, v := range all {
+		nodes[v.GetVolume().GetName()]++
+	}
+	names := make([]string, len(all))
+	for i, v := range all {
+		if names[i] = v.GetVolume().GetName(); nodes[names[i]] > 1 {
+			names[i] = v.GetNodeName() + "/" + names[i]
+		}
+	}
+	return names
+}
+
+// exactRef returns the reference to a volume that can mean no volume of another node.
+func exactRef(v *controlv1.VolumeView) string {
+	return idText(v.GetNode()) + "/" + v.GetVolume().GetName()
+}
+
 func (s *Server) getVolume(r *http.Request) (response, error) {
-	resp, err := s.api.GetVolume(r.Context(), &controlv1.GetVolumeRequest{Ref: r.PathValue("name")})
+	v, err := s.volumeSource().volume(r.Context(), r.PathValue("name"))
 	if err != nil {
 		return response{}, err
 	}
-	return response{body: dockerVolume(resp.GetVolume())}, nil
+	return response{body: dockerVolume(v)}, nil
 }
 
 // anonymousLabel marks a volume that a client has created without a name, as in Docker.
@@ -82,7 +94,10 @@ func (s *Server) createVolume(r *http.Request) (response, error) {
 }
 
 func (s *Server) removeVolume(r *http.Request) (response, error) {
-	_, err := s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: r.PathValue("name")})
+	ref, err := s.volumeToRemove(r.Context(), r.PathValue("name"))
+	if err == nil {
+		_, err = s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: ref})
+	}
 	if errdefs.IsNotFound(err) && isSet(r, "force") { // as in Docker
 		err = nil
 	}
@@ -90,6 +105,26 @@ func (s *Server) removeVolume(r *http.Request) (response, error) {
 		err = withWords(errdefs.ErrConflict, "volume is in use", err)
 	}
 	return response{status: http.StatusNoContent}, err
+}
+
+// volumeToRemove returns the reference for the managers. In the daemon of a node, a plain name removes only a volume of that
+// node: programs take a socket for a Docker daemon, and a listed volume for the copy of its host.
+func (s *Server) volumeToRemove(ctx context.Context, ref string) (string, error) {
+	if s.own == nil || !s.ownVolumes && strings.Contains(ref, "/") {
+		return ref, nil
+	}
+	v, err := s.volumeSource().volume(ctx, ref)
+	switch {
+	case err != nil:
+		return "", err
+	case !bytes.Equal(v.GetNode(), s.own.Info().GetNode()):
+		return "", rpc.Refuse(rpc.Errorf(errdefs.ErrConflict, "volume %s is not removed: its data is on node %s, not on the node of this socket", v.GetVolume().GetName(), v.GetNodeName()),
+			"to delete the data there: docker volume rm "+exactRef(v))
+	case s.onWorker():
+		return "", rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "volume %s is not removed: this node is a worker, and only managers remove volumes", v.GetVolume().GetName()),
+			"on a manager: ctl volume rm "+exactRef(v))
+	}
+	return exactRef(v), nil
 }
 
 func dockerVolume(v *controlv1.VolumeView) volume.Volume {

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/agent/inventory"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -26,6 +27,8 @@ import (
 type DockerSocket struct {
 	Path string
 	Role modelv1.UserRole
+	// OwnVolumes limits the volumes at the socket to those of this node.
+	OwnVolumes bool
 }
 
 // DockerAPI is the translation of Docker's API, which the caller of Run provides.
@@ -74,7 +77,7 @@ func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 		return
 	}
 	defer calls.Close()
-	backend := DockerBackend{Control: controlv1.NewControlClient(calls), Role: d.Role, node: n}
+	backend := DockerBackend{DockerSocket: d.DockerSocket, Control: controlv1.NewControlClient(calls), node: n}
 	g, serving := errgroup.WithContext(ctx)
 	g.Go(func() error { return n.server.ServeUnix(own) })
 	g.Go(func() error { return errors.Join(n.cfg.DockerAPI.Serve(serving, d.Listener, backend), own.Close()) })
@@ -85,9 +88,9 @@ func (n *Node) serveDocker(ctx context.Context, d dockerListener) {
 
 // A DockerBackend is this node for the callers of one DockerSocket.
 type DockerBackend struct {
-	// Control calls the control API with Role, the role of the socket.
+	DockerSocket
+	// Control calls the control API with the role of the socket.
 	Control controlv1.ControlClient
-	Role    modelv1.UserRole
 
 	node *Node
 }
@@ -114,4 +117,8 @@ type inventoryAgent struct {
 
 func (a inventoryAgent) ReadLogs(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
 	return a.member.readOutput(ctx, req, send)
+}
+
+func (a inventoryAgent) ListVolumes(ctx context.Context, req *dispatchv1.ListVolumesRequest) (*dispatchv1.ListVolumesResponse, error) {
+	return a.member.node.volumes.List(ctx, req)
 }
