@@ -20,6 +20,33 @@ import (
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
+// An inspectedContainer is a container with the fields of its task. Both have one id, and "docker inspect" asks for a container first.
+type inspectedContainer struct {
+	container.InspectResponse
+	*taskFields
+}
+
+// taskFields are the fields of [swarm.Task] that clients cannot take for those of a container: not its labels and volumes.
+type taskFields struct {
+	TaskID string `json:"ID"`
+	swarm.Meta
+	Spec                swarm.TaskSpec
+	ServiceID           string
+	Slot                int `json:",omitempty"`
+	NodeID              string
+	Status              swarm.TaskStatus
+	DesiredState        swarm.TaskState
+	NetworksAttachments []swarm.NetworkAttachment `json:",omitempty"`
+	JobIteration        *swarm.Version            `json:",omitempty"`
+}
+
+func fieldsOfTask(t swarm.Task) *taskFields {
+	return &taskFields{
+		TaskID: t.ID, Meta: t.Meta, Spec: t.Spec, ServiceID: t.ServiceID, Slot: t.Slot, NodeID: t.NodeID, Status: t.Status,
+		DesiredState: t.DesiredState, NetworksAttachments: t.NetworksAttachments, JobIteration: t.JobIteration,
+	}
+}
+
 func (s *Server) getContainer(r *http.Request) (response, error) {
 	src := s.source()
 	c, err := findContainer(r.Context(), src, r.PathValue("id"))
@@ -30,10 +57,14 @@ func (s *Server) getContainer(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
+	var out inspectedContainer
+	if !s.onWorker() { // as in Docker, only managers know tasks
+		out.taskFields = fieldsOfTask(dockerTask(c.TaskView, c.service))
+	}
 	if template != nil {
 		c = c.withTemplate(template)
 	}
-	out := containerInspect(c.TaskView, c.service)
+	out.InspectResponse = containerInspect(c.TaskView, c.service)
 	if p := s.firstProcess(r.Context(), c); p != nil {
 		// The kernel counts from its start, so the fraction differs between two requests.
 		out.State.Pid, out.State.StartedAt = int(p.GetPid()), timeOf(p.GetStartedAt()).Truncate(time.Second).Format(time.RFC3339Nano)

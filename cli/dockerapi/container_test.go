@@ -89,6 +89,25 @@ func TestAContainerIsFoundByItsNames(t *testing.T) {
 	c.refused(c.send("POST", "/containers/ping.1/stop", "", nil), 501, "a swarm's containers belong to services")
 }
 
+// TestAContainerHasTheFieldsOfItsTask: scripts read {{.Status.ContainerStatus.ContainerID}} and {{.NodeID}} with "docker inspect TASK".
+func TestAContainerHasTheFieldsOfItsTask(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers().AddPing())
+	var got, task map[string]json.RawMessage
+	c.send("GET", "/containers/ping.1/json", "", &got)
+	c.send("GET", "/tasks/"+strings.Trim(string(got["Id"]), `"`), "", &task)
+	for _, key := range []string{"Labels", "Volumes"} { // clients would take them for those of the container
+		if delete(task, key); got[key] != nil {
+			t.Errorf("the container has the %s of its task", key)
+		}
+	}
+	for key, want := range task {
+		if string(got[key]) != string(want) {
+			t.Errorf("%s is %s, want %s", key, got[key], want)
+		}
+	}
+}
+
 func TestLogsOfAContainer(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddPing()
