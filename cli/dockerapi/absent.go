@@ -18,14 +18,13 @@ func diskUsage(*http.Request) (response, error) {
 	return response{body: map[string]any{"LayersSize": 0, "Images": []any{}, "Containers": []any{}, "Volumes": []any{}, "BuildCache": []any{}}}, nil
 }
 
-// noObject answers a request for an image or a plugin: "/images/NAME/json".
-func noObject(r *http.Request) (response, error) {
+// noPlugin answers a request for a plugin: "/plugins/NAME/json".
+func noPlugin(r *http.Request) (response, error) {
 	name, inspected := strings.CutSuffix(r.PathValue("name"), "/json")
 	if !inspected {
 		return response{}, refuseRoute(r)
 	}
-	kind, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "s/") // "image" or "plugin"
-	return response{}, rpc.Errorf(errdefs.ErrNotFound, "No such %s: %s", kind, rpc.OneLine(name, 100))
+	return response{}, rpc.Errorf(errdefs.ErrNotFound, "No such plugin: %s", rpc.OneLine(name, 100))
 }
 
 // nothingPruned answers a request to remove ended containers, unused images or the cache of builds, so that "docker system prune"

@@ -116,7 +116,7 @@ func containerInspect(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 	t := dockerTask(v, svc)
 	spec := t.Spec.ContainerSpec
 	out := container.InspectResponse{
-		ID: t.ID, Name: "/" + containerName(v), Created: t.CreatedAt.Format(time.RFC3339Nano), Image: spec.Image, Platform: "linux",
+		ID: t.ID, Name: "/" + containerName(v), Created: t.CreatedAt.Format(time.RFC3339Nano), Image: familiarImage(v.GetImage()), Platform: "linux",
 		State: inspectState(v.GetTask()), Mounts: mountPoints(spec.Mounts),
 		HostConfig: &container.HostConfig{
 			NetworkMode: networkMode(t), RestartPolicy: container.RestartPolicy{Name: container.RestartPolicyDisabled}, // the managers replace tasks

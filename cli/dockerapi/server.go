@@ -212,9 +212,9 @@ func (s *Server) answers() map[string]handler {
 		"DELETE /containers/{id}":        s.refuseContainer,
 
 		"GET /images/json":       emptyList,
-		"GET /images/{name...}":  noObject,
+		"GET /images/{name...}":  s.getImage,
 		"GET /plugins":           emptyList,
-		"GET /plugins/{name...}": noObject,
+		"GET /plugins/{name...}": noPlugin,
 		"GET /system/df":         diskUsage,
 		"POST /containers/prune": nothingPruned("ContainersDeleted"),
 		"POST /images/prune":     nothingPruned("ImagesDeleted"),

@@ -39,6 +39,10 @@ type source interface {
 	containers(ctx context.Context) ([]taskContainer, error)
 	// candidates returns the containers whose id begins with prefix, or those of a service.
 	candidates(ctx context.Context, prefix, service string) ([]taskContainer, error)
+	// reachableTasks returns at least the tasks of all containers that candidates can return.
+	reachableTasks(ctx context.Context) ([]*controlv1.TaskView, error)
+	// hostOf describes the node of such a task.
+	hostOf(ctx context.Context, v *controlv1.TaskView) (*modelv1.NodeDescription, error)
 	// template returns the template of a container with the placeholders replaced, or nil if the source does not tell it.
 	template(ctx context.Context, c taskContainer) (*modelv1.TaskTemplate, error)
 	processes(ctx context.Context, c taskContainer) ([]*controlv1.ProcessInfo, error)

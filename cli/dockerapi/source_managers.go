@@ -62,6 +62,15 @@ func (m managerSource) candidates(ctx context.Context, prefix, service string) (
 	return nil, err
 }
 
+func (m managerSource) reachableTasks(ctx context.Context) ([]*controlv1.TaskView, error) {
+	return m.tasks(ctx, &controlv1.Filter{})
+}
+
+func (m managerSource) hostOf(ctx context.Context, v *controlv1.TaskView) (*modelv1.NodeDescription, error) {
+	resp, err := m.node(ctx, idText(v.GetTask().GetNode()))
+	return resp.GetNode().GetNode().GetDescription(), err
+}
+
 func (m managerSource) template(ctx context.Context, c taskContainer) (*modelv1.TaskTemplate, error) {
 	resp, err := m.api.ListTasks(ctx, &controlv1.ListTasksRequest{Filter: &controlv1.Filter{Ids: []string{c.id()}}, Templates: true})
 	if len(resp.GetTasks()) == 0 {

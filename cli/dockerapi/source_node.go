@@ -69,6 +69,14 @@ func (n nodeSource) candidates(ctx context.Context, prefix, service string) ([]t
 	}), err
 }
 
+func (n nodeSource) reachableTasks(context.Context) ([]*controlv1.TaskView, error) {
+	return n.inventory.Tasks()
+}
+
+func (n nodeSource) hostOf(context.Context, *controlv1.TaskView) (*modelv1.NodeDescription, error) {
+	return n.node.Info().GetDescription(), nil
+}
+
 func (n nodeSource) template(_ context.Context, c taskContainer) (*modelv1.TaskTemplate, error) {
 	return c.GetTemplate(), nil
 }

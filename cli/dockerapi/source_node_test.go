@@ -57,7 +57,9 @@ func newFakeNode() *fakeNode {
 }
 
 func (n *fakeNode) Info() *localv1.InfoResponse {
-	return &localv1.InfoResponse{State: localv1.State_STATE_ACTIVE, Role: n.role, Node: n.id.Bytes(), Hostname: "w1", Address: "192.0.2.7"}
+	return &localv1.InfoResponse{
+		State: localv1.State_STATE_ACTIVE, Role: n.role, Node: n.id.Bytes(), Hostname: "w1", Address: "192.0.2.7", Description: &modelv1.NodeDescription{Architecture: "aarch64"},
+	}
 }
 
 func (n *fakeNode) Inventory() (dockerapi.Inventory, bool) {
