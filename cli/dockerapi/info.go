@@ -102,6 +102,22 @@ func (s *Server) managerInfo(r *http.Request) (response, error) {
 	return response{body: dockerInfo(cluster, self.GetNode().GetNode(), tasks)}, nil
 }
 
+// drivers are the drivers of every node. Docker lists its own as plugins too, and Portainer's pages need them.
+var drivers = system.PluginsInfo{Log: []string{"journald", "json-file", "local"}, Network: []string{"host", networkDriver}, Volume: []string{"local"}}
+
+// nodePlugins returns the drivers as the description of a node has them.
+func nodePlugins() (out []swarm.PluginDescription) {
+	add := func(kind string, names []string) {
+		for _, name := range names {
+			out = append(out, swarm.PluginDescription{Type: kind, Name: name})
+		}
+	}
+	add("Log", drivers.Log)
+	add("Network", drivers.Network)
+	add("Volume", drivers.Volume)
+	return out
+}
+
 func dockerInfo(cluster *controlv1.GetClusterResponse, self *modelv1.Node, tasks []*controlv1.TaskView) system.Info {
 	d := self.GetDescription()
 	info := system.Info{
@@ -112,7 +128,7 @@ func dockerInfo(cluster *controlv1.GetClusterResponse, self *modelv1.Node, tasks
 		// The agent sets these limits on every host. Clients warn of those that are missing.
 		MemoryLimit: true, SwapLimit: true, CPUCfsPeriod: true, CPUCfsQuota: true, CPUShares: true, CPUSet: true, PidsLimit: true,
 		OomKillDisable: true, IPv4Forwarding: true,
-		Swarm: dockerSwarmInfo(cluster, self),
+		Plugins: drivers, Swarm: dockerSwarmInfo(cluster, self),
 	}
 	for _, t := range tasks {
 		switch state := t.GetTask().GetStatus().GetState(); {

@@ -145,7 +145,7 @@ func dockerNode(v *controlv1.NodeView, trusted trust) swarm.Node {
 			Hostname:  d.GetHostname(),
 			Platform:  swarm.Platform{Architecture: d.GetArchitecture(), OS: d.GetOs()},
 			Resources: resourcesToDocker(d.GetResources()),
-			Engine:    swarm.EngineDescription{EngineVersion: d.GetVersion(), Labels: d.GetEngineLabels()},
+			Engine:    swarm.EngineDescription{EngineVersion: d.GetVersion(), Labels: d.GetEngineLabels(), Plugins: nodePlugins()},
 			TLSInfo:   trusted.of(n),
 		},
 		Status: dockerNodeStatus(n),

@@ -2,6 +2,7 @@ package dockerapi_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -162,6 +163,22 @@ func TestInfoDescribesTheManagerThatAnswers(t *testing.T) {
 	c.send("GET", "/nodes/self", "", &node)
 	if info.Swarm.NodeID != node.ID || info.Swarm.LocalNodeState != swarm.LocalNodeStateActive || !info.Swarm.ControlAvailable || info.Swarm.Cluster.ID == "" {
 		t.Errorf("%+v, want the node %s of an active swarm", info.Swarm, node.ID)
+	}
+}
+
+// TestANodeListsItsDrivers: Portainer's page of a node fails without them, and its forms offer none.
+func TestANodeListsItsDrivers(t *testing.T) {
+	t.Parallel()
+	c := newClient(t, clitest.ThreeManagers())
+	var info system.Info
+	c.send("GET", "/info", "", &info)
+	if got, want := fmt.Sprint(info.Plugins.Log, info.Plugins.Network, info.Plugins.Volume), "[journald json-file local] [host overlay] [local]"; got != want {
+		t.Errorf("info: got %s, want %s", got, want)
+	}
+	var node swarm.Node
+	c.send("GET", "/nodes/self", "", &node)
+	if got, want := fmt.Sprint(node.Description.Engine.Plugins), "[{Log journald} {Log json-file} {Log local} {Network host} {Network overlay} {Volume local}]"; got != want {
+		t.Errorf("node: got %s, want %s", got, want)
 	}
 }
 

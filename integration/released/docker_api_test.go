@@ -49,8 +49,11 @@ func TestDockerAPIKeepsKeysAndValues(t *testing.T) {
 			}
 			was, now := parseJSON(r.T, r.read("output", "docker-api", file)), parseJSON(r.T, w.Body.Bytes())
 			dropDefaultNetwork(was, r.isolatedNetwork())
-			if file == "container.json" {
-				fillContainerSettings(was[0], now[0])
+			switch file {
+			case "container.json":
+				fillNulls(was[0], now[0], "HostConfig", "GroupAdd", "MemorySwappiness", "PidsLimit", "Ulimits")
+			case "info.json":
+				fillNulls(was[0], now[0], "Plugins", "Log", "Network", "Volume")
 			}
 			vary := varies["docker-api/"+file]
 			for _, fault := range missingKeys(shapeOf(was), shapeOf(now), vary) {
@@ -83,11 +86,12 @@ func dropDefaultNetwork(v any, isolated string) {
 	}
 }
 
-// fillContainerSettings corrects the answer of a released version about a container. It had null for some settings that were set.
-func fillContainerSettings(was, now any) {
-	old, _ := was.(map[string]any)["HostConfig"].(map[string]any)
-	today, _ := now.(map[string]any)["HostConfig"].(map[string]any)
-	for _, key := range []string{"GroupAdd", "MemorySwappiness", "PidsLimit", "Ulimits"} {
+// fillNulls corrects a part of the answer of a released version. It had null for some settings of a container that were set, and
+// for the drivers of a node.
+func fillNulls(was, now any, part string, keys ...string) {
+	old, _ := was.(map[string]any)[part].(map[string]any)
+	today, _ := now.(map[string]any)[part].(map[string]any)
+	for _, key := range keys {
 		if old[key] == nil {
 			old[key] = today[key]
 		}
