@@ -1,5 +1,6 @@
 // Package inventory shows the containers of this node to programs at a socket of the daemon: their tasks, networks, volumes,
-// output, usage and events, in the types of the control API. It needs no manager, and changes nothing.
+// output, usage and events, in the types of the control API. It also asks registries for the digests of images. It needs no
+// manager, and changes nothing.
 //
 // Package agent knows the containers, and package cli/dockerapi translates the answers.
 //
@@ -33,6 +34,9 @@ type Agent interface {
 	WatchUsage(ctx context.Context, req *controlv1.NodeStatsRequest, send func(*controlv1.NodeStatsResponse) error) error
 	Processes(ctx context.Context, req *controlv1.ListProcessesRequest) (*controlv1.ListProcessesResponse, error)
 	ListVolumes(ctx context.Context, req *dispatchv1.ListVolumesRequest) (*dispatchv1.ListVolumesResponse, error)
+	// ResolveImage and ImagePlatforms ask a registry with the settings of this node. auth may be nil.
+	ResolveImage(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error)
+	ImagePlatforms(ctx context.Context, image string, auth *modelv1.RegistryAuth) ([]string, error)
 	// ReadLogs sends [localv1.ReadLogsResponse] messages.
 	ReadLogs(ctx context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error
 }

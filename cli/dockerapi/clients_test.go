@@ -160,7 +160,7 @@ func TestAChangeOfAContainerNamesTheCommandForItsService(t *testing.T) {
 	} {
 		c.refused(c.send("POST", "/containers/ping.1/"+action, "", nil), 501, "belong to services\nhint: "+want)
 	}
-	c.refused(c.send("POST", "/images/create?fromImage=nginx", "", nil), 501, "docker stack deploy -c FILE NAME")
+	c.refused(c.send("POST", "/containers/create", "", nil), 501, "docker stack deploy -c FILE NAME")
 }
 
 // TestPruneRemovesVolumesWithoutAName sends the requests of "docker system prune --volumes".

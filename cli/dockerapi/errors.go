@@ -90,7 +90,7 @@ var refusals = []struct{ path, why, hint string }{
 	{"/containers", "a swarm's containers belong to services", "docker service create IMAGE"},
 	{"/networks", "the networks of a container are those of its service", "docker service update --network-add NETWORK SERVICE, or --network-rm"},
 	{"/build", "a swarm does not build images", "build the image with another Docker context, and push it to a registry"},
-	{"/images/create", "the nodes pull images when their tasks need them", "docker service create IMAGE; for a Compose file: docker stack deploy -c FILE NAME"},
+	{"/images/create", "a swarm imports no images", "push the image to a registry, or copy it to the nodes with ctl image load"},
 	{"/images", "the nodes pull images when their tasks need them", "ctl image ls and ctl image prune show and remove the images of a node"},
 	{"/swarm", "a node creates, joins, leaves and unlocks a swarm itself", "run ctl swarm init, join, leave or unlock on the node"},
 	{"/plugins", "a swarm has no plugins", ""},

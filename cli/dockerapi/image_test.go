@@ -1,12 +1,15 @@
 package dockerapi_test
 
 import (
+	"encoding/base64"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/registry"
 
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/internal/rpc"
@@ -69,5 +72,47 @@ func TestAWorkerHasTheImagesOfItsContainers(t *testing.T) {
 	t.Parallel()
 	if got := newFakeNode().atSocket(t, modelv1.UserRole_USER_ROLE_DISCOVERY).imageOf("web.1"); got.ID != "nginx:latest" || got.Architecture != "arm64" {
 		t.Errorf("got %+v, want nginx:latest for arm64", got)
+	}
+}
+
+func TestAPullAnswersWithTheDigestOrTheErrorOfTheRegistry(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers()
+	s.Digests = map[string]string{"r.test/web:1": someDigest, "docker.io/library/busybox:latest": someDigest}
+	s.Private = map[string]string{"r.test/db:1": "db"}
+	c := newClient(t, s)
+	for query, name := range map[string]string{
+		"fromImage=r.test/web&tag=1": "r.test/web:1", "fromImage=r.test/web:1": "r.test/web:1", "fromImage=r.test/web:2&tag=1": "r.test/web:1",
+		"fromImage=busybox&tag=": "busybox:latest", "fromImage=busybox&tag=" + someDigest: "busybox@" + someDigest,
+	} {
+		want := `{"status":"Digest: ` + someDigest + `"}` + "\n" + `{"status":"Status: Found ` + name + `; the nodes pull it when their tasks need it"}` + "\n"
+		if w := c.send("POST", "/images/create?"+query, "", nil); w.Code != 200 || w.Body.String() != want {
+			t.Errorf("%s: %d %s, want %s", query, w.Code, w.Body, want)
+		}
+	}
+	c.refused(c.send("POST", "/images/create?fromImage=r.test/db&tag=1", "", nil), 400, "the registry refuses access")
+	for _, query := range []string{"fromImage=Web", "fromImage=web&tag=a/b", "fromImage=web&tag=sha256:0"} {
+		c.refused(c.send("POST", "/images/create?"+query, "", nil), 400, "invalid")
+	}
+
+	r := httptest.NewRequestWithContext(t.Context(), "POST", "/images/create?fromImage=r.test/web&tag=1", nil)
+	r.Header.Set(registry.AuthHeader, base64.URLEncoding.EncodeToString([]byte(`{"username":"bee","password":"honey"}`)))
+	c.handler.ServeHTTP(httptest.NewRecorder(), r)
+	if auth := s.ResolveAuth; auth.GetRegistry() != "r.test" || string(auth.GetPassword()) != "honey" {
+		t.Errorf("the managers got the credentials %v", auth)
+	}
+}
+
+// TestAWorkerAsksRegistriesItself: Portainer sends these requests to its agent on any node.
+func TestAWorkerAsksRegistriesItself(t *testing.T) {
+	t.Parallel()
+	c := newFakeNode().atSocket(t, modelv1.UserRole_USER_ROLE_OPERATOR)
+	if w := c.send("POST", "/images/create?fromImage=r.test/web&tag=1", "", nil); w.Code != 200 || !strings.Contains(w.Body.String(), someDigest) {
+		t.Errorf("pull: %d %s", w.Code, w.Body)
+	}
+	c.refused(c.send("POST", "/images/create?fromImage=r.test/web&tag=2", "", nil), 400, "no such image r.test/web:2")
+	var got registry.DistributionInspect
+	if c.send("GET", "/distribution/r.test/web:1/json", "", &got); got.Descriptor.Digest.String() != someDigest || len(got.Platforms) != 1 {
+		t.Errorf("distribution: %+v", got)
 	}
 }

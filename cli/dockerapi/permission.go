@@ -41,6 +41,7 @@ var changes = map[string]change{
 	"POST /volumes/create":       {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.CreateVolume)},
 	"POST /volumes/prune":        {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.RemoveVolume)},
 	"DELETE /volumes/{name...}":  {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.RemoveVolume)},
+	"POST /images/create":        {rpcv1.Need_NEED_OPERATE, unary(controlv1.ControlClient.ResolveImage)},
 
 	"POST /containers/{id}/exec":   {rpcv1.Need_NEED_EXEC, stream(controlv1.ControlClient.Exec)},
 	"POST /exec/{id}/start":        {rpcv1.Need_NEED_EXEC, stream(controlv1.ControlClient.Exec)},

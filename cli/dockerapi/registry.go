@@ -10,6 +10,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/jsonstream"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -102,19 +103,66 @@ func registryName(address string) string {
 	return strings.ToLower(name)
 }
 
+// resolveImage asks the registry of an image for its digest, with the credentials in r.
+func (s *Server) resolveImage(r *http.Request, req *controlv1.ResolveImageRequest, limit time.Duration) (resp *controlv1.ResolveImageResponse, err error) {
+	if req.RegistryAuth, err = readRegistryAuth(r, req.GetImage()); err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithTimeout(r.Context(), limit)
+	defer stop()
+	return s.source().resolveImage(ctx, req)
+}
+
+// pullTimeout limits the wait for the registry of a pull, which then fails.
+const pullTimeout = 30 * time.Second
+
+// pullImage answers "docker pull" with the digest of the image, and downloads nothing. Deployments begin with a pull to
+// check the image, and then update a service.
+func (s *Server) pullImage(w http.ResponseWriter, r *http.Request) {
+	var resp *controlv1.ResolveImageResponse
+	image, err := imageToPull(r)
+	if err == nil {
+		resp, err = s.resolveImage(r, &controlv1.ResolveImageRequest{Image: image}, pullTimeout)
+	}
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	_, found, _ := strings.Cut(resp.GetImage(), "@")
+	w.Header().Set("Content-Type", "application/json")
+	for _, line := range []string{"Digest: " + found, "Status: Found " + familiarImage(image) + "; the nodes pull it when their tasks need it"} {
+		_ = json.NewEncoder(w).Encode(jsonstream.Message{Status: line}) // fails if the client has disconnected
+	}
+}
+
+// imageToPull returns the image that a request names. As in Docker, the parameter tag replaces the tag in the name, and can
+// be a digest. No tag means latest.
+func imageToPull(r *http.Request) (string, error) {
+	image, tag := r.URL.Query().Get("fromImage"), r.URL.Query().Get("tag")
+	if image == "" { // "docker import"
+		return "", refuseRoute(r)
+	}
+	named, err := reference.ParseNormalizedNamed(image)
+	switch {
+	case err != nil, tag == "":
+	case strings.Contains(tag, ":"):
+		named, err = reference.WithDigest(reference.TrimNamed(named), digest.Digest(tag))
+	default:
+		named, err = reference.WithTag(reference.TrimNamed(named), tag)
+	}
+	if err != nil {
+		return "", rpc.Errorf(errdefs.ErrInvalidArgument, "image %q with the tag %q: %s", rpc.OneLine(image, 60), rpc.OneLine(tag, 80), rpc.OneLine(err.Error(), 200))
+	}
+	return reference.TagNameOnly(named).String(), nil
+}
+
 // getDistribution returns the digest that an image has in its registry now, and its platforms.
 func (s *Server) getDistribution(r *http.Request) (response, error) {
 	image, ok := strings.CutSuffix(r.PathValue("image"), "/json")
 	if !ok {
 		return response{}, refuseRoute(r)
 	}
-	auth, err := readRegistryAuth(r, image)
-	if err != nil {
-		return response{}, err
-	}
-	ctx, stop := context.WithTimeout(r.Context(), resolveTimeout)
-	defer stop()
-	resp, err := s.api.ResolveImage(ctx, &controlv1.ResolveImageRequest{Image: image, RegistryAuth: auth, Platforms: true})
+	resp, err := s.resolveImage(r, &controlv1.ResolveImageRequest{Image: image, Platforms: true}, resolveTimeout)
 	if err != nil {
 		return response{}, err
 	}

@@ -143,6 +143,7 @@ func (s *Server) routes() map[string]http.Handler {
 		"GET /containers/{id}/logs":    http.HandlerFunc(s.containerLogs),
 		"GET /containers/{id}/stats":   http.HandlerFunc(s.containerStats),
 		"GET /containers/{id}/archive": http.HandlerFunc(s.getArchive), // also HEAD
+		"POST /images/create":          http.HandlerFunc(s.pullImage),
 		"POST /exec/{id}/start":        http.HandlerFunc(s.startExec),
 	}
 	for route, h := range s.answers() {

@@ -106,7 +106,7 @@ func TestRequestsThatAreNotServedSayWhy(t *testing.T) {
 	for path, want := range map[string]string{
 		"/v1.50/containers/create": "a swarm's containers belong to services\nhint: docker service create IMAGE",
 		"/build":                   "does not build images",
-		"/images/create":           "the nodes pull images",
+		"/images/create?fromSrc=-": "a swarm imports no images",
 		"/networks/front/connect":  "the networks of a container are those of its service\nhint: docker service update --network-add NETWORK SERVICE",
 		"/containersX":             "POST /containersX is not served by this version",
 	} {

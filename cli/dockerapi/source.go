@@ -32,7 +32,7 @@ func (c taskContainer) withTemplate(t *modelv1.TaskTemplate) taskContainer {
 	return c
 }
 
-// A source answers the requests that read containers, their networks and volumes. It checks the caller's permissions. Its
+// A source answers the requests that read containers, their networks, volumes and images. It checks the caller's permissions. Its
 // methods with send return when the stream has ended, and at once with an error of send.
 type source interface {
 	// containers returns the containers that the server lists.
@@ -61,6 +61,8 @@ type source interface {
 	// volumes returns the volumes that the server lists, and warnings about nodes that do not answer.
 	volumes(ctx context.Context, sizes bool) (all []*controlv1.VolumeView, warnings []string, err error)
 	volume(ctx context.Context, ref string) (*controlv1.VolumeView, error)
+
+	resolveImage(ctx context.Context, req *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error)
 }
 
 var errExited = rpc.Errorf(errdefs.ErrNotFound, "the container has exited")

@@ -210,3 +210,7 @@ func (m managerSource) volume(ctx context.Context, ref string) (*controlv1.Volum
 	resp, err := m.api.GetVolume(ctx, &controlv1.GetVolumeRequest{Ref: ref})
 	return resp.GetVolume(), err
 }
+
+func (m managerSource) resolveImage(ctx context.Context, req *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error) {
+	return m.api.ResolveImage(ctx, req)
+}

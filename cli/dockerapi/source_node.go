@@ -31,6 +31,7 @@ type Inventory interface {
 	Tasks() ([]*controlv1.TaskView, error)
 	Networks() ([]*modelv1.Network, error)
 	Volumes(ctx context.Context, sizes bool) ([]*controlv1.VolumeView, error)
+	ResolveImage(ctx context.Context, req *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error)
 	Processes(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error)
 	ProcessIDs(ctx context.Context, task []byte) ([]*controlv1.ProcessInfo, error)
 	ReadLogs(ctx context.Context, task []byte, req *controlv1.ReadServiceLogsRequest, send func(*controlv1.ReadServiceLogsResponse) error) error
@@ -169,4 +170,8 @@ func (n nodeSource) volume(ctx context.Context, name string) (*controlv1.VolumeV
 		return nil, notFound("volume", name)
 	}
 	return all[i], nil
+}
+
+func (n nodeSource) resolveImage(ctx context.Context, req *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error) {
+	return n.inventory.ResolveImage(ctx, req)
 }

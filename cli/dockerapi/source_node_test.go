@@ -79,6 +79,18 @@ func (n *fakeNode) ListVolumes(_ context.Context, req *dispatchv1.ListVolumesReq
 	return &dispatchv1.ListVolumesResponse{Volumes: []*modelv1.NodeVolume{share, {Name: "spare"}}}, nil
 }
 
+// ResolveImage has a registry with the one image r.test/web:1.
+func (n *fakeNode) ResolveImage(_ context.Context, image string, _ *modelv1.RegistryAuth) (string, error) {
+	if image != "r.test/web:1" {
+		return "", fmt.Errorf("no such image %s", image)
+	}
+	return image + "@" + someDigest, nil
+}
+
+func (n *fakeNode) ImagePlatforms(context.Context, string, *modelv1.RegistryAuth) ([]string, error) {
+	return []string{"linux/arm64"}, nil
+}
+
 // WatchEvents has the past event that web.1 has started at second 10, and the new one that web.2 has exited at second 20.
 func (n *fakeNode) WatchEvents(_ context.Context, send func([]worker.Event) error) error {
 	if err := send([]worker.Event{{Action: worker.Started, At: time.Unix(10, 0), Container: n.containers[0]}}); err != nil {
@@ -264,7 +276,7 @@ func TestARoleSeesNoMoreAtAWorkerThanAtAManager(t *testing.T) {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}
-	for path, role := range map[string]string{"/containers/web.1/logs?stdout=1": "viewer", "/containers/web.1/stats": "viewer", "/events": "viewer", "/volumes": "viewer", "/volumes/share": "viewer", "/containers/web.1/top": "operator"} {
+	for path, role := range map[string]string{"/containers/web.1/logs?stdout=1": "viewer", "/containers/web.1/stats": "viewer", "/events": "viewer", "/distribution/r.test/web:1/json": "operator", "/volumes": "viewer", "/volumes/share": "viewer", "/containers/web.1/top": "operator"} {
 		c.refused(c.send("GET", path, "", nil), 403, "the role "+role+" is required")
 	}
 }

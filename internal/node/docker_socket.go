@@ -122,3 +122,19 @@ func (a inventoryAgent) ReadLogs(ctx context.Context, req *localv1.ReadLogsReque
 func (a inventoryAgent) ListVolumes(ctx context.Context, req *dispatchv1.ListVolumesRequest) (*dispatchv1.ListVolumesResponse, error) {
 	return a.member.node.volumes.List(ctx, req)
 }
+
+var errNoRegistries = errors.New("this node has no container runtime that resolves images")
+
+func (a inventoryAgent) ResolveImage(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
+	if resolve, _ := a.member.registries(); resolve != nil {
+		return resolve(ctx, image, auth)
+	}
+	return "", errNoRegistries
+}
+
+func (a inventoryAgent) ImagePlatforms(ctx context.Context, image string, auth *modelv1.RegistryAuth) ([]string, error) {
+	if _, platforms := a.member.registries(); platforms != nil {
+		return platforms(ctx, image, auth)
+	}
+	return nil, errNoRegistries
+}
