@@ -200,14 +200,14 @@ func containerSummary(v *controlv1.TaskView, svc *controlv1.ServiceView) contain
 // swarmLabel begins the names of the labels that Docker Swarm gives to containers.
 const swarmLabel = "com.docker.swarm."
 
-// containerLabels returns the labels of a container and those by which scripts find the containers of a service.
+// containerLabels returns the labels of a container and those by which scripts find the containers of a service. As in
+// Docker, a service cannot replace these: programs take permissions from them.
 func containerLabels(v *controlv1.TaskView, own map[string]string) map[string]string {
-	t := v.GetTask()
-	labels := map[string]string{
+	t, labels := v.GetTask(), orEmpty(maps.Clone(own))
+	maps.Copy(labels, map[string]string{
 		swarmLabel + "task": "", swarmLabel + "task.id": idText(t.GetId()), swarmLabel + "task.name": containerName(v), swarmLabel + "node.id": idText(t.GetNode()),
 		swarmLabel + "service.id": idText(t.GetService()), swarmLabel + "service.name": v.GetServiceName(),
-	}
-	maps.Copy(labels, own)
+	})
 	return labels
 }
 

@@ -108,6 +108,22 @@ func TestAContainerHasTheFieldsOfItsTask(t *testing.T) {
 	}
 }
 
+func TestAServiceCannotReplaceTheLabelsOfTheSwarm(t *testing.T) {
+	t.Parallel()
+	const key = "com.docker.swarm.service.name"
+	s := clitest.ThreeManagers().AddPing()
+	s.Services[0].Template.Container.Labels = map[string]string{key: "db", "team": "shop"}
+	c := newClient(t, s)
+	var listed []container.Summary
+	if c.send("GET", "/containers/json?filters="+escape(`{"label":["`+key+`=db"]}`), "", &listed); len(listed) != 0 {
+		t.Errorf("%d containers of ping count as those of db", len(listed))
+	}
+	var got container.InspectResponse
+	if c.send("GET", "/containers/ping.1/json", "", &got); got.Config.Labels[key] != "ping" || got.Config.Labels["team"] != "shop" {
+		t.Errorf("got the labels %v", got.Config.Labels)
+	}
+}
+
 func TestLogsOfAContainer(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddPing()
