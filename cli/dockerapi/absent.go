@@ -14,10 +14,6 @@ import (
 
 func emptyList(*http.Request) (response, error) { return response{body: []any{}}, nil }
 
-func diskUsage(*http.Request) (response, error) {
-	return response{body: map[string]any{"LayersSize": 0, "Images": []any{}, "Containers": []any{}, "Volumes": []any{}, "BuildCache": []any{}}}, nil
-}
-
 // noPlugin answers a request for a plugin: "/plugins/NAME/json".
 func noPlugin(r *http.Request) (response, error) {
 	name, inspected := strings.CutSuffix(r.PathValue("name"), "/json")

@@ -216,7 +216,7 @@ func (s *Server) answers() map[string]handler {
 		"GET /images/{name...}":  s.getImage,
 		"GET /plugins":           emptyList,
 		"GET /plugins/{name...}": noPlugin,
-		"GET /system/df":         diskUsage,
+		"GET /system/df":         s.getDiskUsage,
 		"POST /containers/prune": nothingPruned("ContainersDeleted"),
 		"POST /images/prune":     nothingPruned("ImagesDeleted"),
 		"POST /build/prune":      nothingPruned("CachesDeleted"),

@@ -1,0 +1,38 @@
+package dockerapi_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/volume"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestTheDiskUsageHasTheListedContainersAndVolumes(t *testing.T) {
+	t.Parallel()
+	manager := newClient(t, withVolumes().AddPing())
+	for _, tt := range []struct {
+		client      client
+		query, want string
+	}{
+		{manager, "", "4 containers, cache 1 0, dev01/data 2 0, dev02/data 4 0, db 8 0"},
+		{manager, "?type=container&type=image", "4 containers"},
+		{newFakeNode().atSocket(t, modelv1.UserRole_USER_ROLE_VIEWER), "?type=volume", "0 containers, share 4096 1, spare 0 0"},
+		{newFakeNode().atSocket(t, modelv1.UserRole_USER_ROLE_DISCOVERY), "", "2 containers"},
+	} {
+		var usage struct {
+			Containers []container.Summary
+			Volumes    []volume.Volume
+		}
+		tt.client.send("GET", "/system/df"+tt.query, "", &usage)
+		got := fmt.Sprint(len(usage.Containers), " containers")
+		for _, v := range usage.Volumes {
+			got += fmt.Sprint(", ", v.Name, " ", v.UsageData.Size, v.UsageData.RefCount)
+		}
+		if got != tt.want {
+			t.Errorf("%q: got %q, want %q", tt.query, got, tt.want)
+		}
+	}
+}
