@@ -40,18 +40,15 @@ type Server struct {
 }
 
 // Clients list a container from the moment at which its task is starting. A request for it then asks every startPause
-// whether it runs, and fails after startWait.
-const (
-	startPause = 50 * time.Millisecond
-	startWait  = 4 * time.Second
-)
+// whether it runs.
+const startPause = 50 * time.Millisecond
 
-// onceStarted returns the result of use, which it repeats while the container of a task is about to run.
+// onceStarted returns the result of use, which it repeats while the container of a task is about to run and ctx has not ended.
 func onceStarted[T any](ctx context.Context, s *Server, task id.ID, use func() (T, error)) (T, error) {
-	for end := time.Now().Add(startWait); ; {
+	for {
 		starting := s.IsStarting != nil && s.IsStarting(task) // before the attempt, because the start can end during it
 		result, err := use()
-		if !starting || !errors.Is(err, exec.ErrGone) || !time.Now().Before(end) {
+		if !starting || !errors.Is(err, exec.ErrGone) {
 			return result, err
 		}
 		select {

@@ -205,14 +205,16 @@ func TestAProgramThatDoesNotStartHasAnExitStatus(t *testing.T) {
 
 func TestExecWaitsForAContainerThatIsStarting(t *testing.T) {
 	t.Parallel()
+	const patience, never = 10 * time.Minute, time.Hour
 	for name, tt := range map[string]struct {
-		starting        bool
-		runsAfter, took time.Duration
-		want            error
+		runsAfter, endsAfter, took time.Duration
+		want                       error
 	}{
-		"it runs soon":  {true, time.Second, time.Second, nil},
-		"it never runs": {true, time.Hour, startWait, errNotRunning},
-		"it has ended":  {false, time.Hour, 0, errNotRunning},
+		"it runs soon":     {time.Second, never, time.Second, nil},
+		"it runs late":     {time.Minute, never, time.Minute, nil},
+		"its start fails":  {never, time.Minute, time.Minute, errNotRunning},
+		"the user is gone": {never, never, patience, errNotRunning},
+		"it has ended":     {never, 0, 0, errNotRunning},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, runtime := time.Now(), &fakeRuntime{program: func(*fakeProcess) exec.Exit { return exec.Exit{} }, err: exec.ErrGone}
@@ -220,10 +222,12 @@ func TestExecWaitsForAContainerThatIsStarting(t *testing.T) {
 				if time.Since(began) >= tt.runsAfter {
 					runtime.err = nil
 				}
-				return tt.starting
+				return time.Since(began) < tt.endsAfter
 			}}
+			ctx, stop := context.WithTimeout(t.Context(), patience)
+			defer stop()
 			request, _ := proto.Marshal(&controlv1.ExecStart{Ref: id.New().String(), Command: []string{"x"}, Detach: true})
-			if err := server.Exec(t.Context(), request, newStream(t.Context())); !errors.Is(err, tt.want) || time.Since(began) != tt.took {
+			if err := server.Exec(ctx, request, newStream(ctx)); !errors.Is(err, tt.want) || time.Since(began) != tt.took {
 				t.Errorf("%s: %v after %v, want %v after %v", name, err, time.Since(began), tt.want, tt.took)
 			}
 		})
