@@ -50,6 +50,8 @@ func dockerSocket(value string) (socket node.DockerSocket, err error) {
 		switch role, known := rpc.RoleNamed(name); {
 		case key == "role" && known && role != modelv1.UserRole_USER_ROLE_ROTATOR:
 			socket.Role = role
+		case key == "containers" && (name == "node" || name == "swarm"):
+			socket.AllContainers = name == "swarm"
 		case key == "volumes" && (name == "node" || name == "swarm"):
 			socket.OwnVolumes = name == "node"
 		default:
@@ -60,7 +62,7 @@ func dockerSocket(value string) (socket node.DockerSocket, err error) {
 	case socket.Role == modelv1.UserRole_USER_ROLE_UNSPECIFIED:
 		return socket, iostreams.UsageError("docker-socket %q: want role=discovery, viewer, operator or admin after the path and a comma", value)
 	case unknown != "":
-		return socket, iostreams.UsageError("docker-socket %q: unknown option %s: want volumes=node or volumes=swarm", value, unknown)
+		return socket, iostreams.UsageError("docker-socket %q: unknown option %s: want volumes=node, volumes=swarm, containers=node or containers=swarm", value, unknown)
 	}
 	return socket, nil
 }
@@ -70,7 +72,9 @@ func dockerAPI(log *slog.Logger) node.DockerAPI {
 	return node.DockerAPI{
 		Listen: dockerapi.Listen,
 		Serve: func(ctx context.Context, l net.Listener, b node.DockerBackend) error {
-			return dockerapi.New(dockerapi.Config{Control: b.Control, Role: b.Role, Node: dockerNode{b}, OwnVolumes: b.OwnVolumes, Log: log}).Serve(ctx, l)
+			return dockerapi.New(dockerapi.Config{
+				Control: b.Control, Role: b.Role, Node: dockerNode{b}, AllContainers: b.AllContainers, OwnVolumes: b.OwnVolumes, Log: log,
+			}).Serve(ctx, l)
 		},
 	}
 }

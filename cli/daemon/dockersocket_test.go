@@ -39,10 +39,11 @@ func TestDockerSocketsHaveARole(t *testing.T) {
 func TestTheOptionsOfADockerSocketChooseItsLists(t *testing.T) {
 	t.Parallel()
 	for options, want := range map[string]node.DockerSocket{
-		"role=admin":               {},
-		"role=admin,volumes=swarm": {},
-		"role=admin, volumes=node": {OwnVolumes: true},
-		"volumes=node,role=admin":  {OwnVolumes: true},
+		"role=admin": {},
+		"role=admin,volumes=swarm,containers=node": {},
+		"role=admin,containers=swarm":              {AllContainers: true},
+		"role=admin, volumes=node":                 {OwnVolumes: true},
+		"volumes=node,role=admin":                  {OwnVolumes: true},
 	} {
 		want.Path, want.Role = "/run/a.sock", modelv1.UserRole_USER_ROLE_ADMIN
 		if got, err := dockerSocket("/run/a.sock," + options); err != nil || got != want {

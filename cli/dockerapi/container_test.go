@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -64,6 +65,21 @@ func TestContainersAreListedWithFilters(t *testing.T) {
 	c.refused(c.send("GET", "/containers/json?filters="+escape(`{"colour":["red"]}`), "", nil), 400, "invalid filter 'colour'")
 	c.refused(c.send("GET", "/containers/json?limit=few", "", nil), 400, `limit "few": want a number`)
 	c.refused(c.send("GET", "/containers/json?filters="+escape(`{"name":["web["]}`), "", nil), 400, "invalid filter 'name': error parsing regexp")
+}
+
+func TestTheSocketOfAManagerListsItsOwnContainersOrAll(t *testing.T) {
+	t.Parallel()
+	s := clitest.ThreeManagers().AddPing()
+	for _, v := range s.Tasks {
+		v.Task.Node = clitest.ID("dev02")
+	}
+	s.Tasks[0].Task.Node = clitest.ID("dev01")
+	for all, want := range map[bool]int{false: 1, true: 3} {
+		var got []container.Summary
+		if atManager(t, s, func(cfg *dockerapi.Config) { cfg.AllContainers = all }).send("GET", "/containers/json", "", &got); len(got) != want {
+			t.Errorf("with all containers %v: %d containers, want %d", all, len(got), want)
+		}
+	}
 }
 
 func TestAContainerIsFoundByItsNames(t *testing.T) {

@@ -58,6 +58,8 @@ type Config struct {
 	// Node is set if the server runs in the daemon of a node. It then lists only the containers of that node, as a Docker
 	// daemon does.
 	Node Node
+	// AllContainers lists the containers of all nodes although Node is set. A worker knows only its own.
+	AllContainers bool
 	// OwnVolumes limits the volumes to those of Node, under their plain names, also on a worker. Otherwise the server has those of
 	// all nodes.
 	OwnVolumes bool
@@ -70,21 +72,22 @@ type Config struct {
 
 // A Server serves the API.
 type Server struct {
-	api        controlv1.ControlClient
-	local      localv1.LocalClient
-	role       modelv1.UserRole
-	own        Node
-	ownVolumes bool
-	checkLogin func(ctx context.Context, auth *modelv1.RegistryAuth) error
-	log        *slog.Logger
-	execs      executions
-	bodies     chan struct{} // one value for each body of a change in memory
+	api           controlv1.ControlClient
+	local         localv1.LocalClient
+	role          modelv1.UserRole
+	own           Node
+	allContainers bool
+	ownVolumes    bool
+	checkLogin    func(ctx context.Context, auth *modelv1.RegistryAuth) error
+	log           *slog.Logger
+	execs         executions
+	bodies        chan struct{} // one value for each body of a change in memory
 }
 
 // New returns a server. Call Serve to start it.
 func New(cfg Config) *Server {
 	return &Server{
-		api: cfg.Control, local: cfg.Local, role: cfg.Role, own: cfg.Node, ownVolumes: cfg.OwnVolumes,
+		api: cfg.Control, local: cfg.Local, role: cfg.Role, own: cfg.Node, allContainers: cfg.AllContainers, ownVolumes: cfg.OwnVolumes,
 		checkLogin: cfg.CheckLogin, log: cfg.Log, bodies: make(chan struct{}, maxBodies),
 	}
 }

@@ -30,7 +30,7 @@ func (m managerSource) containers(ctx context.Context) ([]taskContainer, error) 
 
 // listedNodes returns a filter for the tasks whose containers the server lists.
 func (m managerSource) listedNodes() *controlv1.Filter {
-	if m.own != nil {
+	if m.own != nil && !m.allContainers {
 		return &controlv1.Filter{Nodes: []string{"self"}}
 	}
 	return &controlv1.Filter{}

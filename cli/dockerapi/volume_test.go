@@ -30,6 +30,13 @@ func (m firstManager) ListVolumes(ctx context.Context, req *controlv1.ListVolume
 	return m.ControlClient.ListVolumes(ctx, req)
 }
 
+func (m firstManager) ListTasks(ctx context.Context, req *controlv1.ListTasksRequest, _ ...grpc.CallOption) (*controlv1.ListTasksResponse, error) {
+	if slices.Equal(req.GetFilter().GetNodes(), []string{"self"}) {
+		req.Filter.Nodes = []string{m.id.String()}
+	}
+	return m.ControlClient.ListTasks(ctx, req)
+}
+
 func (m firstManager) GetVolume(ctx context.Context, req *controlv1.GetVolumeRequest, _ ...grpc.CallOption) (*controlv1.GetVolumeResponse, error) {
 	req.Ref = strings.Replace(req.GetRef(), "self/", "dev01/", 1)
 	return m.ControlClient.GetVolume(ctx, req)

@@ -27,6 +27,8 @@ import (
 type DockerSocket struct {
 	Path string
 	Role modelv1.UserRole
+	// AllContainers lists the containers of all nodes at the socket, while this node is a manager.
+	AllContainers bool
 	// OwnVolumes limits the volumes at the socket to those of this node.
 	OwnVolumes bool
 }
