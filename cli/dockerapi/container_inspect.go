@@ -24,6 +24,15 @@ import (
 type inspectedContainer struct {
 	container.InspectResponse
 	*taskFields
+	NetworkSettings networkSettings
+}
+
+// networkSettings has the fields for Docker's default bridge, which a container has up to version 1.51 of the API. They are empty, as for
+// a task of Docker.
+type networkSettings struct {
+	*container.NetworkSettings
+	EndpointID, Gateway, IPAddress, IPv6Gateway, GlobalIPv6Address, MacAddress string
+	IPPrefixLen, GlobalIPv6PrefixLen                                           int
 }
 
 // taskFields are the fields of [swarm.Task] that clients cannot take for those of a container: not its labels and volumes.
@@ -65,6 +74,7 @@ func (s *Server) getContainer(r *http.Request) (response, error) {
 		c = c.withTemplate(template)
 	}
 	out.InspectResponse = containerInspect(c.TaskView, c.service)
+	out.NetworkSettings.NetworkSettings = out.InspectResponse.NetworkSettings
 	if p := s.firstProcess(r.Context(), c); p != nil {
 		// The kernel counts from its start, so the fraction differs between two requests.
 		out.State.Pid, out.State.StartedAt = int(p.GetPid()), timeOf(p.GetStartedAt()).Truncate(time.Second).Format(time.RFC3339Nano)

@@ -140,6 +140,16 @@ func TestAServiceCannotReplaceTheLabelsOfTheSwarm(t *testing.T) {
 	}
 }
 
+// TestAContainerHasAnEmptyAddressInTheDefaultBridge: a template of "docker inspect" fails at a missing key.
+func TestAContainerHasAnEmptyAddressInTheDefaultBridge(t *testing.T) {
+	t.Parallel()
+	var got struct{ NetworkSettings map[string]any }
+	newClient(t, clitest.ThreeManagers().AddPing()).send("GET", "/containers/ping.1/json", "", &got)
+	if got.NetworkSettings["IPAddress"] != "" || got.NetworkSettings["Networks"] == nil {
+		t.Errorf("got %v", got.NetworkSettings)
+	}
+}
+
 func TestLogsOfAContainer(t *testing.T) {
 	t.Parallel()
 	s := clitest.ThreeManagers().AddPing()

@@ -117,11 +117,14 @@ func readLogsRequest(r *http.Request, ref string) (*controlv1.ReadServiceLogsReq
 		return nil, err
 	}
 	if text := r.URL.Query().Get("tail"); text != "" && text != "all" {
-		n, err := strconv.ParseUint(text, 10, 32)
+		digits, negative := strings.CutPrefix(text, "-")
+		n, err := strconv.ParseUint(digits, 10, 32)
 		if err != nil {
 			return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "tail %q: want a number of lines, or all", rpc.OneLine(text, 40))
 		}
-		req.Tail = &n
+		if !negative { // Docker sends all lines for a negative number
+			req.Tail = &n
+		}
 	}
 	return req, nil
 }

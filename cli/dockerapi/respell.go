@@ -43,6 +43,10 @@ func respell(spec *swarm.ServiceSpec, sent swarm.ServiceSpec) {
 		task.Placement.Platforms = valueOr(was.Placement, swarm.Placement{}).Platforms
 	}
 	respellContainer(task.ContainerSpec, was.ContainerSpec)
+	if r, w := task.Resources, was.Resources; w != nil { // the managers store no empty parts
+		r.Limits, r.Reservations = cmp.Or(r.Limits, emptyIfSet(w.Limits)), cmp.Or(r.Reservations, emptyIfSet(w.Reservations))
+		r.SwapBytes = cmp.Or(r.SwapBytes, emptyIfSet(w.SwapBytes))
+	}
 	if d, w := task.LogDriver, was.LogDriver; d != nil && w != nil {
 		if d.Name == "local" && (w.Name == "json-file" || w.Name == "") {
 			d.Name = w.Name

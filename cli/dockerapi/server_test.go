@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/containerd/errdefs"
+	"github.com/google/go-cmp/cmp"
 	"github.com/moby/moby/api/types/common"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
@@ -244,6 +245,24 @@ func TestRequestsOfOtherClients(t *testing.T) {
 	var job swarm.Service
 	if c.send("GET", "/services/job", "", &job); job.JobStatus == nil {
 		t.Error("a job without a run has no status, which the docker command needs")
+	}
+}
+
+// TestEmptyResourcesReturnAsSent: a client in Go follows the pointers that it has sent.
+func TestEmptyResourcesReturnAsSent(t *testing.T) {
+	t.Parallel()
+	for _, sent := range []string{`{}`, `{"Limits":{}}`, `{"Limits":{"MemoryBytes":67108864},"Reservations":{},"SwapBytes":0}`} {
+		c := newClient(t, clitest.ThreeManagers())
+		c.send("POST", "/services/create", `{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"nginx"},"Resources":`+sent+`}}`, new(swarm.ServiceCreateResponse))
+		var got swarm.Service
+		c.send("GET", "/services/web", "", &got)
+		var want swarm.ResourceRequirements
+		if err := json.Unmarshal([]byte(sent), &want); err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(&want, got.Spec.TaskTemplate.Resources); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", sent, diff)
+		}
 	}
 }
 

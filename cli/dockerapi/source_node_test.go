@@ -117,7 +117,11 @@ func (n *fakeNode) Processes(context.Context, *controlv1.ListProcessesRequest) (
 }
 
 func (n *fakeNode) ReadLogs(_ context.Context, req *localv1.ReadLogsRequest, send func(proto.Message) error) error {
-	return send(&localv1.ReadLogsResponse{Lines: []*localv1.LogLine{{Task: req.GetTasks()[0].GetTask(), Text: fmt.Appendf(nil, "last %d", req.GetTail())}}})
+	text := "all lines"
+	if req.Tail != nil {
+		text = fmt.Sprint("last ", req.GetTail())
+	}
+	return send(&localv1.ReadLogsResponse{Lines: []*localv1.LogLine{{Task: req.GetTasks()[0].GetTask(), Text: []byte(text)}}})
 }
 
 // atSocket returns a client of a socket of the node, which has only the node's volumes. No manager answers.
@@ -179,6 +183,11 @@ func TestAWorkerSendsLogsAndUsage(t *testing.T) {
 	c := newFakeNode().atSocket(t, modelv1.UserRole_USER_ROLE_VIEWER)
 	if got := c.send("GET", "/containers/web.1/logs?stdout=1&tail=5&details=1", "", nil).Body.String(); !strings.HasSuffix(got, ",tag=web last 5\n") {
 		t.Errorf("logs: %q", got)
+	}
+	for _, tail := range []string{"all", "-1"} {
+		if got := c.send("GET", "/containers/web.1/logs?stdout=1&tail="+tail, "", nil).Body.String(); !strings.HasSuffix(got, "all lines\n") {
+			t.Errorf("logs with the tail %s: %q", tail, got)
+		}
 	}
 	var usage container.StatsResponse
 	if c.send("GET", "/containers/web.1/stats?stream=0", "", &usage); usage.MemoryStats.Usage != 1<<20 || usage.CPUStats.SystemUsage-usage.PreCPUStats.SystemUsage != 1e9 {

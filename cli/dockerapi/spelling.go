@@ -30,7 +30,7 @@ type spelling struct {
 func newSpelling(sent swarm.ServiceSpec, cluster *modelv1.Cluster, now *controlv1.ServiceView) spelling {
 	t := sent.TaskTemplate
 	spec := swarm.ServiceSpec{
-		TaskTemplate: swarm.TaskSpec{ContainerSpec: containerSpelling(t.ContainerSpec), RestartPolicy: t.RestartPolicy},
+		TaskTemplate: swarm.TaskSpec{ContainerSpec: containerSpelling(t.ContainerSpec), RestartPolicy: t.RestartPolicy, Resources: resourcesSpelling(t.Resources)},
 		UpdateConfig: sent.UpdateConfig, RollbackConfig: sent.RollbackConfig, EndpointSpec: sent.EndpointSpec,
 	}
 	if len(t.Networks) > 0 {
@@ -48,6 +48,14 @@ func newSpelling(sent swarm.ServiceSpec, cluster *modelv1.Cluster, now *controlv
 		Target: now.GetService().GetTarget(), LastRevision: now.GetService().GetLastRevision(),
 		Image: familiarImage(now.GetTemplate().GetContainer().GetImage()),
 	}
+}
+
+// resourcesSpelling returns which parts of the resources a client wrote.
+func resourcesSpelling(r *swarm.ResourceRequirements) *swarm.ResourceRequirements {
+	if r == nil {
+		return nil
+	}
+	return &swarm.ResourceRequirements{Limits: emptyIfSet(r.Limits), Reservations: emptyIfSet(r.Reservations), SwapBytes: emptyIfSet(r.SwapBytes)}
 }
 
 func containerSpelling(c *swarm.ContainerSpec) *swarm.ContainerSpec {
