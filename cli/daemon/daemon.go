@@ -38,7 +38,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "backup-command", Usage: "on a manager, store each scheduled backup with the shell `COMMAND`, which reads the encrypted file from standard input and finds a name for it in $SKEP_BACKUP_NAME"},
 		&cli.BoolFlag{Name: "fips", Usage: "run in FIPS 140-3 mode, which a swarm may require (ctl swarm init --fips)"},
 		&cli.StringFlag{Name: "metrics-addr", Usage: "serve metrics and health without authentication on `ADDRESS`: IP:PORT or unix:PATH, for example 127.0.0.1:9323 (default: off)"},
-		&cli.StringSliceFlag{Name: "docker-socket", Usage: "serve Docker's API at a socket, for example for containers that mount it: `PATH,role=ROLE`; everything that can open the socket has the role discovery, viewer, operator or admin"},
+		&cli.StringSliceFlag{Name: "docker-socket", Usage: "serve Docker's API at a socket, for example for containers that mount it: `PATH,role=ROLE`; everything that can open the socket has the role discovery, viewer, operator or admin; add ,volumes=node for only the volumes of this node, and ,containers=swarm for the containers of all nodes"},
 		&cli.BoolFlag{Name: "metrics-allow-remote", Usage: "allow a --metrics-addr that other hosts can reach, without a password or TLS"},
 	}, logFlags()...)
 }
