@@ -118,6 +118,9 @@ func services(s stage) {
 func containers(s stage) {
 	s.Until("m1", s.client()+"ps -q --filter label=com.docker.swarm.service.name=web --filter status=running | wc -l", "1")
 	s.docker("inspect -f '{{.State.Status}} {{.Config.Env}}' web.1", "running [FROM=service]")
+	s.docker("inspect -f '{{.Status.State}} {{.Slot}} {{len .NodeID}} {{len .Status.ContainerStatus.ContainerID}}' $("+s.client()+"service ps -q -f desired-state=running web)", "running 1 25 25")
+	s.docker("image inspect -f '{{.Os}} {{.RepoTags}}' $("+s.client()+"inspect -f '{{.Image}}' web.1)", "linux [alpine:latest]")
+	s.docker("pull alpine", "Digest: sha256:", "the nodes pull it")
 	s.docker("logs web.1", "honeypage1")
 	s.docker("stats --no-stream web.1", "web.1.", "KiB / ")
 	s.docker("top web.1", "UID", "CMD", "sleep 1d")
