@@ -3,6 +3,7 @@ package containerd
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/remotes"
@@ -17,13 +18,9 @@ func (r *Runtime) Pulls(ctx context.Context) ([]exec.Pull, error) {
 	if len(running) == 0 {
 		return nil, nil
 	}
-	writing, err := r.client.ContentStore().ListStatuses(r.withNamespace(ctx))
+	written, err := r.written(ctx)
 	if err != nil {
 		return nil, r.wrapError("list pulls", err)
-	}
-	written := make(map[string]int64, len(writing))
-	for _, s := range writing {
-		written[s.Ref] = s.Offset
 	}
 	var out []exec.Pull
 	for _, d := range running {
@@ -32,6 +29,27 @@ func (r *Runtime) Pulls(ctx context.Context) ([]exec.Pull, error) {
 		}
 	}
 	return out, nil
+}
+
+// written returns the bytes of the unfinished layers, by name.
+func (r *Runtime) written(ctx context.Context) (map[string]int64, error) {
+	writing, err := r.client.ContentStore().ListStatuses(r.withNamespace(ctx))
+	written := make(map[string]int64, len(writing))
+	for _, s := range writing {
+		written[s.Ref] = s.Offset
+	}
+	return written, err
+}
+
+// receivedTimeout limits the wait for containerd in received.
+const receivedTimeout = 10 * time.Second
+
+// received returns the bytes of layers that a pull has. If containerd does not answer, only the finished layers count.
+func (r *Runtime) received(ctx context.Context, d *download) uint64 {
+	ctx, stop := context.WithTimeout(ctx, receivedTimeout)
+	defer stop()
+	written, _ := r.written(ctx)
+	return d.progress(written).Received
 }
 
 // downloads contains the running pulls. The zero value is ready to use.

@@ -19,10 +19,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// pullTimeout limits a whole download. A registry that stops sending fails much earlier
-// (see registry.go).
-const pullTimeout = 30 * time.Minute
-
 // syncLayers makes containerd write the files of each layer to the disk before it records the
 // layer as unpacked. Without it, a power failure soon after the pull leaves a complete image
 // with empty files.
@@ -107,14 +103,8 @@ func imageError(ref string, err error) error {
 	return fmt.Errorf("image %s: %w", ref, err)
 }
 
-// pull downloads and unpacks an image.
+// pull downloads and unpacks an image. Its attempts share one lease, so each continues where the last one has stopped.
 func (r *Runtime) pull(ctx context.Context, ref string, creds credentials, snapshotter string) error {
-	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
-	defer cancel()
-	creds, err := r.login(ctx, ref, creds)
-	if err != nil {
-		return err
-	}
 	ctx, release, err := r.lease(ctx)
 	if err != nil {
 		return imageError(ref, err)
@@ -122,12 +112,30 @@ func (r *Runtime) pull(ctx context.Context, ref string, creds credentials, snaps
 	defer release()
 	progress := r.downloads.begin(ref)
 	defer r.downloads.end(progress)
+	received := func() uint64 { return r.received(ctx, progress) }
 	begin := time.Now()
-	labels := map[string]string{labelPulled: begin.UTC().Format(time.RFC3339Nano)}
+	err = whileReceiving(ctx, received, func(ctx context.Context) error {
+		return retry(ctx, received, func() error {
+			return r.withLogin(ctx, ref, creds, func(creds credentials) error { return r.pullOnce(ctx, progress, creds, snapshotter) })
+		})
+	})
+	r.recordPull(time.Since(begin), err)
+	if errors.Is(err, errStalled) {
+		return registryAway(fmt.Errorf("image %s: %w", shortReference(ref), err))
+	}
+	if err == nil {
+		r.cfg.Log.InfoContext(ctx, "image pulled", slog.String("image", ref), slog.Duration("took", time.Since(begin)))
+	}
+	return err
+}
+
+// pullOnce is one attempt of a pull. It returns the errors of containerd's client.
+func (r *Runtime) pullOnce(ctx context.Context, progress *download, creds credentials, snapshotter string) error {
+	labels := map[string]string{labelPulled: time.Now().UTC().Format(time.RFC3339Nano)}
 	if creds.ofService() {
 		labels[labelServices] = privateImage
 	}
-	_, err = r.client.Pull(ctx, ref,
+	_, err := r.client.Pull(ctx, progress.image,
 		client.WithResolver(r.resolver(ctx, creds)),
 		client.WithPlatformMatcher(platforms.Default()),
 		client.WithPullLabels(labels),
@@ -136,12 +144,7 @@ func (r *Runtime) pull(ctx context.Context, ref string, creds credentials, snaps
 		client.WithUnpackOpts([]client.UnpackOpt{syncLayers}),
 		client.WithImageHandlerWrapper(progress.follow),
 		client.WithMaxConcurrentDownloads(3))
-	r.recordPull(time.Since(begin), err)
-	if err != nil {
-		return pullError(ref, creds, err)
-	}
-	r.cfg.Log.InfoContext(ctx, "image pulled", slog.String("image", ref), slog.Duration("took", time.Since(begin)))
-	return nil
+	return err
 }
 
 // leaseTimeout limits the deletion of a lease.

@@ -30,14 +30,14 @@ func (r *Runtime) checkAccess(ctx context.Context, img client.Image, service id.
 	ref := img.Name()
 	public := false
 	if !pulled {
-		creds, err := r.login(ctx, ref, credentialsFor(ref, auth))
+		err := r.askRegistry(ctx, ref, auth, func(creds credentials) error {
+			public = !creds.ofService()
+			_, _, err := r.resolver(ctx, creds).Resolve(ctx, ref)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		if _, _, err := r.resolver(ctx, creds).Resolve(ctx, ref); err != nil {
-			return pullError(ref, creds, err)
-		}
-		public = !creds.ofService()
 	}
 	release, err := r.locks.Lock(ctx, "image "+ref)
 	if err != nil {

@@ -180,7 +180,7 @@ func (c idleConn) Read(p []byte) (int, error) {
 }
 
 // noRetryTransport replaces timeouts and rate limit responses by other errors, because the resolver
-// would repeat such requests up to five times.
+// would repeat such requests up to five times without a pause. See retry.
 type noRetryTransport struct {
 	http.RoundTripper
 	limits      *rateLimits
@@ -226,6 +226,20 @@ func (e timeoutError) Error() string {
 	return fmt.Sprintf("%s did not answer within %v", e.host, e.after.Round(100*time.Millisecond))
 }
 
+// A statusError is an answer with the status of an error.
+type statusError struct{ code int }
+
+func (e statusError) Error() string {
+	return fmt.Sprintf(`answers "%d %s"`, e.code, http.StatusText(e.code))
+}
+
+// errPartMissing is the error for the status 404 after a registry has found an image. containerd returns only the answer of
+// the first mirror, so the registry itself can have had a passing error.
+var errPartMissing = errors.New("has not sent one of its parts")
+
+// fetchFailed is in containerd's errors about a request for a part of an image.
+const fetchFailed = "httpReadSeeker: failed open"
+
 // An awayError means that a registry has said neither whether it has an image nor whether the caller may pull it.
 type awayError struct{ error }
 
@@ -258,9 +272,13 @@ func pullError(ref string, creds credentials, err error) error {
 	case errors.Is(err, docker.ErrInvalidAuthorization), errors.As(err, &status) && isRefusal(status):
 		return exec.Rejected(fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at)))
 	case errors.As(err, &status):
-		return registryAway(fmt.Errorf("%s: registry %s answers %q", image, at, status.Status))
+		return registryAway(fmt.Errorf("%s: registry %s %w", image, at, statusError{status.StatusCode}))
 	case errors.As(err, &asked):
 		return registryAway(fmt.Errorf("%s: registry %s: %w", image, at, asked))
+	case isBroken(err):
+		return registryAway(fmt.Errorf("%s: the download from registry %s has stopped: %w", image, at, err))
+	case errdefs.IsNotFound(err) && strings.Contains(err.Error(), fetchFailed):
+		return registryAway(fmt.Errorf("%s: registry %s has it, but %w", image, at, errPartMissing))
 	case exec.Unavailable(err):
 		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
 	case errdefs.IsNotFound(err):

@@ -30,13 +30,13 @@ func (r *Runtime) ResolveImage(ctx context.Context, image string, auth *modelv1.
 	}
 	named = reference.TagNameOnly(named)
 	ctx = r.withNamespace(ctx)
-	creds, err := r.login(ctx, named.String(), credentialsFor(named.String(), auth))
+	var found imagespec.Descriptor
+	err = r.askRegistry(ctx, named.String(), auth, func(creds credentials) (err error) {
+		_, found, err = r.resolver(ctx, creds).Resolve(ctx, named.String())
+		return err
+	})
 	if err != nil {
 		return "", err
-	}
-	_, found, err := r.resolver(ctx, creds).Resolve(ctx, named.String())
-	if err != nil {
-		return "", pullError(named.String(), creds, err)
 	}
 	pinned, err := reference.WithDigest(named, found.Digest)
 	if err != nil {
@@ -53,24 +53,26 @@ func (r *Runtime) ImagePlatforms(ctx context.Context, image string, auth *modelv
 	}
 	ref := reference.TagNameOnly(named).String()
 	ctx = r.withNamespace(ctx)
-	creds, err := r.login(ctx, ref, credentialsFor(ref, auth))
-	if err != nil {
-		return nil, err
-	}
-	resolver := r.resolver(ctx, creds)
-	name, found, err := resolver.Resolve(ctx, ref)
-	if err != nil {
-		return nil, pullError(ref, creds, err)
-	}
-	registry, err := resolver.Fetcher(ctx, name)
-	if err != nil {
-		return nil, pullError(ref, creds, err)
-	}
-	out, err := readPlatforms(ctx, registry, found)
-	if err != nil {
-		return nil, pullError(ref, creds, err)
-	}
-	return out, nil
+	var out []string
+	err = r.askRegistry(ctx, ref, auth, func(creds credentials) error {
+		resolver := r.resolver(ctx, creds)
+		name, found, err := resolver.Resolve(ctx, ref)
+		if err != nil {
+			return err
+		}
+		registry, err := resolver.Fetcher(ctx, name)
+		if err != nil {
+			return err
+		}
+		out, err = readPlatforms(ctx, registry, found)
+		return err
+	})
+	return out, err
+}
+
+// askRegistry runs a question about the image ref that downloads no layers, with the logins and attempts of a pull. auth may be nil.
+func (r *Runtime) askRegistry(ctx context.Context, ref string, auth *modelv1.RegistryAuth, ask func(credentials) error) error {
+	return retry(ctx, nil, func() error { return r.withLogin(ctx, ref, credentialsFor(ref, auth), ask) })
 }
 
 // readPlatforms reads the platforms of an index, or that of a single image from its configuration.
