@@ -35,25 +35,13 @@ const (
 // secretName matches the variables whose values are secrets, for example AWS_SECRET_ACCESS_KEY.
 var secretName = regexp.MustCompile(`(?i)SECRET|TOKEN|PASSWORD|KEY|PROXY`)
 
-// withLogin calls ask with the login for the image ref. It returns the errors of pullError.
-func (r *Runtime) withLogin(ctx context.Context, ref string, ofService credentials, ask func(credentials) error) error {
-	creds, err := r.login(ctx, ref, ofService)
-	if err != nil {
-		return err
-	}
-	if err := ask(creds); err != nil {
-		return pullError(ref, creds, err)
-	}
-	return nil
-}
-
-// login returns the credentials for a pull: those of the service, or else those that the credential helper
-// of this node has for the registry now. It asks the helper each time, because credentials can expire.
-func (r *Runtime) login(ctx context.Context, ref string, ofService credentials) (credentials, error) {
+// nodeLogin returns the login that the credential helper of this node has for the registry of ref, and no login if there is no
+// helper. It asks the helper each time, because credentials can expire.
+func (r *Runtime) nodeLogin(ctx context.Context, ref string) (credentials, error) {
 	registry := registryOf(ref)
 	program := r.cfg.CredentialHelpers[strings.ToLower(registry)]
-	if program == "" || ofService.host != "" {
-		return ofService, nil
+	if program == "" {
+		return credentials{}, nil
 	}
 	select {
 	case r.helpers <- struct{}{}:

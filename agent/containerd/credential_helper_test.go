@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -78,6 +79,7 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 	}
 	t.Cleanup(func() { r.Close() })
 
+	expired := &modelv1.RegistryAuth{Registry: host, Username: "wasp", Password: []byte("wax")}
 	for _, tt := range []struct {
 		name, answer string
 		auth         *modelv1.RegistryAuth
@@ -87,7 +89,9 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 		{"with a byte order mark", `printf '\357\273\277'; ` + beeAnswer, nil, ""},
 		{"an expired login", `echo '{"Username":"bee","Secret":"wax"}'`, nil, "refuses user bee: the password is wrong or has expired, or the user may not pull from the repository; this login is from the credential helper docker-credential-bee of the node"},
 		{"the service has a login", "exit 1", &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}, ""},
-		{"the service has a wrong login", beeAnswer, &modelv1.RegistryAuth{Registry: host, Username: "wasp", Password: []byte("wax")}, "refuses user wasp"},
+		{"the service has an expired login", beeAnswer, expired, ""},
+		{"the service has an expired login, the helper none", "echo credentials not found in native keychain; exit 1", expired, "refuses user wasp"},
+		{"both have an expired login", `echo '{"Username":"bee","Secret":"wax"}'`, expired, `--with-registry-auth SERVICE"; the login from the credential helper docker-credential-bee of the node is refused too`},
 		{"the service has a login for another registry", beeAnswer, &modelv1.RegistryAuth{Registry: "other.test", Username: "wasp", Password: []byte("wax")}, ""},
 		{"no login", "echo credentials not found in native keychain; exit 1", nil, "refuses access without credentials: no such repository, or it is private; the credential helper docker-credential-bee of the node has no login for it"},
 		{"an error", "echo starting; echo no instance role; exit 1", nil, "credential helper docker-credential-bee for registry " + host + `: exit status 1: "no instance role"`},
@@ -110,8 +114,8 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 			t.Errorf("%s: the error contains a secret: %v", tt.name, err)
 		}
 	}
-	if calls := helper.calls(); calls != strings.Repeat("get "+host+"\n", 12) {
-		t.Errorf("the helper was called with %q, want 12 times get, and the registry as its input", calls)
+	if calls := helper.calls(); calls != strings.Repeat("get "+host+"\n", 15) {
+		t.Errorf("the helper was called with %q, want 15 times get, and the registry as its input", calls)
 	}
 	if text := printed.String(); strings.Contains(text, "wax") || strings.Contains(text, "honey") {
 		t.Errorf("the log contains a secret: %s", text)
@@ -135,9 +139,43 @@ func TestAPullAsksTheCredentialHelper(t *testing.T) {
 		t.Errorf("Prepare: %v, want a rejection with the message of the helper", err)
 	}
 	helper.answer(beeAnswer)
+	withExpired := th.spec(imageTemplate(host + "/app:1"))
+	withExpired.RegistryAuth = &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("wax")}
+	th.must(r.Task(withExpired).Prepare(th.ctx))
 	th.must(c.Prepare(th.ctx))
-	th.must(r.Task(th.spec(imageTemplate(host + "/app:1"))).Prepare(th.ctx)) // the image is local
+	th.must(r.Task(th.spec(imageTemplate(host + "/app:1"))).Prepare(th.ctx)) // the image is local, and all services of the node may run it
 	if calls := helper.calls(); strings.Count(calls, "\n") != 2 {
 		t.Errorf("calls %q, want one for each pull", calls)
+	}
+}
+
+func TestAPublicImageNeedsNoValidLogin(t *testing.T) {
+	t.Parallel()
+	r, _ := runtimeWithoutContainerd(t)
+	for _, tt := range []struct {
+		withLogin, without int // the status of the registry
+		want               string
+	}{
+		{http.StatusUnauthorized, http.StatusOK, "@sha256:"},
+		{http.StatusForbidden, http.StatusOK, "@sha256:"},
+		{http.StatusBadRequest, http.StatusOK, "@sha256:"},
+		{http.StatusUnauthorized, http.StatusNotFound, "refuses the token"},
+		{http.StatusNotFound, http.StatusOK, "no such image"},
+	} {
+		image := faultyRegistry(t, randomImage(t, 1, ""), "/", func(w http.ResponseWriter, r *http.Request, registry http.Handler) {
+			switch {
+			case r.Header.Get("Authorization") != "":
+				w.WriteHeader(tt.withLogin)
+			case tt.without != http.StatusOK:
+				w.WriteHeader(tt.without)
+			default:
+				registry.ServeHTTP(w, r)
+			}
+		})
+		host, _, _ := strings.Cut(image, "/")
+		got, err := r.ResolveImage(t.Context(), image, &modelv1.RegistryAuth{Registry: host, RegistryToken: []byte("wax")})
+		if !strings.Contains(fmt.Sprint(got, err), tt.want) {
+			t.Errorf("status %d with a login and %d without: %q, %v; want %q", tt.withLogin, tt.without, got, err, tt.want)
+		}
 	}
 }

@@ -38,12 +38,13 @@ func retry(ctx context.Context, received func() uint64, attempt func() error) er
 	var most uint64
 	for failures, repeated := 1, false; ; failures, repeated = failures+1, true {
 		err := attempt()
-		if !errors.As(err, new(awayError)) || ctx.Err() != nil {
+		away := errors.As(err, new(awayError))
+		if !away && !isDenial(err) || ctx.Err() != nil {
 			return err
 		}
-		again := isPassing(err) || repeated
+		again := isPassing(err) || repeated && away
 		if received != nil {
-			if now := received(); now > most {
+			if now := received(); now > most { // also after a denial: the login can expire during a long pull
 				most, failures, again = now, 1, true
 			}
 		}

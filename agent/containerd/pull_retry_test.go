@@ -47,6 +47,7 @@ func TestOnlyPassingErrorsAreRetried(t *testing.T) {
 		{name: "no answer", errs: []error{timeoutError{}}, attempts: 1},
 		{name: "a policy", errs: []error{status(http.StatusPreconditionFailed)}, attempts: 1},
 		{name: "a refusal", errs: []error{status(http.StatusUnauthorized)}, attempts: 1},
+		{name: "a login that expires after a layer", errs: []error{status(http.StatusUnauthorized)}, receiving: 1, attempts: 2},
 		{name: "no image", errs: []error{badGateway, errdefs.ErrNotFound}, attempts: 2},
 		{name: "a broken layer", errs: []error{errors.New("unexpected digest")}, receiving: 1, attempts: 1},
 	} {

@@ -240,6 +240,12 @@ var errPartMissing = errors.New("has not sent one of its parts")
 // fetchFailed is in containerd's errors about a request for a part of an image.
 const fetchFailed = "httpReadSeeker: failed open"
 
+// A refusalError means that a registry does not let the caller pull an image.
+type refusalError struct{ error }
+
+// A missingError means that a registry does not have an image.
+type missingError struct{ error }
+
 // An awayError means that a registry has said neither whether it has an image nor whether the caller may pull it.
 type awayError struct{ error }
 
@@ -270,7 +276,7 @@ func pullError(ref string, creds credentials, err error) error {
 	case errors.As(err, &dialed) && dialed.Op == "dial" && dialed.Net != "unix":
 		return registryAway(fmt.Errorf("%s: registry %s cannot be reached: %w", image, at, dialed))
 	case errors.Is(err, docker.ErrInvalidAuthorization), errors.As(err, &status) && isRefusal(status):
-		return exec.Rejected(fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at)))
+		return exec.Rejected(refusalError{fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at))})
 	case errors.As(err, &status):
 		return registryAway(fmt.Errorf("%s: registry %s %w", image, at, statusError{status.StatusCode}))
 	case errors.As(err, &asked):
@@ -285,7 +291,7 @@ func pullError(ref string, creds credentials, err error) error {
 		if strings.Contains(err.Error(), "no match for platform") {
 			return exec.Rejected(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.DefaultString()))
 		}
-		return exec.Rejected(fmt.Errorf("no such %s: registry %s does not have it", image, at))
+		return exec.Rejected(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
 	default:
 		return exec.Rejected(fmt.Errorf("%s: %w", image, err))
 	}

@@ -163,7 +163,7 @@ func TestAnImageIsResolvedWithTheCredentialsOfItsService(t *testing.T) {
 	var sent []string
 	w.cfg.ResolveImage = func(_ context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
 		sent = append(sent, string(auth.GetPassword()))
-		if public := strings.Contains(image, "public"); public != (auth == nil) || strings.Contains(image, "missing") {
+		if auth == nil || strings.Contains(image, "missing") {
 			return "", fmt.Errorf("refused user %q", auth.GetUsername())
 		}
 		return image + "@digest", nil
@@ -176,8 +176,7 @@ func TestAnImageIsResolvedWithTheCredentialsOfItsService(t *testing.T) {
 	}{
 		{"r.test/app:2", "web", nil, []string{"honey"}, ""},
 		{"r.test/app:2", "web", registryAuth("r.test", "wax"), []string{"wax"}, ""},
-		{"r.test/public", "web", nil, []string{"honey", ""}, ""},
-		{"r.test/missing", "web", nil, []string{"honey", ""}, `refused user "bee"`},
+		{"r.test/missing", "web", nil, []string{"honey"}, `refused user "bee"`},
 		{"r.test/app:2", "", nil, []string{""}, "refused"},
 		{"r.test/app:2", "gone", nil, []string{""}, "refused"},
 		{"r.test:5000/app:2", "web", nil, []string{""}, "refused"},

@@ -15,7 +15,8 @@ import (
 )
 
 // An ImageResolver gets the current digest of an image from its registry and returns
-// name, tag and digest. Its errors do not quote auth, which may be nil.
+// name, tag and digest. If the registry refuses auth, it tries the login of the node and then
+// none, as a pull does. Its errors do not quote auth, which may be nil.
 type ImageResolver func(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error)
 
 // A PlatformLister asks an image's registry for the platforms of the image, such as "linux/arm64". Its errors do
@@ -30,7 +31,8 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 	if _, err := reference.ParseNormalizedNamed(msg.GetImage()); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(msg.GetImage()), err)
 	}
-	image, auth, err := s.resolveImage(ctx, msg)
+	auth := cmp.Or(msg.GetRegistryAuth(), s.storedAuth(msg))
+	image, err := s.cfg.ResolveImage(ctx, msg.GetImage(), auth)
 	switch {
 	case err == nil:
 		return &controlv1.ResolveImageResponse{Image: image, Platforms: s.platforms(ctx, image, auth, msg)}, nil
@@ -41,20 +43,6 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 		// have the same registry settings.
 		return nil, rpc.Errorf(errdefs.ErrFailedPrecondition, "%v", err)
 	}
-}
-
-// resolveImage returns the image with its digest, and the credentials that the registry accepted: those of the request, else
-// those of its service. Stored credentials can have expired, and a public image needs none.
-func (s *Server) resolveImage(ctx context.Context, msg *controlv1.ResolveImageRequest) (string, *modelv1.RegistryAuth, error) {
-	stored := s.storedAuth(msg)
-	auth := cmp.Or(msg.GetRegistryAuth(), stored)
-	image, err := s.cfg.ResolveImage(ctx, msg.GetImage(), auth)
-	if err != nil && stored != nil {
-		if public, again := s.cfg.ResolveImage(ctx, msg.GetImage(), nil); again == nil {
-			return public, nil, nil
-		}
-	}
-	return image, auth, err
 }
 
 // storedAuth returns the credentials that the service of a request has for the registry of the image. It returns nil if

@@ -1,0 +1,55 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+)
+
+// withLogin calls ask with one login for the image ref after the other, until the registry does not deny it. Logins expire, and
+// a public image needs none. It returns the errors of pullError; if the registry denies all logins, that of the first.
+func (r *Runtime) withLogin(ctx context.Context, ref string, ofService credentials, ask func(credentials) error) error {
+	var denied error
+	for creds, err := range r.logins(ctx, ref, ofService) {
+		if err != nil {
+			return err
+		}
+		if err = ask(creds); err == nil {
+			return nil
+		}
+		err = pullError(ref, creds, err)
+		switch {
+		case denied != nil && creds.host == "" && errors.As(err, new(missingError)): // some registries hide private images
+			return denied
+		case !isDenial(err):
+			return err
+		case denied == nil:
+			denied = err
+		case creds.helper != "" && creds.host != "":
+			denied = fmt.Errorf("%w; the login from the credential helper %s of the node is refused too", denied, creds.helper)
+		}
+	}
+	return denied
+}
+
+// logins yields the login of the service, that of the node, and last no login. It skips those that do not exist, and asks
+// the credential helper only when its turn comes.
+func (r *Runtime) logins(ctx context.Context, ref string, ofService credentials) iter.Seq2[credentials, error] {
+	return func(yield func(credentials, error) bool) {
+		if ofService.host != "" && !yield(ofService, nil) {
+			return
+		}
+		ofNode, err := r.nodeLogin(ctx, ref)
+		if yield(ofNode, err) && ofNode.host != "" {
+			yield(credentials{}, nil)
+		}
+	}
+}
+
+// isDenial reports whether another login can cure err. Some registries answer an expired token with the status 400.
+func isDenial(err error) bool {
+	status, _ := errors.AsType[statusError](err)
+	return errors.As(err, new(refusalError)) || status.code == http.StatusBadRequest
+}
