@@ -90,8 +90,8 @@ func (c credentials) withBearer(hosts docker.RegistryHosts) docker.RegistryHosts
 	}
 }
 
-// refusalText explains why a registry may have refused these credentials, and what to do.
-func (c credentials) refusalText(registry string) string {
+// refusalText explains why a registry may have refused these credentials with an answer, and what to do.
+func (c credentials) refusalText(registry string, answer statusError) string {
 	client, why := "access without credentials", "no such repository, or it is private"
 	switch {
 	case c.user != "":
@@ -100,6 +100,12 @@ func (c credentials) refusalText(registry string) string {
 		client, why = "the token", "it is wrong or has expired, or it does not allow pulls from the repository"
 	}
 	hint := loginHint(registry)
+	switch {
+	case answer.code == http.StatusForbidden && answer.message != "": // can be a policy or a firewall
+		why, hint = answer.Error(), "if that is about the login, "+hint
+	case answer.message != "" || answer.host != registry && answer.host != dockerHost(registry):
+		why += " (" + answer.Error() + ")"
+	}
 	switch {
 	case c.helper != "" && c.host != "":
 		hint = fmt.Sprintf("this login is from the credential helper %s of the node", c.helper)

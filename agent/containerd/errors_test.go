@@ -24,7 +24,7 @@ func TestRejectionStartsWithCause(t *testing.T) {
 	var none credentials
 	bee := credentials{host: "registry-1.docker.io", user: "bee", secret: sealed.NewSecret([]byte("hunter2"))}
 	token := credentials{host: "registry-1.docker.io", bearer: sealed.NewSecret([]byte("hunter2"))}
-	forbidden := remoteerrors.ErrUnexpectedStatus{StatusCode: http.StatusForbidden, Status: "403 Forbidden"}
+	forbidden := remoteerrors.ErrUnexpectedStatus{StatusCode: http.StatusForbidden, RequestURL: "https://registry-1.docker.io/v2/"}
 	runc := "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: "
 	for _, tt := range []struct {
 		err  error

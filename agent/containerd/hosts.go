@@ -23,6 +23,9 @@ import (
 // hostsTOML is the name of containerd's file with the mirrors of a registry.
 const hostsTOML = "hosts.toml"
 
+// defaultHostsDir has a directory with such a file for each registry.
+const defaultHostsDir = "/etc/containerd/certs.d"
+
 // registryHosts returns containerd's own reader of hosts.toml files, but returns an error
 // for an invalid file. containerd only logs the error and uses the registry itself. That
 // may run another image than the mirror's, or fail in a closed network.

@@ -2,7 +2,6 @@ package containerd
 
 import (
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"strconv"
@@ -34,10 +33,7 @@ type rateLimit struct {
 
 // Error returns the registry's explanation.
 func (l rateLimit) Error() string {
-	text := fmt.Sprintf("%s answers %q", l.host, "429 Too Many Requests")
-	if l.message != "" {
-		text += ": " + l.message
-	}
+	text := statusError{host: l.host, code: http.StatusTooManyRequests, message: l.message}.Error()
 	if !l.until.IsZero() {
 		text += "; no request is sent before " + l.until.UTC().Format(time.RFC3339)
 	}
@@ -95,7 +91,7 @@ func parseRateLimit(resp *http.Response) rateLimit {
 	return l
 }
 
-// explanation returns the messages of a registry's error response as one printable line.
+// explanation returns the messages of a registry's error response as one printable line without signatures.
 // It reads the JSON of the distribution API, or plain text.
 func explanation(body []byte) string {
 	var answer struct {
@@ -110,7 +106,7 @@ func explanation(body []byte) string {
 	} else if strings.HasPrefix(strings.TrimSpace(text), "<") {
 		return "" // an HTML page
 	}
-	text = strings.Join(strings.FieldsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' || r == unicode.ReplacementChar }), " ")
+	text = strings.Join(strings.FieldsFunc(withoutQueries(text), func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' || r == unicode.ReplacementChar }), " ")
 	if len(text) > maxQuoted {
 		text = strings.ToValidUTF8(text[:maxQuoted], "") + "…"
 	}

@@ -1,27 +1,25 @@
 package containerd
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"path"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 	"github.com/containerd/containerd/v2/core/remotes/docker/config"
-	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
-
-	"github.com/skep-project/skep/agent/exec"
 )
 
 // The time limits of a registry: to accept a connection and to finish the TLS handshake
@@ -132,7 +130,7 @@ func (t lastTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.RoundTripper.RoundTrip(req.WithContext(context.WithValue(req.Context(), toLastHost{}, true)))
 	var failure *url.Error
 	if err != nil {
-		failure = &url.Error{Op: req.Method, URL: req.URL.Host, Err: err}
+		failure = &url.Error{Op: req.Method, URL: "//" + req.URL.Host, Err: err}
 	}
 	t.host.failure.Store(failure)
 	t.host.unauthorized.Store(err == nil && resp.StatusCode == http.StatusUnauthorized)
@@ -207,13 +205,55 @@ func (t noRetryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	switch {
 	case err != nil && errors.As(err, &timeout) && timeout.Timeout() && req.Context().Err() == nil:
 		return nil, timeoutError{host: req.URL.Host, after: time.Since(begin)}
-	case err == nil && resp.StatusCode == http.StatusTooManyRequests:
+	case err != nil:
+		return nil, err
+	case resp.StatusCode == http.StatusTooManyRequests:
 		defer resp.Body.Close()
 		limit := parseRateLimit(resp)
 		t.limits.add(key, limit)
 		return nil, limit
+	case isFromStore(req) && resp.StatusCode >= http.StatusBadRequest && resp.StatusCode != http.StatusUnauthorized:
+		defer resp.Body.Close() // not quoted, because it can repeat the signed URL
+		return nil, statusError{host: req.URL.Host, code: resp.StatusCode}
+	case req.Method == http.MethodHead && needsReason(resp.StatusCode):
+		t.addReason(sent, resp)
 	}
-	return resp, err
+	return resp, nil
+}
+
+// isFromStore reports whether a registry has redirected the request for a part of an image. The URL is then usually a signed one
+// of a store, whose errors say nothing about the login.
+func isFromStore(req *http.Request) bool {
+	first := req
+	for first.Response != nil {
+		first = first.Response.Request
+	}
+	return first != req && path.Base(path.Dir(first.URL.Path)) == "blobs"
+}
+
+// needsReason reports whether the status of a HEAD request leaves open why the registry does not serve an image. For the status 403,
+// containerd asks for the reason itself.
+func needsReason(status int) bool {
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusRequestTimeout:
+		return false
+	}
+	return status >= http.StatusBadRequest && status < http.StatusInternalServerError
+}
+
+// addReason gives the answer to a HEAD request the body of the same answer to GET.
+func (t noRetryTransport) addReason(head *http.Request, answer *http.Response) {
+	get := head.Clone(head.Context())
+	get.Method = http.MethodGet
+	resp, err := t.RoundTripper.RoundTrip(get)
+	if err != nil {
+		return
+	}
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer)); err == nil && resp.StatusCode == answer.StatusCode {
+		_ = answer.Body.Close() // it is empty
+		answer.Body = io.NopCloser(bytes.NewReader(body))
+	}
 }
 
 // timeoutError is the error of a host that did not answer. pullError checks for it.
@@ -224,86 +264,6 @@ type timeoutError struct {
 
 func (e timeoutError) Error() string {
 	return fmt.Sprintf("%s did not answer within %v", e.host, e.after.Round(100*time.Millisecond))
-}
-
-// A statusError is an answer with the status of an error.
-type statusError struct{ code int }
-
-func (e statusError) Error() string {
-	return fmt.Sprintf(`answers "%d %s"`, e.code, http.StatusText(e.code))
-}
-
-// errPartMissing is the error for the status 404 after a registry has found an image. containerd returns only the answer of
-// the first mirror, so the registry itself can have had a passing error.
-var errPartMissing = errors.New("has not sent one of its parts")
-
-// fetchFailed is in containerd's errors about a request for a part of an image.
-const fetchFailed = "httpReadSeeker: failed open"
-
-// A refusalError means that a registry does not let the caller pull an image.
-type refusalError struct{ error }
-
-// A missingError means that a registry does not have an image.
-type missingError struct{ error }
-
-// An awayError means that a registry has said neither whether it has an image nor whether the caller may pull it.
-type awayError struct{ error }
-
-func (e awayError) Unwrap() error { return e.error }
-
-// registryAway returns a rejection that is an awayError, with the same message.
-func registryAway(err error) error { return exec.Rejected(awayError{err}) }
-
-// pullError returns an error that explains the registry's answer. Every answer rejects
-// the task, so that the orchestrator can choose another node or try later. If containerd
-// does not answer or the pull is cancelled, the task is not rejected.
-func pullError(ref string, creds credentials, err error) error {
-	var (
-		late   timeoutError
-		limit  rateLimit
-		status remoteerrors.ErrUnexpectedStatus
-		dialed *net.OpError
-		asked  *url.Error
-	)
-	at, image := registryOf(ref), "image "+shortReference(ref)
-	switch {
-	case errors.Is(err, context.Canceled):
-		return fmt.Errorf("pull image %s: %w", ref, err)
-	case errors.As(err, &late):
-		return registryAway(fmt.Errorf("%s: registry %w", image, late))
-	case errors.As(err, &limit):
-		return registryAway(fmt.Errorf("%s: registry %w; a user who is logged in may pull more: %s", image, limit, loginHint(at)))
-	case errors.As(err, &dialed) && dialed.Op == "dial" && dialed.Net != "unix":
-		return registryAway(fmt.Errorf("%s: registry %s cannot be reached: %w", image, at, dialed))
-	case errors.Is(err, docker.ErrInvalidAuthorization), errors.As(err, &status) && isRefusal(status):
-		return exec.Rejected(refusalError{fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at))})
-	case errors.As(err, &status):
-		return registryAway(fmt.Errorf("%s: registry %s %w", image, at, statusError{status.StatusCode}))
-	case errors.As(err, &asked):
-		return registryAway(fmt.Errorf("%s: registry %s: %w", image, at, asked))
-	case isBroken(err):
-		return registryAway(fmt.Errorf("%s: the download from registry %s has stopped: %w", image, at, err))
-	case errdefs.IsNotFound(err) && strings.Contains(err.Error(), fetchFailed):
-		return registryAway(fmt.Errorf("%s: registry %s has it, but %w", image, at, errPartMissing))
-	case exec.Unavailable(err):
-		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
-	case errdefs.IsNotFound(err):
-		if strings.Contains(err.Error(), "no match for platform") {
-			return exec.Rejected(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.DefaultString()))
-		}
-		return exec.Rejected(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
-	default:
-		return exec.Rejected(fmt.Errorf("%s: %w", image, err))
-	}
-}
-
-// loginHint returns the hint how a service gets credentials for a registry.
-func loginHint(registry string) string {
-	return fmt.Sprintf(`log in with "docker login %s", then "ctl service update --with-registry-auth SERVICE"`, registry)
-}
-
-func isRefusal(s remoteerrors.ErrUnexpectedStatus) bool {
-	return s.StatusCode == http.StatusUnauthorized || s.StatusCode == http.StatusForbidden
 }
 
 // shortReference returns a reference in its short form for messages, because lists cut off the
