@@ -18,6 +18,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 
+	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
 )
 
@@ -125,7 +126,7 @@ func loginHint(registry string) string {
 
 // tlsHint returns the end of the error of a request that a setting in hosts.toml cures; else "".
 func tlsHint(registry string, asked *url.Error) string {
-	file := filepath.Join(defaultHostsDir, registry, hostsTOML)
+	file := filepath.Join(hostsfile.DefaultDir, registry, hostsfile.Name)
 	header, _ := errors.AsType[tls.RecordHeaderError](asked)
 	switch {
 	case errors.Is(asked, http.ErrSchemeMismatch) || string(header.RecordHeader[:]) == "HTTP/":

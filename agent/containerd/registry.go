@@ -20,6 +20,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-project/skep/agent/containerd/hostsfile"
 )
 
 // The time limits of a registry: to accept a connection and to finish the TLS handshake
@@ -72,7 +74,7 @@ func (r timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 // resolver returns a resolver that uses containerd's hosts.toml files.
 func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resolver {
 	last := &lastHost{}
-	hosts := creds.withBearer(last.among(registryHosts(ctx, config.HostOptions{
+	hosts := creds.withBearer(last.among(hostsfile.Hosts(ctx, config.HostOptions{
 		HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
 		Credentials:  creds.forHost,
 		UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },

@@ -16,6 +16,7 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
+	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
 )
 
@@ -110,7 +111,7 @@ func TestAnImageIsMissingOnlyIfTheLastHostSaysSo(t *testing.T) {
 	} {
 		r := &Runtime{cfg: Config{HostsDir: t.TempDir()}}
 		dir, text := filepath.Join(r.cfg.HostsDir, "registry.test"), fmt.Sprintf("server = %q\n[host.%q]\n", tt.last, tt.mirror)
-		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, hostsTOML), []byte(text), 0o600)); err != nil {
+		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, hostsfile.Name), []byte(text), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		const ref = "registry.test/app:1"

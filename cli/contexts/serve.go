@@ -52,7 +52,8 @@ func serve(s *iostreams.Streams) *cli.Command {
 // serverConfig returns the configuration of the server, and an error if nobody answers its calls. On a node, it serves
 // the node's own socket, also before the node is in a swarm.
 func serverConfig(ctx context.Context, s *iostreams.Streams, client *conn.Client) (cfg dockerapi.Config, err error) {
-	cfg = dockerapi.Config{Control: controlv1.NewControlClient(client), CheckLogin: registry.CheckLogin, Log: slog.New(slog.NewTextHandler(s.Err, nil))}
+	logins := registry.Checker{HostsDir: s.Getenv("SKEP_HOSTS_DIR")}
+	cfg = dockerapi.Config{Control: controlv1.NewControlClient(client), CheckLogin: logins.CheckLogin, Log: slog.New(slog.NewTextHandler(s.Err, nil))}
 	if cfg.Role, err = client.Role(); err != nil {
 		return cfg, err
 	}

@@ -1,31 +1,46 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"net/http"
+	"path/filepath"
 
 	"github.com/containerd/errdefs"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
+	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// A Checker asks registries whether they accept credentials. It sends them without TLS only to a registry on a loopback
+// address, or one whose hosts.toml names it with HTTP.
+type Checker struct {
+	// HostsDir is the directory of containerd's hosts.toml files. Empty means /etc/containerd/certs.d.
+	HostsDir string
+}
+
 // CheckLogin returns nil if the registry accepts the credentials.
-func CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) error {
+func (c Checker) CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) error {
 	target, err := name.NewRegistry(auth.GetRegistry())
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "login: registry %q: %v", rpc.OneLine(auth.GetRegistry(), 100), err)
 	}
-	err = logIn(ctx, target, authn.FromConfig(authn.AuthConfig{
+	err = c.logIn(ctx, target, authn.FromConfig(authn.AuthConfig{
 		Username: auth.GetUsername(), Password: string(auth.GetPassword()),
 		IdentityToken: string(auth.GetIdentityToken()), RegistryToken: string(auth.GetRegistryToken()),
 	}))
 	if refusal, ok := errors.AsType[*transport.Error](err); ok && (refusal.StatusCode == http.StatusUnauthorized || refusal.StatusCode == http.StatusForbidden) {
 		return rpc.Errorf(errdefs.ErrUnauthenticated, "login: registry %s refuses user %s", auth.GetRegistry(), rpc.OneLine(auth.GetUsername(), 100))
+	}
+	if errors.Is(err, http.ErrSchemeMismatch) || errors.Is(err, errNoTLS) {
+		return rpc.Errorf(errdefs.ErrUnavailable, `login: registry %[1]s: %[2]s; if the registry has no TLS, write server = "http://%[1]s" into %[3]s`,
+			auth.GetRegistry(), rpc.OneLine(err.Error(), 500), filepath.Join(c.dir(), auth.GetRegistry(), hostsfile.Name))
 	}
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "login: registry %s: %s", auth.GetRegistry(), rpc.OneLine(err.Error(), 500))
@@ -33,9 +48,23 @@ func CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) error {
 	return nil
 }
 
+func (c Checker) dir() string { return cmp.Or(c.HostsDir, hostsfile.DefaultDir) }
+
 // logIn requests the root of the registry's API, which needs a login but no permission for an image.
-func logIn(ctx context.Context, target name.Registry, creds authn.Authenticator) error {
-	authenticated, err := transport.NewWithContext(ctx, target, creds, http.DefaultTransport, nil)
+func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Authenticator) error {
+	direct, plain, err := hostsfile.Direct(ctx, c.dir(), target.RegistryStr())
+	if errors.Is(err, fs.ErrPermission) { // the settings of a node can be only for root
+		direct, plain, err = http.DefaultTransport, false, nil
+	}
+	if err != nil {
+		return err
+	}
+	if !plain {
+		direct = onlyTLS{direct}
+	} else if target, err = name.NewRegistry(target.RegistryStr(), name.Insecure); err != nil {
+		return err
+	}
+	authenticated, err := transport.NewWithContext(ctx, target, creds, direct, nil)
 	if err != nil {
 		return err
 	}
@@ -48,4 +77,21 @@ func logIn(ctx context.Context, target name.Registry, creds authn.Authenticator)
 		return err
 	}
 	return errors.Join(transport.CheckError(resp, http.StatusOK), resp.Body.Close())
+}
+
+// errNoTLS is the error of onlyTLS.
+var errNoTLS = errors.New("a login is not sent without TLS")
+
+// onlyTLS refuses requests without TLS. The library would send them to private addresses and to names in .local, and
+// wherever a registry sends it for a token.
+type onlyTLS struct{ http.RoundTripper }
+
+func (t onlyTLS) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.URL.Scheme == "https" {
+		return t.RoundTripper.RoundTrip(req)
+	}
+	if req.Body != nil {
+		_ = req.Body.Close() // it is in memory
+	}
+	return nil, errNoTLS
 }

@@ -1,10 +1,15 @@
 package registry_test
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/containerd/errdefs"
@@ -33,19 +38,76 @@ func TestARegistryChecksALogin(t *testing.T) {
 		}
 	}))
 	t.Cleanup(server.Close)
+	logins := registry.Checker{HostsDir: t.TempDir()}
 	basic := strings.TrimPrefix(server.URL, "http://")
 	for _, host := range []string{basic, strings.Replace(basic, "127.0.0.1", "localhost", 1)} {
 		auth := &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}
-		if err := registry.CheckLogin(t.Context(), auth); err != nil {
+		if err := logins.CheckLogin(t.Context(), auth); err != nil {
 			t.Errorf("%s: %v", host, err)
 		}
 		auth.Password = []byte("waxwax")
-		err := registry.CheckLogin(t.Context(), auth)
+		err := logins.CheckLogin(t.Context(), auth)
 		if !errdefs.IsUnauthorized(err) || !strings.Contains(err.Error(), "refuses user bee") || strings.Contains(err.Error(), "waxwax") {
 			t.Errorf("%s: a wrong password gives %v", host, err)
 		}
 	}
-	if err := registry.CheckLogin(t.Context(), &modelv1.RegistryAuth{Registry: "a b"}); !errdefs.IsInvalidArgument(err) {
+	if err := logins.CheckLogin(t.Context(), &modelv1.RegistryAuth{Registry: "a b"}); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("an invalid name gives %v", err)
+	}
+}
+
+// hostsWith returns a checker for which a registry has the given hosts.toml, or none if it is empty.
+func hostsWith(t *testing.T, host, text string) registry.Checker {
+	t.Helper()
+	root := t.TempDir()
+	if text != "" {
+		dir := filepath.Join(root, host)
+		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return registry.Checker{HostsDir: root}
+}
+
+// TestALoginIsSentWithoutTLSOnlyIfTheHostsFileSaysSo runs itself in a new process, because Go reads the variables for proxies
+// once. Its proxy answers for all hosts.
+func TestALoginIsSentWithoutTLSOnlyIfTheHostsFileSaysSo(t *testing.T) {
+	if os.Getenv("OWN_PROCESS") == "" {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$") //nolint:gosec // this test
+		cmd.Env = []string{"OWN_PROCESS=1", "TMPDIR=" + t.TempDir()}
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v:\n%s", err, out)
+		}
+		return
+	}
+	var sent atomic.Bool
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, _, has := r.BasicAuth(); has {
+			sent.Store(true)
+			return
+		}
+		w.Header().Set("WWW-Authenticate", `Basic realm="hive"`)
+		w.WriteHeader(http.StatusUnauthorized) // also to the request for a tunnel, so no host has TLS
+	}))
+	t.Cleanup(proxy.Close)
+	t.Setenv("HTTP_PROXY", proxy.URL)
+	t.Setenv("HTTPS_PROXY", proxy.URL)
+	for _, tt := range []struct {
+		host, hostsFile string
+		plain           bool
+	}{
+		{"10.9.9.9:5000", "", false},
+		{"hive.local", "", false},
+		{"127.0.0.1.hive.test", "", false},
+		{"10.9.9.9:5000", `[host."http://mirror.test"]`, false},
+		{"10.9.9.9:5000", `server = "http://10.9.9.9:5000"`, true},
+		{"hive.test", `[host."http://hive.test"]`, true},
+		{"hive.test:5000", "[host.\"http://hive.test:5000\"]\nskip_verify = true", true},
+	} {
+		sent.Store(false)
+		err := hostsWith(t, tt.host, tt.hostsFile).CheckLogin(t.Context(), &modelv1.RegistryAuth{Registry: tt.host, Username: "bee", Password: []byte("honey")})
+		if sent.Load() != tt.plain || (err == nil) != tt.plain || err != nil && !strings.HasSuffix(err.Error(), tt.host+"/hosts.toml") {
+			t.Errorf("%s with %q: password sent: %v, %v; want %v, or an error that names hosts.toml", tt.host, tt.hostsFile, sent.Load(), err, tt.plain)
+		}
 	}
 }

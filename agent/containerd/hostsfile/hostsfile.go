@@ -1,4 +1,10 @@
-package containerd
+// Package hostsfile reads containerd's hosts.toml files, which say how a registry is reached: its
+// mirrors, its CA, and whether it uses plain HTTP.
+//
+// containerd's own reader parses them. The package sends no requests and knows no credentials.
+//
+// Invariant: a file that cannot be read is an error, and never the same as no file.
+package hostsfile
 
 import (
 	"bytes"
@@ -7,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,20 +27,20 @@ import (
 	"github.com/skep-project/skep/internal/textfile"
 )
 
-// hostsTOML is the name of containerd's file with the mirrors of a registry.
-const hostsTOML = "hosts.toml"
+// Name is the name of containerd's file with the mirrors of a registry.
+const Name = "hosts.toml"
 
-// defaultHostsDir has a directory with such a file for each registry.
-const defaultHostsDir = "/etc/containerd/certs.d"
+// DefaultDir has a directory with such a file for each registry.
+const DefaultDir = "/etc/containerd/certs.d"
 
-// registryHosts returns containerd's own reader of hosts.toml files, but returns an error
+// Hosts returns containerd's own reader of hosts.toml files, but returns an error
 // for an invalid file. containerd only logs the error and uses the registry itself. That
 // may run another image than the mirror's, or fail in a closed network.
-func registryHosts(ctx context.Context, options config.HostOptions) docker.RegistryHosts {
+func Hosts(ctx context.Context, options config.HostOptions) docker.RegistryHosts {
 	return func(registry string) ([]docker.RegistryHost, error) {
 		path := ""
 		if dir, err := options.HostDir(registry); err == nil {
-			path = filepath.Join(dir, hostsTOML)
+			path = filepath.Join(dir, Name)
 		}
 		if info, err := os.Stat(path); err == nil && info.Size() == 0 {
 			return nil, fmt.Errorf("%s: the file is empty; name a host in it or remove it", path)
@@ -44,6 +51,22 @@ func registryHosts(ctx context.Context, options config.HostOptions) docker.Regis
 		}
 		return hosts, err
 	}
+}
+
+// Direct returns the transport for requests to a registry itself, not to its mirrors, according to the files in dir.
+// plain is true if they allow HTTP without TLS for it, which is the default on loopback addresses.
+func Direct(ctx context.Context, dir, registry string) (transport http.RoundTripper, plain bool, err error) {
+	hosts, err := Hosts(ctx, config.HostOptions{HostDir: config.HostDirFromRoot(dir)})(registry)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, h := range hosts {
+		if h.Host == registry {
+			_, bare := h.Client.Transport.(*http.Transport) // else the file has HTTP and settings for TLS, and containerd tries both
+			return h.Client.Transport, h.Scheme == "http" || !bare || docker.IsLocalhost(registry), nil
+		}
+	}
+	return http.DefaultTransport, docker.IsLocalhost(registry), nil
 }
 
 // configureHosts returns what containerd reads, and the fault that it logs. A host with a no-break space is a fault too.
@@ -104,7 +127,7 @@ func copyHosts(root, path string, text []byte) (dir string, err error) {
 		return "", err
 	}
 	dir = filepath.Join(root, original)
-	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, hostsTOML), text, 0o600)); err != nil {
+	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, Name), text, 0o600)); err != nil {
 		return "", err
 	}
 	for _, match := range quoted.FindAllSubmatch(text, -1) {
