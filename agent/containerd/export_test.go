@@ -20,6 +20,9 @@ func (r *Runtime) FreeDiskSpace(ctx context.Context, usage func(context.Context)
 	return r.freeDiskSpace(ctx, usage)
 }
 
+// HostVariant returns the variant of the platform of this host, such as "v3".
+func HostVariant() string { return hostPlatform().Variant }
+
 // SetStartTimeout changes the time limit for the start of an additional process.
 func (r *Runtime) SetStartTimeout(d time.Duration) { r.startTimeout = d }
 

@@ -74,12 +74,11 @@ func (r *Runtime) present(ctx context.Context, ref, snapshotter string) (client.
 	if err != nil {
 		return nil, imageError(ref, err)
 	}
-	platform := platforms.Default()
-	available, _, _, _, err := images.Check(ctx, r.client.ContentStore(), rec.Target, platform)
+	available, _, _, _, err := images.Check(ctx, r.client.ContentStore(), rec.Target, runnable)
 	if err != nil {
 		return nil, imageError(ref, err)
 	}
-	img := client.NewImageWithPlatform(r.client, rec, platform)
+	img := client.NewImageWithPlatform(r.client, rec, runnable)
 	unpacked, err := img.IsUnpacked(ctx, snapshotter)
 	if err != nil {
 		return nil, imageError(ref, err)
@@ -137,7 +136,7 @@ func (r *Runtime) pullOnce(ctx context.Context, progress *download, creds creden
 	}
 	_, err := r.client.Pull(ctx, progress.image,
 		client.WithResolver(r.resolver(ctx, creds)),
-		client.WithPlatformMatcher(platforms.Default()),
+		client.WithPlatformMatcher(runnable),
 		client.WithPullLabels(labels),
 		client.WithPullUnpack,
 		client.WithPullSnapshotter(snapshotter),
@@ -179,11 +178,11 @@ func checkPlatform(ctx context.Context, img client.Image) error {
 	if err != nil {
 		return imageError(img.Name(), err)
 	}
-	if about.Architecture == "" || platforms.Default().Match(platforms.Normalize(about.Platform)) {
+	if about.Architecture == "" || runnable.Match(platforms.Normalize(about.Platform)) {
 		return nil
 	}
 	return exec.Rejected(fmt.Errorf("image %s is for %s, this node runs %s",
-		shortReference(img.Name()), platforms.Format(about.Platform), platforms.DefaultString()))
+		shortReference(img.Name()), platforms.Format(about.Platform), platforms.Format(hostPlatform())))
 }
 
 // snapshotter returns the name of the snapshotter to use.

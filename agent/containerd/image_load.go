@@ -128,7 +128,7 @@ func namedImages(index []byte) (found []images.Image, err error) {
 		switch at := slices.IndexFunc(found, func(o images.Image) bool { return o.Name == img.Name }); {
 		case at < 0:
 			found = append(found, img)
-		case m.Platform != nil && platforms.Default().Match(*m.Platform):
+		case m.Platform != nil && runnable.Match(*m.Platform):
 			found[at] = img
 		}
 	}
@@ -141,17 +141,17 @@ func namedImages(index []byte) (found []images.Image, err error) {
 // unpackLoaded returns an error unless the archive had all parts of an image for this host. It links them, so that containerd keeps
 // them with the image.
 func (r *Runtime) unpackLoaded(ctx context.Context, rec images.Image) error {
-	store, platform := r.client.ContentStore(), platforms.Default()
+	store, platform := r.client.ContentStore(), runnable
 	img := client.NewImageWithPlatform(r.client, rec, platform)
 	if p := rec.Target.Platform; p != nil && p.Architecture != "" && !platform.Match(*p) {
-		return fmt.Errorf("image %s is for %s, this node runs %s", shortReference(rec.Name), platforms.Format(*p), platforms.DefaultString())
+		return fmt.Errorf("image %s is for %s, this node runs %s", shortReference(rec.Name), platforms.Format(*p), platforms.Format(hostPlatform()))
 	}
 	available, _, _, missing, err := images.Check(ctx, store, rec.Target, platform)
 	if err != nil {
 		return imageError(rec.Name, err)
 	}
 	if !available || len(missing) > 0 {
-		return fmt.Errorf("image %s: the archive lacks parts of it for %s", shortReference(rec.Name), platforms.DefaultString())
+		return fmt.Errorf("image %s: the archive lacks parts of it for %s", shortReference(rec.Name), platforms.Format(hostPlatform()))
 	}
 	if err := checkPlatform(ctx, img); err != nil {
 		return err

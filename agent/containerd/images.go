@@ -8,7 +8,6 @@ import (
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
 
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -57,7 +56,7 @@ func usesOf(all []containers.Container) map[string]localv1.ImageUse {
 // layerBytes returns the size of an image's compressed layers; 0 if its manifest is
 // missing.
 func (r *Runtime) layerBytes(ctx context.Context, img images.Image) (int64, error) {
-	manifest, err := images.Manifest(ctx, r.client.ContentStore(), img.Target, platforms.Default())
+	manifest, err := images.Manifest(ctx, r.client.ContentStore(), img.Target, runnable)
 	if errdefs.IsNotFound(err) {
 		return 0, nil
 	}

@@ -1,6 +1,7 @@
 package containerd_test
 
 import (
+	"bytes"
 	"runtime"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
+	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
 )
 
@@ -39,4 +41,15 @@ func TestATaskRunsTheImageOfItsArchitecture(t *testing.T) {
 	if exit, out := th.run(tmpl); exit.Code != 0 || out != "it runs\n" {
 		t.Errorf("exit code %d, output %q; want the program of this architecture", exit.Code, out)
 	}
+}
+
+func TestAnImageForTheLevelOfThisProcessorIsAccepted(t *testing.T) {
+	th := newTestHost(t)
+	server := containerdtest.NewRegistry(t, nil)
+	containerdtest.Alias(t, th.HostsDir, "level.test", server.URL)
+	img := randomImage(t, 1, containerd.HostVariant())
+	containerdtest.Push(t, server, "app:1", img)
+	th.must(th.runtime.Task(th.spec(imageTemplate("level.test/app:1"))).Prepare(th.ctx))
+	_, err := th.runtime.LoadImages(th.ctx, bytes.NewReader(th.dockerArchive(img)))
+	th.must(err)
 }

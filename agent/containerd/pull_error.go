@@ -99,7 +99,7 @@ func pullError(ref string, creds credentials, err error) error {
 		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
 	case errdefs.IsNotFound(err):
 		if strings.Contains(err.Error(), "no match for platform") {
-			return exec.Rejected(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.DefaultString()))
+			return exec.Rejected(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.Format(hostPlatform())))
 		}
 		return exec.Rejected(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
 	default:
