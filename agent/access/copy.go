@@ -3,8 +3,10 @@ package access
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -83,6 +85,10 @@ func (s *Server) CopyTo(ctx context.Context, request []byte, stream Stream) erro
 	return stream.Send(&controlv1.CopyToResponse{Done: true})
 }
 
+// archiveIdleTimeout limits the wait for the next part of an archive; then the copy or load fails. "docker save" can
+// need minutes for the first byte of a large image.
+const archiveIdleTimeout = 10 * time.Minute
+
 // archiveReader reads the archive of a client. It returns an error if the client is gone before the
 // end.
 type archiveReader struct {
@@ -95,6 +101,8 @@ type archiveReader struct {
 	}
 	data  []byte
 	ended bool
+	// stalled is the error after archiveIdleTimeout.
+	stalled error
 }
 
 func (r *archiveReader) Read(p []byte) (int, error) {
@@ -102,7 +110,7 @@ func (r *archiveReader) Read(p []byte) (int, error) {
 		if r.ended {
 			return 0, io.EOF
 		}
-		if err := r.stream.Recv(r.part); errors.Is(err, io.EOF) {
+		if err := r.receive(); errors.Is(err, io.EOF) {
 			return 0, io.ErrUnexpectedEOF
 		} else if err != nil {
 			return 0, err
@@ -112,6 +120,22 @@ func (r *archiveReader) Read(p []byte) (int, error) {
 	n := copy(p, r.data)
 	r.data = r.data[n:]
 	return n, nil
+}
+
+// receive stores the next message in r.part.
+func (r *archiveReader) receive() error {
+	if r.stalled != nil {
+		return r.stalled
+	}
+	received := make(chan error, 1)
+	go func() { received <- r.stream.Recv(r.part) }() // ends with the stream
+	select {
+	case err := <-received:
+		return err
+	case <-time.After(archiveIdleTimeout):
+		r.stalled = fmt.Errorf("the client has sent no data for %v", archiveIdleTimeout)
+		return r.stalled
+	}
 }
 
 // copyError gives an error of a file the kind that the client needs, and the place of the file.

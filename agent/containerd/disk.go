@@ -33,23 +33,32 @@ func (r *Runtime) scarcerUsage(ctx context.Context) (free, total uint64, err err
 
 // imageDisk returns the state of the file system that holds images and the files of containers.
 func (r *Runtime) imageDisk(ctx context.Context) (fs unix.Statfs_t, err error) {
-	snapshotter, err := r.snapshotter(ctx)
+	root, err := r.imageDir(ctx)
 	if err != nil {
 		return fs, err
 	}
+	if err := unix.Statfs(root, &fs); err != nil {
+		return fs, fmt.Errorf("disk usage of images: %s: %w", root, err)
+	}
+	return fs, nil
+}
+
+// imageDir returns a directory of that file system.
+func (r *Runtime) imageDir(ctx context.Context) (string, error) {
+	snapshotter, err := r.snapshotter(ctx)
+	if err != nil {
+		return "", err
+	}
 	resp, err := r.client.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1,id=="+snapshotter)
 	if err != nil {
-		return fs, r.wrapError("disk usage of images", err)
+		return "", r.wrapError("disk usage of images", err)
 	}
 	root := ""
 	for _, p := range resp.Plugins {
 		root = p.Exports["root"]
 	}
 	if root == "" {
-		return fs, fmt.Errorf("disk usage of images: containerd at %s does not report the directory of its snapshotter %s", r.cfg.Address, snapshotter)
+		return "", fmt.Errorf("disk usage of images: containerd at %s does not report the directory of its snapshotter %s", r.cfg.Address, snapshotter)
 	}
-	if err := unix.Statfs(root, &fs); err != nil {
-		return fs, fmt.Errorf("disk usage of images: %s: %w", root, err)
-	}
-	return fs, nil
+	return root, nil
 }

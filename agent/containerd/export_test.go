@@ -2,6 +2,7 @@ package containerd
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -18,6 +19,12 @@ func MountFiles(ctx context.Context, c exec.Controller) (dir string, err error) 
 // FreeDiskSpace calls freeDiskSpace with the given disk usage.
 func (r *Runtime) FreeDiskSpace(ctx context.Context, usage func(context.Context) (free, total uint64, err error)) error {
 	return r.freeDiskSpace(ctx, usage)
+}
+
+// LoadImagesWithSpace calls LoadImages with the given free space of the disk.
+func (r *Runtime) LoadImagesWithSpace(ctx context.Context, file io.Reader, space func() (free uint64, known bool)) error {
+	_, err := r.loadImages(r.withNamespace(ctx), file, space)
+	return err
 }
 
 // HostVariant returns the variant of the platform of this host, such as "v3".

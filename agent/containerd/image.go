@@ -155,17 +155,17 @@ const leaseTimeout = 5 * time.Second
 //
 // A cancelled ctx does not interrupt the creation: containerd could have created the lease
 // already, and nothing would delete it.
-func (r *Runtime) lease(ctx context.Context) (leased context.Context, release func(), err error) {
-	created, done, err := r.client.WithLease(context.WithoutCancel(ctx))
+func (r *Runtime) lease(ctx context.Context) (leased context.Context, release func(...leases.DeleteOpt), err error) {
+	created, _, err := r.client.WithLease(context.WithoutCancel(ctx))
 	if err != nil {
 		return nil, nil, err
 	}
 	lease, _ := leases.FromContext(created)
 	leased = leases.WithLease(ctx, lease)
-	return leased, func() {
+	return leased, func(opts ...leases.DeleteOpt) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(leased), leaseTimeout)
 		defer cancel()
-		if err := done(ctx); ignoreNotFound(err) != nil {
+		if err := r.client.LeasesService().Delete(ctx, leases.Lease{ID: lease}, opts...); ignoreNotFound(err) != nil {
 			r.cfg.Log.WarnContext(ctx, "deleting the lease of a pull failed; its layers stay for a day", slog.Any("err", err))
 		}
 	}, nil

@@ -9,46 +9,72 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/content"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/images/archive"
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
 )
 
-// maxIndexBytes limits the list of the images in an archive. An archive with a longer one is refused.
-const maxIndexBytes = 1 << 20
+const (
+	// maxIndexBytes limits the list of the images in an archive. An archive with a longer one is refused.
+	maxIndexBytes = 1 << 20
+	// diskReserve is the free space in bytes below which a load fails. A small archive can expand to any size, and a manager
+	// on the same disk refuses changes below 128 MB.
+	diskReserve = 256 << 20
+	// diskInterval is how often a load checks the free space.
+	diskInterval = 50 * time.Millisecond
+)
 
 // LoadImages stores and unpacks the images of a tar archive in the format of OCI or of "docker save", which may be compressed. It
 // replaces images with the same names, but none unless all can run on this host. The automatic cleanup keeps loaded images,
 // because no registry may have them.
 func (r *Runtime) LoadImages(ctx context.Context, file io.Reader) ([]exec.LoadedImage, error) {
-	unlock, err := r.locks.Lock(ctx, "load images") // containerd names unfinished files after their paths in the archive
-	if err != nil {
+	ctx = r.withNamespace(ctx)
+	dir, err := r.imageDir(ctx)
+	return r.loadImages(ctx, file, func() (free uint64, known bool) {
+		var fs unix.Statfs_t
+		known = err == nil && unix.Statfs(dir, &fs) == nil // another containerd can have directories that this process does not see
+		return fs.Bavail * uint64(fs.Bsize), known         //nolint:gosec // a block size is positive
+	})
+}
+
+// loadImages is LoadImages with a function that returns the free bytes of the disk for images.
+func (r *Runtime) loadImages(ctx context.Context, file io.Reader, space func() (free uint64, known bool)) ([]exec.LoadedImage, error) {
+	hasSpace := func() error {
+		if free, known := space(); known && free < diskReserve {
+			return fmt.Errorf(`the images leave less than %d MiB free on the disk: make room, for example with "ctl image prune" on this node`, diskReserve>>20)
+		}
+		return nil
+	}
+	if err := hasSpace(); err != nil {
 		return nil, err
 	}
-	defer unlock()
-	ctx, release, err := r.lease(r.withNamespace(ctx))
+	ctx, release, err := r.lease(ctx)
 	if err != nil {
 		return nil, r.wrapError("load images", err)
 	}
-	defer release()
-	found, err := r.importArchive(ctx, file)
+	var found []images.Image
+	err = watched(ctx, diskInterval, hasSpace, func(ctx context.Context) (err error) {
+		found, err = r.unpackArchive(ctx, file)
+		return err
+	})
 	if err != nil {
-		return nil, fmt.Errorf("read the archive of images: %w", err)
+		release(leases.SynchronousDelete) // frees the disk at once
+		return nil, err
 	}
-	for _, img := range found {
-		if err := r.unpackLoaded(ctx, img); err != nil {
-			return nil, err
-		}
-	}
+	defer release()
 	var loaded []exec.LoadedImage
 	for _, img := range found {
 		if err := r.nameLoaded(ctx, img); err != nil {
@@ -60,12 +86,23 @@ func (r *Runtime) LoadImages(ctx context.Context, file io.Reader) ([]exec.Loaded
 	return loaded, nil
 }
 
+// unpackArchive stores and unpacks the images of an archive, and returns them without storing their names.
+func (r *Runtime) unpackArchive(ctx context.Context, file io.Reader) ([]images.Image, error) {
+	found, err := r.importArchive(ctx, file)
+	if err != nil {
+		return nil, fmt.Errorf("read the archive of images: %w", err)
+	}
+	for _, img := range found {
+		if err := r.unpackLoaded(ctx, img); err != nil {
+			return nil, err
+		}
+	}
+	return found, nil
+}
+
 // importArchive stores the files of an archive, and returns its images without storing their names.
 func (r *Runtime) importArchive(ctx context.Context, file io.Reader) ([]images.Image, error) {
-	store := r.client.ContentStore()
-	if err := abortImports(ctx, store); err != nil {
-		return nil, err
-	}
+	store := ownWrites{r.client.ContentStore(), id.New().String() + "-"}
 	plain, err := compression.DecompressStream(file)
 	if err != nil {
 		return nil, err
@@ -88,18 +125,18 @@ func (r *Runtime) importArchive(ctx context.Context, file io.Reader) ([]images.I
 	return namedImages(text)
 }
 
-// abortImports deletes the unfinished files of an interrupted load. containerd would continue them with the bytes of another archive.
-func abortImports(ctx context.Context, store content.Store) error {
-	unfinished, err := store.ListStatuses(ctx)
-	if err != nil {
-		return err
-	}
-	for _, s := range unfinished {
-		if strings.HasPrefix(s.Ref, "tar-") {
-			err = errors.Join(err, ignoreNotFound(store.Abort(ctx, s.Ref)))
-		}
-	}
-	return err
+// ownWrites adds a prefix to the names of the unfinished files of one load. containerd names them after their paths in the
+// archive, so loads would wait for each other, and continue the file of an interrupted one with the bytes of another archive.
+type ownWrites struct {
+	content.Store
+	prefix string
+}
+
+func (w ownWrites) Writer(ctx context.Context, opts ...content.WriterOpt) (content.Writer, error) {
+	return w.Store.Writer(ctx, append(slices.Clip(opts), func(o *content.WriterOpts) error {
+		o.Ref = w.prefix + o.Ref
+		return nil
+	})...)
 }
 
 // namedImages returns the images in the index of an archive that have a name, spelled as services spell it. Of several with one

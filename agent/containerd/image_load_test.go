@@ -4,10 +4,14 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"context"
 	"io"
 	"os"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -115,4 +119,60 @@ func TestAnArchiveThatCannotRunReplacesNoImage(t *testing.T) {
 	if got := th.loadedSays(); !strings.Contains(got, "second") {
 		t.Errorf("after the whole archive, the container printed %q, want the second image", got)
 	}
+}
+
+func TestAStalledLoadDelaysNoOther(t *testing.T) {
+	th := newTestHost(t)
+	archive := th.dockerArchive(th.imageSaying("both"))
+	stalled, sender := io.Pipe()
+	var first sync.WaitGroup
+	defer first.Wait()
+	defer sender.Close()
+	first.Go(func() {
+		_, err := th.runtime.LoadImages(th.ctx, stalled)
+		if stalled.Close(); err != nil {
+			t.Errorf("the load that has continued: %v", err)
+		}
+	})
+	_, err := sender.Write(archive[:len(archive)/2]) // returns when the load is in the middle of the layer
+	th.must(err)
+	_, err = th.runtime.LoadImages(th.ctx, bytes.NewReader(archive))
+	th.must(err)
+	_, err = sender.Write(archive[len(archive)/2:])
+	th.must(err)
+}
+
+// slowZeros is the content of a file without an end. It counts its reads.
+type slowZeros struct {
+	ctx   context.Context
+	reads atomic.Int64
+}
+
+func (z *slowZeros) Read(p []byte) (int, error) {
+	select {
+	case <-time.After(10 * time.Millisecond): // so that a load without a limit does not fill the real disk
+		z.reads.Add(1)
+		clear(p)
+		return min(len(p), 256<<10), nil
+	case <-z.ctx.Done():
+		return 0, z.ctx.Err()
+	}
+}
+
+func TestALoadStopsBeforeTheDiskIsFullAndLeavesNothing(t *testing.T) {
+	th := newTestHost(t)
+	var header bytes.Buffer
+	th.must(tar.NewWriter(&header).WriteHeader(&tar.Header{Name: "layer.tar", Size: 1 << 40}))
+	zeros := &slowZeros{ctx: th.ctx}
+	err := th.runtime.LoadImagesWithSpace(th.ctx, io.MultiReader(&header, zeros), func() (uint64, bool) {
+		return uint64(max(0, 265-zeros.reads.Load())) << 20, true
+	})
+	if err == nil || !strings.Contains(err.Error(), "less than 256 MiB free") {
+		t.Errorf("got %v, want an error about the free space", err)
+	}
+	c, ctx := th.containerd()
+	th.eventually("containerd has removed the unfinished file", func() bool {
+		unfinished, err := c.ContentStore().ListStatuses(ctx)
+		return err == nil && len(unfinished) == 0
+	})
 }
