@@ -7,13 +7,17 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/resolver"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// withAuth is the flag that sends credentials.
-const withAuth = "with-registry-auth"
+// The flags that send credentials, and that remove the stored ones.
+const (
+	withAuth   = "with-registry-auth"
+	removeAuth = "registry-auth-rm"
+)
 
 // An imageFlags applies the flags for the image of a service. It asks once per command, also if a
 // change is retried.
@@ -27,9 +31,14 @@ func newImageFlags(c *cli.Context, api *conn.Conn) imageFlags {
 }
 
 // credentials returns the credentials for an image's registry if --with-registry-auth is set.
-// instead describes what happens if there are none.
+// instead describes what happens if there are none. For --registry-auth-rm it returns empty ones, which remove those of the service.
 func (f imageFlags) credentials(ctx context.Context, image, instead string) (*modelv1.RegistryAuth, error) {
-	if !f.c.Bool(withAuth) {
+	switch send, remove := f.c.Bool(withAuth), f.c.Bool(removeAuth); {
+	case send && remove:
+		return nil, iostreams.UsageError("--%s cannot be used with --%s", removeAuth, withAuth)
+	case remove:
+		return &modelv1.RegistryAuth{}, nil
+	case !send:
 		return nil, nil
 	}
 	return f.resolver.Credentials(ctx, image, instead)

@@ -57,9 +57,10 @@ func printable(text string) bool {
 // updateAuths updates the registry credentials of svc. fresh, if not nil, replaces the
 // credentials for its registry. Credentials stay while the current, previous or target
 // revision uses their registry, so a rollback can still pull its image, or the run of a job that is
-// in progress.
+// in progress. If fresh is empty, all credentials are removed.
 func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth) error {
-	if fresh == nil && len(svc.GetRegistryAuths()) == 0 {
+	if fresh == nil && len(svc.GetRegistryAuths()) == 0 || fresh != nil && proto.Size(fresh) == 0 {
+		svc.RegistryAuths = nil
 		return nil
 	}
 	registry := func(number uint64) string {

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -80,6 +81,20 @@ func TestNewRegistryCredentialsCreateNoRevision(t *testing.T) {
 	step("an unused registry", image("alpine"), 4, "r.test=comb")
 	w.completeUpdate(t)
 	step("a second image of the new registry", image("alpine:2"), 5, "")
+}
+
+func TestEmptyRegistryCredentialsRemoveTheStoredOnes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.private("r.test/app", "honey")
+	err := errors.Join(
+		w.Update("web", func(req *controlv1.UpdateServiceRequest) {
+			req.Template.Container.Image, req.RegistryAuth = "s.test/app", registryAuth("s.test", "nectar")
+		}),
+		w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.RegistryAuth = &modelv1.RegistryAuth{} }))
+	if got, revision := w.auths("web"), w.View("web").GetService().GetTarget(); err != nil || got != "" || revision != 2 {
+		t.Errorf("credentials %q in revision %d, error %v; want none in revision 2", got, revision, err)
+	}
 }
 
 // completeUpdate completes the update of web.
