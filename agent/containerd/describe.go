@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"log/slog"
 	"math"
 	"os"
 	goruntime "runtime"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/runtime-spec/specs-go/features"
@@ -47,11 +49,24 @@ func (r *Runtime) versions(ctx context.Context) (string, error) {
 	// The version ends in "+unknown" without the build stamp of a release, and in "~ds1"
 	// in a distribution.
 	number, _, _ := strings.Cut(strings.TrimPrefix(version.Version, "v"), "+")
+	if ignoresSyncLayers(number) {
+		r.warnedOld.Do(func() {
+			r.cfg.Log.WarnContext(ctx, "containerd does not write unpacked images to the disk at once, so a power failure can leave them with empty files; use 1.7.14 or later",
+				slog.String("version", number))
+		})
+	}
 	versions := "containerd " + number
 	if v := r.runcVersion(ctx); v != "" {
 		versions += ", runc " + v
 	}
 	return versions, nil
+}
+
+// ignoresSyncLayers reports whether a version of containerd is known to be older than the option syncLayers.
+func ignoresSyncLayers(version string) bool {
+	var major, minor, patch int
+	n, _ := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)
+	return n == 3 && slices.Compare([]int{major, minor, patch}, []int{1, 7, 14}) < 0
 }
 
 // runcVersion asks containerd for the version of runc; empty before containerd 2.0, which

@@ -3,8 +3,14 @@ package containerd
 import (
 	"context"
 	"log/slog"
+	"net"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	versionapi "github.com/containerd/containerd/api/services/version/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/skep-project/skep/internal/id"
 )
@@ -29,5 +35,43 @@ func TestTheHostIsDescribedWithoutContainerd(t *testing.T) {
 	}
 	if r := d.GetResources(); d.GetOs() != "linux" || d.GetArchitecture() == "" || r.GetNanoCpus() == 0 || r.GetMemoryBytes() == 0 || r.GetGeneric()["gpu"] != 2 || len(d.GetDevices()) != 1 {
 		t.Errorf("description %v, want platform, resources and devices", d)
+	}
+}
+
+// onlyVersion is a containerd that reports its version and does nothing else.
+type onlyVersion struct {
+	versionapi.UnimplementedVersionServer
+	version string
+}
+
+func (v onlyVersion) Version(context.Context, *emptypb.Empty) (*versionapi.VersionResponse, error) {
+	return &versionapi.VersionResponse{Version: v.version}, nil
+}
+
+func TestAnOldContainerdCausesOneWarning(t *testing.T) {
+	t.Parallel()
+	for version, want := range map[string]int{"1.6.20~ds1": 1, "v1.7.13": 1, "v1.7.14": 0, "2.0.0+unknown": 0, "main": 0} {
+		dir, printed := t.TempDir(), &strings.Builder{}
+		socket, err := net.Listen("unix", filepath.Join(dir, "c.sock"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := grpc.NewServer()
+		versionapi.RegisterVersionServer(server, onlyVersion{version: version})
+		go server.Serve(socket)
+		t.Cleanup(server.Stop)
+		r, err := New(Config{Address: socket.Addr().String(), StateDir: dir, Cluster: id.New(), Node: id.New(), Log: slog.New(slog.NewTextHandler(printed, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { r.Close() })
+		for range 2 {
+			if _, err := r.Describe(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := strings.Count(printed.String(), "use 1.7.14 or later"); got != want {
+			t.Errorf("containerd %s: %d warnings, want %d", version, got, want)
+		}
 	}
 }

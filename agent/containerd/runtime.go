@@ -32,6 +32,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/agent/containerd/devices"
+	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/internal/id"
@@ -102,7 +103,7 @@ type Output interface {
 
 func (c Config) withDefaults() (Config, error) {
 	c.Namespace = orDefault(c.Namespace, "skep")
-	c.HostsDir = orDefault(c.HostsDir, "/etc/containerd/certs.d")
+	c.HostsDir = orDefault(c.HostsDir, hostsfile.DefaultDir)
 	c.CgroupParent = orDefault(c.CgroupParent, "/skep")
 	c.RunDir = orDefault(c.RunDir, c.StateDir)
 	c.Address = strings.TrimPrefix(c.Address, "unix://")
@@ -152,6 +153,7 @@ type Runtime struct {
 	detached   sync.WaitGroup // of the goroutines that wait for detached processes
 	devices    *devices.Offers
 	discardLog *log.Entry
+	warnedOld  sync.Once       // about a containerd that ignores syncLayers
 	former     []formerProcess // found before this runtime starts any
 
 	cleanupInterval, startTimeout time.Duration // the constants, except in tests
