@@ -56,13 +56,25 @@ func Remove(dir string) error { return consensus.Wipe(dir) }
 // ForceNew makes this manager the only one of a cluster with a new history. The cluster
 // keeps its state, ids, tokens and root CA. The other managers become workers. ForceNew
 // returns the first index of the new history.
-func ForceNew(l RaftLog, address string) (uint64, error) {
+//
+// certify gets the recorded certificate of this manager, and returns the one that replaces it, or nil.
+func ForceNew(l RaftLog, address string, certify func(*modelv1.Cluster, *modelv1.Certificate) (*modelv1.Certificate, error)) (uint64, error) {
 	s := store.New()
 	var began uint64
 	err := consensus.ForceNew(l.config(s), func(index uint64) ([][]byte, error) {
 		began = index
 		snap := s.Snapshot()
-		return encodeTransaction(l.Initiator, newClusterOperations(snap, l, address, snap.Node(l.Node)))
+		self := proto.CloneOf(snap.Node(l.Node))
+		if self != nil {
+			next, err := certify(snap.Cluster(), self.GetCurrent())
+			if err != nil {
+				return nil, err
+			}
+			if next != nil {
+				self.Current, self.Previous, self.Wait = next, nil, nil
+			}
+		}
+		return encodeTransaction(l.Initiator, newClusterOperations(snap, l, address, self))
 	})
 	return began, err
 }

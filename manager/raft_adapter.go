@@ -133,7 +133,11 @@ func (a raftAdapter) noLeader() error {
 		}
 		unreachable = append(unreachable, name)
 	}
-	return rpc.RefuseNoLeader(unreachable, len(s.Voters)/2+1, reachable)
+	err := rpc.RefuseNoLeader(unreachable, len(s.Voters)/2+1, reachable)
+	if why := a.obstacle(); why != "" {
+		return rpc.Refuse(err, why, rpc.RefusalOf(err).GetNoQuorum())
+	}
+	return err
 }
 
 // responds reports whether a member responds, as far as this manager can tell. Its stream

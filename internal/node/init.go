@@ -254,48 +254,6 @@ func (n *Node) saveIdentity(cred *ca.Credential, key *ecdsa.PrivateKey, f keysto
 	return nil
 }
 
-// forceNewCluster creates a new cluster from this manager's copy of the state. It starts a new
-// history and keeps ids, tokens and the root CA. by is the initiator for the audit trail.
-func (n *Node) forceNewCluster(ctx context.Context, req *localv1.InitRequest, by *logv1.Initiator) error {
-	me, err := n.keys.Load()
-	if err != nil {
-		return err
-	}
-	cred, err := me.Credential()
-	if err != nil {
-		return err
-	}
-	ring, err := n.loadRing()
-	if err != nil {
-		return err
-	}
-	if err := checkDataPath(n.addresses(), req.GetDataPathAddr()); err != nil {
-		return err
-	}
-	// The node keeps its addresses unless the request has others.
-	at, err := chooseEndpoint(n.addresses(), orString(req.GetListenAddr(), me.Settings.Listen), orString(req.GetAdvertiseAddr(), me.Settings.Advertise))
-	if err != nil {
-		return err
-	}
-	index, err := manager.ForceNew(manager.RaftLog{
-		Dir: n.cfg.StateDir, RaftID: manager.NewRaftID(), Cluster: cred.Identity.Cluster, History: id.New(),
-		Node: cred.Identity.Node, Ring: ring, Initiator: by, Log: n.cfg.Log,
-	}, at.advertise)
-	if err != nil {
-		return fmt.Errorf("force new cluster: %w", err)
-	}
-	me.Settings.Advertise, me.Settings.Listen, me.Settings.Interface = at.advertise, at.listen, n.interfaceFor(at, me.Settings)
-	me.Settings.DataPath = orString(req.GetDataPathAddr(), me.Settings.DataPath)
-	if err := n.keys.Save(me); err != nil {
-		return fmt.Errorf("force new cluster: %w", err)
-	}
-	if err := (managerState{Member: index}).write(n.state, managerStateFile); err != nil {
-		return fmt.Errorf("force new cluster: %w", err)
-	}
-	n.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "created a new cluster from the state of this manager", slog.String("node", cred.Identity.Node.String()), slog.Uint64("index", index))
-	return nil
-}
-
 func (n *Node) loadRing() (*sealed.Keyring, error) {
 	p, err := n.keys.LoadRing()
 	if err != nil {

@@ -181,27 +181,6 @@ func errMember() error {
 	return rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is already part of a swarm")
 }
 
-// refuseIfNoManager returns an error if this node has no copy of the cluster's state, or was removed.
-func refuseIfNoManager(ctx context.Context, life *member) error {
-	if life == nil {
-		return errInactive()
-	}
-	if life.node.isWitness() {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is the witness: it stores the log of the swarm and cannot read it"),
-			`run the command on the node that was the last manager, or restore a backup with "ctl swarm restore"`)
-	}
-	if !life.hasLog() {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this node is not a manager: it has no copy of the swarm's state to start from"),
-			"run the command on the node that was the last manager")
-	}
-	life.awaitAnswer(ctx)
-	if life.isRemoved() {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s; a second swarm beside the other managers would run every task twice", rpc.Removed),
-			`use "ctl swarm leave --force", then "ctl swarm join"; only to continue from this node's state: stop all other managers for good, restart this daemon and repeat the command`)
-	}
-	return nil
-}
-
 // mayLeaveStopped checks whether a node without a running membership may leave. A locked
 // manager, or a manager outside the required FIPS mode, needs force.
 func (n *Node) mayLeaveStopped(force bool) error {

@@ -23,6 +23,9 @@ import (
 // Raft traffic and request its renewal.
 const ExpiredGrace = 30 * 24 * time.Hour
 
+// PastGrace reports whether the certificate of a raft member expired more than ExpiredGrace before now.
+func PastGrace(who ca.Identity, now time.Time) bool { return now.Sub(who.NotAfter) > ExpiredGrace }
+
 const (
 	defaultTimeout  = 30 * time.Second
 	defaultElection = 2500 * time.Millisecond

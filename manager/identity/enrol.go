@@ -94,13 +94,16 @@ func presentedCertificate(who ca.Identity) *modelv1.Certificate {
 	}
 }
 
+// keepIdentityHint is the hint for a node that gets its next certificate only with a join token.
+const keepIdentityHint = `run "ctl swarm join" on that node with a token of the swarm: the node keeps its id and its containers`
+
 // errNewerThanRecord returns the error for a certificate that is newer than its record, even
 // after a barrier.
 func errNewerThanRecord(who ca.Identity, n *modelv1.Node) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated,
 		"certificate of node %s has generation %d, but its record has only %d: the swarm was restored from an older state",
 		who.Node, who.Generation, n.GetCurrent().GetGeneration()),
-		`run "ctl swarm join" on that node with a token of the swarm: the node keeps its id and its containers`)
+		keepIdentityHint)
 }
 
 func errSuperseded(who ca.Identity) error {

@@ -143,7 +143,7 @@ func expiredReason(tx *store.Tx, r authority.Renewal, since time.Duration) (why 
 
 func errExpired(r authority.Renewal, why string) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "node %s: %s", r.Caller.Node, why),
-		`leave and join again: "ctl swarm leave --force", then "ctl swarm join"; or allow it as an admin: "ctl swarm update --expired-renewal auto"`)
+		keepIdentityHint)
 }
 
 // waitForApproval records that a node waits for approval of its next certificate. A repeated request
