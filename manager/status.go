@@ -26,6 +26,9 @@ func (m *Manager) AwaitVote(ctx context.Context) error {
 	})
 }
 
+// HasQuorum reports whether a quorum confirms a leader now. Without one it returns after quorumWait.
+func (m *Manager) HasQuorum(ctx context.Context) bool { return m.awaitCommitted(ctx) == nil }
+
 // ClusterSpec returns the settings of the swarm in this manager's state. The caller must not modify them.
 func (m *Manager) ClusterSpec() *modelv1.ClusterSpec { return m.store.Snapshot().Cluster().GetSpec() }
 

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/internal/rpc"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -132,5 +134,26 @@ func TestAWorkerThatRenewedWhileTheForcedManagerWasOffNamesTheJoin(t *testing.T)
 		w.awaitAdvice(`run "ctl swarm join" on that node`)
 		w.mustJoinAgain(token, ms[2])
 		ms[2].awaitWorking(ms[2], w)
+	})
+}
+
+func TestANewClusterIsNotForcedBesideAQuorum(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		refused := func(m *host, when string) {
+			t.Helper()
+			if _, err := m.forceNew(); !errdefs.IsFailedPrecondition(err) || !strings.Contains(rpc.HintOf(err), "ctl node demote") {
+				t.Fatalf("%s: %v, hint %q; want a refusal that names the demotion", when, err, rpc.HintOf(err))
+			}
+		}
+		refused(ms[0], "on the leader")
+		refused(ms[1], "on a follower")
+		ms[1].restart(false)
+		refused(ms[1], "right after a restart")
+		ms[2].kill()
+		refused(ms[1], "with two of three managers")
+		ms[0].kill()
+		ms[1].mustForceNew()
+		ms[1].mustForceNew() // the only manager may, for example to change its address
 	})
 }

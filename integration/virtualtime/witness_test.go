@@ -224,10 +224,12 @@ func TestAForcedNewClusterDropsTheWitness(t *testing.T) {
 			t.Errorf("new cluster from the witness: %v (hint %q), want a refusal with the way out", err, rpc.HintOf(err))
 		}
 
+		w.kill() // with it, the manager would have a quorum
 		ms[0].start()
 		if err := force(ms[0]); err != nil {
 			t.Fatal(err)
 		}
+		w.start()
 		c.until(time.Minute, "the former witness as a worker without a log", func() bool {
 			_, err := os.Stat(filepath.Join(w.disk, "state", "witness"))
 			return ms[0].state(w) == ready && os.IsNotExist(err) && !w.info().GetWitness()

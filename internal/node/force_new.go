@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/id"
@@ -19,8 +20,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// refuseIfNoManager returns an error if this node has no copy of the cluster's state, or was removed.
-func refuseIfNoManager(ctx context.Context, life *member) error {
+// mayForceNew returns an error if this node has no copy of the cluster's state, was removed, or would start a second
+// swarm beside a working one.
+func mayForceNew(ctx context.Context, life *member) error {
 	if life == nil {
 		return errInactive()
 	}
@@ -37,7 +39,20 @@ func refuseIfNoManager(ctx context.Context, life *member) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s; a second swarm beside the other managers would run every task twice", rpc.Removed),
 			`use "ctl swarm leave --force", then "ctl swarm join"; only to continue from this node's state: stop all other managers for good, restart this daemon and repeat the command`)
 	}
+	if life.othersHaveQuorum(ctx) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the swarm has a leader; a second swarm beside the other managers would run every task twice"),
+			`to make this node the only manager, demote the others with "ctl node demote"`)
+	}
 	return nil
+}
+
+// othersHaveQuorum reports whether a quorum with another voter answers now. If the manager of this node does not run,
+// only another one can confirm its session.
+func (mem *member) othersHaveQuorum(ctx context.Context) bool {
+	if m := mem.snapshot().manager; m != nil {
+		return m.Voters().Others > 0 && m.HasQuorum(ctx)
+	}
+	return mem.awaitStatus(ctx, func(s session.Status) bool { return s.Confirmed }).Confirmed && mem.hasOthers()
 }
 
 // forceNewCluster creates a new cluster from this manager's copy of the state. It starts a new

@@ -71,7 +71,7 @@ func (l *local) Init(ctx context.Context, req *localv1.InitRequest) (*localv1.In
 	by := auditor.InitiatorOf(ctx)
 	c := command{before: l.node.refuseIfTaken, do: func(ctx context.Context) error { return l.node.initSwarm(ctx, req, by) }}
 	if req.GetForceNewCluster() {
-		c = command{before: refuseIfNoManager, do: func(ctx context.Context) error { return l.node.forceNewCluster(ctx, req, by) }}
+		c = command{before: mayForceNew, do: func(ctx context.Context) error { return l.node.forceNewCluster(ctx, req, by) }}
 	}
 	if err := l.node.submit(ctx, c); err != nil {
 		return nil, err
