@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -155,5 +157,44 @@ func TestANewClusterIsNotForcedBesideAQuorum(t *testing.T) {
 		ms[0].kill()
 		ms[1].mustForceNew()
 		ms[1].mustForceNew() // the only manager may, for example to change its address
+	})
+}
+
+// TestARefusedWitnessPauses loses both managers while a worker becomes the witness. Its desired state is then older than
+// the forced cluster.
+func TestARefusedWitnessPauses(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		const mostAttempts = 20
+		ms := c.managers(2, nil)
+		w := c.workers(1, ms[0])[0]
+		time.Sleep(5 * time.Second)
+		var lost atomic.Bool
+		var attempts atomic.Int32
+		c.log.observe(func(r record) {
+			if strings.Contains(r.message, "member added as a learner") && lost.CompareAndSwap(false, true) {
+				for _, m := range ms {
+					m.stack.kill()
+					m.stop()
+				}
+			}
+			if r.message == "witness removed" && attempts.Add(1) == mostAttempts { // virtual time stands still in a loop without a pause
+				w.stack.kill()
+				w.stop()
+			}
+		})
+		ctx, stop := c.within(10 * time.Second)
+		defer stop()
+		if _, err := ms[0].control().UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: requestID(), Ref: w.name, Witness: new(true)}); err != nil {
+			t.Logf("the answer was lost with the manager: %v", err)
+		}
+		c.until(time.Minute, "the loss of the managers", lost.Load)
+		cutPower(ms[:1], 3*time.Second)
+		time.Sleep(3 * time.Second)
+		ms[0].mustForceNew()
+		time.Sleep(30 * time.Second)
+		if n := attempts.Load(); n >= mostAttempts {
+			t.Fatalf("the witness has created and deleted its log %d times", n)
+		}
+		ms[0].awaitWorking(ms[0], w)
 	})
 }

@@ -38,6 +38,10 @@ func (mem *member) witness(ctx context.Context, v view, ms managerState) error {
 		return err
 	}
 	mem.node.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "witness removed", slog.String("node", mem.name()), slog.Any("reason", err))
+	// The managers refuse a witness that only an outdated desired state asks for.
+	if now := mem.snapshot(); now.desired == v.desired && v.desired.GetWitness() != nil {
+		mem.pause(ctx, restartPause, now.changed)
+	}
 	return nil
 }
 
