@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/wait"
@@ -24,6 +26,8 @@ const (
 	maxRetry = time.Hour
 	// expiredRetry is the longest pause after the certificate has expired.
 	expiredRetry = time.Minute
+	// leaderRetry replaces expiredRetry while no leader answers. The node then works again soon after the swarm does.
+	leaderRetry = 4 * time.Second
 	// pendingPause is the pause between attempts while an operator must allow the renewal.
 	pendingPause = 10 * time.Second
 	// requestPause is the shortest time between two requested renewals.
@@ -174,10 +178,8 @@ func (r *Renewer) wait(ctx context.Context, cred *ca.Credential) bool {
 func (r *Renewer) renew(ctx context.Context) bool {
 	cred := r.cfg.Holder.Get()
 	last := min(maxRetry, ca.RenewPause(cred.IssuedAt, cred.Identity.NotAfter))
+	var logged time.Time
 	for delay := firstRetry; ; delay = min(2*delay, last) {
-		if time.Now().After(cred.Identity.NotAfter) {
-			last = min(last, expiredRetry) // without a valid certificate the node cannot work
-		}
 		err := r.tryRenew(ctx)
 		if err == nil {
 			return true
@@ -185,12 +187,22 @@ func (r *Renewer) renew(ctx context.Context) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		if _, waits := errors.AsType[*PendingError](err); waits {
+		_, waits := errors.AsType[*PendingError](err)
+		expired := time.Now().After(cred.Identity.NotAfter) // without a valid certificate the node cannot work
+		switch {
+		case waits:
 			delay = min(pendingPause, last)
+		case expired && errdefs.IsUnavailable(err):
+			delay = min(delay, leaderRetry)
+		case expired:
+			delay = min(delay, expiredRetry)
 		}
 		// Vary the pause by 25 %, so that nodes do not retry together.
 		pause := time.Duration((0.75 + 0.5*r.cfg.Random()) * float64(delay))
-		r.logFailure(ctx, err, pause)
+		if !expired || time.Since(logged) >= expiredRetry {
+			r.logFailure(ctx, err, pause)
+			logged = time.Now()
+		}
 		if !r.pause(ctx, pause) {
 			return false
 		}

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/issue"
@@ -205,6 +207,31 @@ func TestRenewerRetriesUntilExpiry(t *testing.T) {
 			synctest.Wait()
 			if who := a.holder.Get().Identity; who.Generation != 2 {
 				t.Errorf("roll %v: generation %d when the first one ended, want 2", roll, who.Generation)
+			}
+		}
+	})
+}
+
+func TestAnExpiredCertificateIsRenewedSoonAfterALeaderAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, tt := range []struct {
+			failure error
+			pause   time.Duration
+		}{{errdefs.ErrUnavailable, 4 * time.Second}, {errdefs.ErrPermissionDenied, time.Minute}} {
+			a := newFakeAuthorityWithLifetime(t, 24*time.Hour)
+			a.fail = func(bool) error { return tt.failure }
+			a.start(func() float64 { return 0.5 })
+			time.Sleep(26 * time.Hour)
+			a.set(func() {
+				if n := len(a.requests); a.requests[n-1].Sub(a.requests[n-2]) != tt.pause {
+					t.Errorf("after %v: a pause of %v, want %v", tt.failure, a.requests[n-1].Sub(a.requests[n-2]), tt.pause)
+				}
+				a.fail = nil
+			})
+			time.Sleep(tt.pause)
+			synctest.Wait()
+			if who := a.holder.Get().Identity; who.Generation != 2 {
+				t.Errorf("after %v: generation %d, want 2", tt.failure, who.Generation)
 			}
 		}
 	})
