@@ -198,3 +198,52 @@ func TestARefusedWitnessPauses(t *testing.T) {
 		ms[0].awaitWorking(ms[0], w)
 	})
 }
+
+// renumber restarts the daemons with addresses of another subnet.
+func renumber(hosts []*host, subnet int) {
+	for _, h := range hosts {
+		h.kill()
+	}
+	for _, h := range hosts {
+		h.addr = fmt.Sprintf("10.%d.0.%d", subnet, slices.Index(h.c.hosts, h)+1)
+		h.start()
+	}
+}
+
+func TestManagersThatAllHaveNewAddressesReturnByTheCommandsInTheirErrors(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		w := c.workers(1, ms[0])[0]
+		ms[0].mustRun("web", 2)
+		before, token := ids(ms[0].tasks("web", isRunning)), ms[0].defaultToken()
+		renumber(c.hosts, 1)
+		ms[0].awaitAdvice(forceNewCommand)
+		w.awaitAdvice(joinCommand)
+		if _, err := w.joinAgain(token, ms[0]); !strings.Contains(rpc.HintOf(err), `"ctl info" on each manager`) {
+			t.Errorf("join without a leader: %v, hint %q; want where to look", err, rpc.HintOf(err))
+		}
+		token = ms[0].mustForceNew()
+		for _, h := range []*host{w, ms[1], ms[2]} {
+			h.mustJoinAgain(token, ms[0])
+		}
+		for _, m := range ms[1:] {
+			if err := ms[0].update(m, asManager, 0); err != nil {
+				t.Fatal(err)
+			}
+			c.until(time.Minute, "the vote of "+m.name, func() bool { return ms[0].member(m).GetVoter() })
+		}
+		ms[0].awaitWorking(c.hosts...)
+		if after := ids(ms[0].tasks("web", isRunning)); !slices.Equal(after, before) {
+			t.Errorf("tasks %v run, want %v", after, before)
+		}
+	})
+}
+
+func TestOneManagerWithANewAddressGetsNoAdviceToForceACluster(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, nil)
+		renumber(ms[2:], 1)
+		c.throughout(3*lease, "no such advice", func() bool { return !strings.Contains(ms[2].info().GetError(), forceNewCommand) })
+		ms[0].awaitWorking(ms...)
+	})
+}

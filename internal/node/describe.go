@@ -42,7 +42,7 @@ func (mem *member) describe(out *localv1.InfoResponse) {
 	case v.addressErr != nil:
 		out.Error = v.addressErr.Error() + "; the node waits for it"
 	case s.Session.Disconnected.Err != nil:
-		out.Error = fmt.Sprintf("no session with a manager for %v; retrying all managers, last error: %v",
+		out.Error = fmt.Sprintf(`no session with a manager for %v; retrying all managers, last error: %v; after a restore or a move of all managers, run "ctl swarm join" here`,
 			time.Since(s.Session.Disconnected.Since).Round(time.Second), s.Session.Disconnected.Err)
 	}
 	if v.manager != nil {

@@ -59,10 +59,13 @@ func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string) err
 		}
 		errs = append(errs, fmt.Errorf("rejoin: manager %s: %w", remote, err))
 		if errdefs.IsPermissionDenied(err) || errdefs.IsUnauthorized(err) {
-			break // the others would refuse as well
+			return errors.Join(errs...) // the others would refuse as well
 		}
 	}
-	return errors.Join(errs...)
+	if err = errors.Join(errs...); errdefs.IsUnavailable(err) || errors.Is(err, client.ErrUnreachable) {
+		return rpc.Refuse(err, `name another node that is a manager and has a leader; if there is none, "ctl info" on each manager shows the cause`)
+	}
+	return err
 }
 
 func (n *Node) rejoinAt(ctx context.Context, remote string, token ca.Token, me *keystore.Node) error {
