@@ -1465,9 +1465,11 @@ type JoinRequest struct {
 	ListenAddr    string          `protobuf:"bytes,4,opt,name=listen_addr,json=listenAddr,proto3" json:"listen_addr,omitempty"`
 	Availability  v1.Availability `protobuf:"varint,5,opt,name=availability,proto3,enum=skep.model.v1.Availability" json:"availability,omitempty"`
 	// As in InitRequest.
-	DataPathAddr  string `protobuf:"bytes,6,opt,name=data_path_addr,json=dataPathAddr,proto3" json:"data_path_addr,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DataPathAddr string `protobuf:"bytes,6,opt,name=data_path_addr,json=dataPathAddr,proto3" json:"data_path_addr,omitempty"`
+	// A member may return to a swarm whose root CA it has stopped trusting after a rotation.
+	TrustFormerRoot bool `protobuf:"varint,7,opt,name=trust_former_root,json=trustFormerRoot,proto3" json:"trust_former_root,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *JoinRequest) Reset() {
@@ -1540,6 +1542,13 @@ func (x *JoinRequest) GetDataPathAddr() string {
 		return x.DataPathAddr
 	}
 	return ""
+}
+
+func (x *JoinRequest) GetTrustFormerRoot() bool {
+	if x != nil {
+		return x.TrustFormerRoot
+	}
+	return false
 }
 
 type JoinResponse struct {
@@ -1955,7 +1964,9 @@ type RestoreResponse struct {
 	Answered []string `protobuf:"bytes,7,rep,name=answered,proto3" json:"answered,omitempty"`
 	// Inconsistencies in the restored state, one sentence each. The backup was restored
 	// because force was set.
-	Faults        []string `protobuf:"bytes,8,rep,name=faults,proto3" json:"faults,omitempty"`
+	Faults []string `protobuf:"bytes,8,rep,name=faults,proto3" json:"faults,omitempty"`
+	// What the operator must check after the restore, one sentence each.
+	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2042,6 +2053,13 @@ func (x *RestoreResponse) GetAnswered() []string {
 func (x *RestoreResponse) GetFaults() []string {
 	if x != nil {
 		return x.Faults
+	}
+	return nil
+}
+
+func (x *RestoreResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -2256,7 +2274,7 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\fworker_token\x18\x02 \x01(\tR\vworkerToken\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x1d\n" +
 	"\n" +
-	"unlock_key\x18\x04 \x01(\tR\tunlockKey\"\xec\x01\n" +
+	"unlock_key\x18\x04 \x01(\tR\tunlockKey\"\x98\x02\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aremotes\x18\x02 \x03(\tR\aremotes\x12%\n" +
@@ -2264,7 +2282,8 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\vlisten_addr\x18\x04 \x01(\tR\n" +
 	"listenAddr\x12?\n" +
 	"\favailability\x18\x05 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\x12$\n" +
-	"\x0edata_path_addr\x18\x06 \x01(\tR\fdataPathAddr\"\xad\x01\n" +
+	"\x0edata_path_addr\x18\x06 \x01(\tR\fdataPathAddr\x12*\n" +
+	"\x11trust_former_root\x18\a \x01(\bR\x0ftrustFormerRoot\"\xad\x01\n" +
 	"\fJoinResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12'\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x13.skep.model.v1.RoleR\x04role\x12\x1a\n" +
@@ -2289,7 +2308,7 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"listenAddr\x12?\n" +
 	"\favailability\x18\x03 \x01(\x0e2\x1b.skep.model.v1.AvailabilityR\favailability\x12\x14\n" +
 	"\x05force\x18\x04 \x01(\bR\x05force\x12$\n" +
-	"\x0edata_path_addr\x18\x05 \x01(\tR\fdataPathAddr\"\x89\x02\n" +
+	"\x0edata_path_addr\x18\x05 \x01(\tR\fdataPathAddr\"\xa5\x02\n" +
 	"\x0fRestoreResponse\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12!\n" +
 	"\fworker_token\x18\x02 \x01(\tR\vworkerToken\x12\x18\n" +
@@ -2298,7 +2317,8 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"\rkept_identity\x18\x05 \x01(\bR\fkeptIdentity\x12\x16\n" +
 	"\x06others\x18\x06 \x01(\rR\x06others\x12\x1a\n" +
 	"\banswered\x18\a \x03(\tR\banswered\x12\x16\n" +
-	"\x06faults\x18\b \x03(\tR\x06faults\".\n" +
+	"\x06faults\x18\b \x03(\tR\x06faults\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\".\n" +
 	"\rUnlockRequest\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\"$\n" +
