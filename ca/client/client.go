@@ -246,6 +246,8 @@ func (p *pinVerifier) verifyChain(chain []*x509.Certificate, now time.Time) (roo
 		if len(chain) > 0 {
 			if who, err := ca.FromCert(chain[0]); err == nil && who.Role != modelv1.Role_ROLE_MANAGER {
 				return nil, ca.Identity{}, fmt.Errorf("node %s answers: %w", who.Node, ErrNotManager)
+			} else if err == nil {
+				return nil, ca.Identity{}, otherRootError{who.Cluster}
 			}
 		}
 		return nil, ca.Identity{}, ErrOtherCluster

@@ -53,6 +53,7 @@ const kekBytes = 32
 // Additional authenticated data, which binds each encrypted blob to its purpose.
 var (
 	aadKey        = []byte("skep node key v1")
+	aadFormer     = []byte("skep former node key v1")
 	aadTunnel     = []byte("skep wireguard key v1")
 	aadNextTunnel = []byte("skep next wireguard key v1")
 	aadPending    = []byte("skep pending key v1")
@@ -163,6 +164,9 @@ type Node struct {
 	Roots    [][]byte
 	IssuedAt time.Time
 	Settings Settings
+	// Former contains the last certificate from each former root, newest first. The store
+	// keeps the list: Save ignores this field.
+	Former []FormerCertificate
 }
 
 // Credential returns the node's credential for TLS.
@@ -204,14 +208,22 @@ type body struct {
 	FIPS         bool      `json:"fips,omitempty"`
 	SealedTunnel []byte    `json:"sealed_wireguard,omitempty"`
 	SealedNext   []byte    `json:"sealed_wireguard_next,omitempty"`
+
+	Former []formerBody `json:"former,omitempty"`
 }
 
 // Save durably replaces the identity with n, after checking that the key, certificate and
-// roots belong together.
+// roots belong together. If another root signed the replaced certificate, it becomes a
+// former one.
 func (s *Store) Save(n *Node) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.save(n)
+	next := *n
+	next.Former = nil
+	if was, err := s.load(); err == nil { // a missing or damaged identity has nothing to keep
+		next.Former = formerCertificates(was, n)
+	}
+	return s.save(&next)
 }
 
 func (s *Store) save(n *Node) error {
@@ -233,6 +245,9 @@ func (s *Store) save(n *Node) error {
 		return fmt.Errorf("save identity: %w", err)
 	}
 	if b.SealedNext, err = s.sealOptional(n.Settings.WireGuardNextKey, aadNextTunnel); err != nil {
+		return fmt.Errorf("save identity: %w", err)
+	}
+	if b.Former, err = s.sealFormer(n.Former); err != nil {
 		return fmt.Errorf("save identity: %w", err)
 	}
 	if b.Managers, err = encodeManagers(n.Settings.Managers); err != nil {
@@ -281,6 +296,9 @@ func (s *Store) load() (*Node, error) {
 	}
 	if n.Settings.WireGuardNextKey, err = s.openOptional(b.SealedNext, aadNextTunnel); err != nil {
 		return nil, fmt.Errorf("load identity: next WireGuard key of node %s: %w", b.Node, err)
+	}
+	if n.Former, err = s.openFormer(b.Former); err != nil {
+		return nil, fmt.Errorf("load identity: former key of node %s: %w", b.Node, err)
 	}
 	if n.Settings.Managers, err = decodeManagers(b.Managers); err != nil {
 		return nil, fmt.Errorf("load identity: %w", err)

@@ -46,7 +46,13 @@ func newNode(t *testing.T) *keystore.Node {
 
 func newNodeOf(t *testing.T, priv *ecdsa.PrivateKey) *keystore.Node {
 	t.Helper()
-	cluster, node, now := id.New(), id.New(), time.Now()
+	return underNewRoot(t, id.New(), id.New(), priv)
+}
+
+// underNewRoot returns an identity with a certificate from a root of its own.
+func underNewRoot(t *testing.T, cluster, node id.ID, priv *ecdsa.PrivateKey) *keystore.Node {
+	t.Helper()
+	now := time.Now()
 	root, key, err := issue.NewRoot(cluster, now)
 	if err != nil {
 		t.Fatal(err)

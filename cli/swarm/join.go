@@ -33,6 +33,7 @@ func join(s *iostreams.Streams) *cli.Command {
 		Flags: append(addressFlags(),
 			&cli.StringFlag{Name: "token", Usage: "join with `TOKEN`; other users of this host can see it, so prefer --token-file"},
 			&cli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE` (-: standard input)"},
+			&cli.BoolFlag{Name: "trust-former-root", Usage: "return to a swarm that was restored from a backup older than a rotation of its root CA"},
 			conn.TimeoutFlag(conn.MembershipTimeout),
 		),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
@@ -86,6 +87,8 @@ func joinRequest(s *iostreams.Streams, c *cli.Context) (*localv1.JoinRequest, er
 		ListenAddr:    c.String("listen-addr"),
 		DataPathAddr:  strings.TrimSpace(c.String("data-path-addr")),
 		Availability:  a,
+
+		TrustFormerRoot: c.Bool("trust-former-root"),
 	}, nil
 }
 

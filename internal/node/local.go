@@ -109,11 +109,11 @@ func (l *local) Join(ctx context.Context, req *localv1.JoinRequest) (*localv1.Jo
 				return errAlreadyAccepted
 			}
 			returns = life != nil
-			return mayRejoin(ctx, life, token)
+			return mayRejoin(ctx, life, token, withPort(req.GetRemotes()))
 		},
 		do: func(ctx context.Context) error {
 			if returns {
-				return l.node.rejoin(ctx, token, withPort(req.GetRemotes()))
+				return l.node.rejoin(ctx, token, withPort(req.GetRemotes()), req.GetTrustFormerRoot())
 			}
 			if err := l.node.clearState(ctx); err != nil {
 				return err

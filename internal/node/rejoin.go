@@ -3,9 +3,11 @@ package node
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -24,12 +26,12 @@ const rejoinTimeout = 30 * time.Second
 // mayRejoin returns an error if this node may not join. A member may join again only
 // with a token of its own cluster and while no leader confirms its session. This is how an operator
 // gives it the new address of a manager. A manager without a quorum keeps its sessions open.
-func mayRejoin(ctx context.Context, life *member, token ca.Token) error {
+func mayRejoin(ctx context.Context, life *member, token ca.Token, remotes []string) error {
 	if life == nil {
 		return nil
 	}
-	if _, ours := life.node.holder.Get().Roots.Find(token.Digest); !ours {
-		return refuseIfMember(ctx, life)
+	if !life.node.knowsRoot(token.Digest) {
+		return life.refuseUnknownRoot(ctx, token, remotes)
 	}
 	// A node that has just joined or started has no confirmation yet.
 	if life.awaitStatus(ctx, func(s session.Status) bool { return s.Confirmed }).Confirmed {
@@ -39,11 +41,78 @@ func mayRejoin(ctx context.Context, life *member, token ca.Token) error {
 	return nil
 }
 
+// knowsRoot reports whether this node trusts a root, or has a former certificate from it.
+func (n *Node) knowsRoot(root ca.Digest) bool {
+	if _, trusted := n.holder.Get().Roots.Find(root); trusted {
+		return true
+	}
+	me, err := n.keys.Load()
+	return err == nil && slices.ContainsFunc(me.Former, func(f keystore.FormerCertificate) bool { return ca.RootDigest(f.Root) == root })
+}
+
+// refuseUnknownRoot returns the error for a token whose root this node does not know. It asks the remotes whether the
+// token belongs to another swarm or to another root of this one.
+func (mem *member) refuseUnknownRoot(ctx context.Context, token ca.Token, remotes []string) error {
+	ctx, stop := context.WithTimeout(ctx, findManagersTimeout)
+	defer stop()
+	ownSwarm := func(remote string) bool {
+		who, _, err := client.Probe(ctx, remote, token.Digest, mem.node.cfg.Environment.dial())
+		return err == nil && who.Cluster == mem.identity.Cluster
+	}
+	if !mem.agent.Status().Session.Confirmed && slices.ContainsFunc(remotes, ownSwarm) {
+		return errOtherRoot()
+	}
+	return refuseIfMember(ctx, mem)
+}
+
+// errOtherRoot returns the error of a node that cannot prove its identity to a manager of its own swarm.
+func errOtherRoot() error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
+		"this node has no certificate from the present root CA of its swarm: the root was rotated after the restored backup, or while this node was away"),
+		`run "ctl swarm leave --force", which removes its containers but not its volumes, and repeat the command`)
+}
+
+// rejoinCredential returns the credential with which this node and the manager with the given chain verify each other.
+// It prefers one that trusts the manager's own root, because a manager also shows a path from roots that it no longer
+// accepts.
+//
+// A former root may have been rotated because its key was exposed, and a join command with an old token may still be in
+// a script. So the node returns to a former root only with trustFormer.
+func rejoinCredential(me *keystore.Node, chain []*x509.Certificate, trustFormer bool) (*ca.Credential, error) {
+	current, err := me.Credential()
+	if err != nil {
+		return nil, err
+	}
+	all := []*ca.Credential{current}
+	for _, f := range me.Former {
+		cred, err := f.Credential()
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, cred)
+	}
+	for _, shown := range [][]*x509.Certificate{chain[:1], chain} {
+		i := slices.IndexFunc(all, func(cred *ca.Credential) bool {
+			_, err := cred.Roots.Verify(shown, time.Now())
+			return err == nil || errors.Is(err, ca.ErrClock) // the handshake checks the time
+		})
+		switch {
+		case i == 0 || i > 0 && trustFormer:
+			return all[i], nil
+		case i > 0:
+			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition,
+				"it has a root CA that the swarm has replaced by a rotation; anyone with the key of that root can act as a manager"),
+				`if you have restored a backup from before the rotation, repeat the command with --trust-former-root; when all nodes are back, run "ctl swarm ca --rotate"`)
+		}
+	}
+	return nil, errOtherRoot()
+}
+
 // rejoin finds a manager of this node's own cluster at one of the remotes, renews the
 // certificate there and saves the address. The node keeps its id, journal and containers.
 // The agent decides whether it accepts this manager's assignments (see "Assignment order"
 // in architecture.md).
-func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string) error {
+func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string, trustFormer bool) error {
 	ctx, stop := context.WithTimeout(ctx, rejoinTimeout)
 	defer stop()
 	me, err := n.keys.Load()
@@ -52,7 +121,7 @@ func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string) err
 	}
 	var errs []error
 	for _, remote := range remotes {
-		err := n.rejoinAt(ctx, remote, token, me)
+		err := n.rejoinAt(ctx, remote, token, me, trustFormer)
 		if err == nil {
 			n.cfg.Log.LogAttrs(ctx, slog.LevelInfo, "rejoined the swarm through a manager", slog.String("addr", remote))
 			return nil
@@ -62,17 +131,23 @@ func (n *Node) rejoin(ctx context.Context, token ca.Token, remotes []string) err
 			return errors.Join(errs...) // the others would refuse as well
 		}
 	}
-	if err = errors.Join(errs...); errdefs.IsUnavailable(err) || errors.Is(err, client.ErrUnreachable) {
+	if err = errors.Join(errs...); !errdefs.IsFailedPrecondition(err) && (errdefs.IsUnavailable(err) || errors.Is(err, client.ErrUnreachable)) {
 		return rpc.Refuse(err, `name another node that is a manager and has a leader; if there is none, "ctl info" on each manager shows the cause`)
 	}
 	return err
 }
 
-func (n *Node) rejoinAt(ctx context.Context, remote string, token ca.Token, me *keystore.Node) error {
-	who, err := client.Probe(ctx, remote, token.Digest, n.cfg.Environment.dial())
+func (n *Node) rejoinAt(ctx context.Context, remote string, token ca.Token, me *keystore.Node, trustFormer bool) error {
+	who, chain, err := client.Probe(ctx, remote, token.Digest, n.cfg.Environment.dial())
 	if err != nil {
 		return err
 	}
+	shown, err := rejoinCredential(me, chain, trustFormer)
+	if err != nil {
+		return err
+	}
+	var holder ca.Holder // only this connection uses a former certificate
+	holder.Set(shown)
 	key, err := n.keys.Pending()
 	if err != nil {
 		return err
@@ -81,7 +156,7 @@ func (n *Node) rejoinAt(ctx context.Context, remote string, token ca.Token, me *
 	if err != nil {
 		return err
 	}
-	conn, err := rpc.Dial(remote, rpc.ClientTLS(n.holder, rpc.Peer{Node: who.Node, Keys: []ca.Digest{who.KeySHA256}}),
+	conn, err := rpc.Dial(remote, rpc.ClientTLS(&holder, rpc.Peer{Node: who.Node, Keys: []ca.Digest{who.KeySHA256}}),
 		rpc.WithDialer(n.cfg.Environment.dial())...)
 	if err != nil {
 		return err

@@ -113,7 +113,7 @@ func (r *restoration) checkBackup(ctx context.Context) error {
 const findManagersTimeout = 3 * time.Second
 
 // findManagers returns the addresses in the backup at which a manager of that cluster answers,
-// except this node's own.
+// except this node's own. The cluster may have rotated its root since the backup.
 func (r *restoration) findManagers(ctx context.Context) []string {
 	snap := r.image.Store.Snapshot()
 	roots := snap.Cluster().GetRoot().GetCertificates()
@@ -134,8 +134,8 @@ func (r *restoration) findManagers(ctx context.Context) []string {
 			continue
 		}
 		wg.Go(func() {
-			_, err := client.Probe(ctx, m.GetAddress(), ca.RootDigest(roots[0]), r.node.cfg.Environment.dial())
-			if err == nil || errors.Is(err, ca.ErrClock) {
+			_, _, err := client.Probe(ctx, m.GetAddress(), ca.RootDigest(roots[0]), r.node.cfg.Environment.dial())
+			if err == nil || errors.Is(err, ca.ErrClock) || client.ClaimsCluster(err, r.image.Cluster()) {
 				mu.Lock()
 				defer mu.Unlock()
 				out = append(out, m.GetAddress())
