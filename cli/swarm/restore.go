@@ -96,6 +96,7 @@ func send(ctx context.Context, api *conn.Conn, opts *localv1.RestoreOptions, fil
 func printRestored(s *iostreams.Streams, resp *localv1.RestoreResponse) error {
 	m, n := resp.GetManifest(), resp.GetManifest().GetCounts()
 	s.Warnings(resp.GetFaults())
+	s.Warnings(resp.GetWarnings())
 	if len(resp.GetAnswered()) > 0 {
 		s.Warn("managers of the swarm answered at " + strings.Join(resp.GetAnswered(), ", ") +
 			": two swarms with the same id are running now; stop those daemons first")
@@ -106,8 +107,8 @@ func printRestored(s *iostreams.Streams, resp *localv1.RestoreResponse) error {
 	}
 	_, err := fmt.Fprintf(s.Out, `Swarm restored: current node (%s) is %s.
 
-Restored the state of %s (index %d): %s and %s. Ids, tokens and the CA are unchanged.
-Later changes are lost: check "ctl service ls", and rotate join tokens again if they were rotated after the backup.
+Restored the state of %s (index %d): %s and %s. Ids, tokens and the CA are those of the backup.
+Later changes are lost: check "ctl service ls". Repeat each later removal of a user or node, and each later rotation of a token or key.
 
 `, formatter.ID(resp.GetNode()), as, formatTime(m.GetLogTime()), m.GetIndex(), formatter.Count(n.GetServices(), "service"), formatter.Count(n.GetTasks(), "task"))
 	if err != nil || resp.GetOthers() == 0 {

@@ -117,3 +117,22 @@ func TestARestoreFindsManagersThatHaveRotatedTheirRoot(t *testing.T) {
 		}
 	})
 }
+
+func TestARestoreNamesTheUsersWithAccessAndAMissingBackupCommand(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		plain := m.mustBackup()
+		m.user("alice", modelv1.UserRole_USER_ROLE_ADMIN, 30*day)
+		m.user("expired", asViewer, time.Hour)
+		m.updateSettings(&modelv1.ClusterSpec{Backup: &modelv1.BackupSchedule{Every: int64(time.Hour), Recipients: []string{backupRecipient}}})
+		data := m.mustBackup()
+		cutPower([]*host{m}, day)
+		got := strings.Join(m.mustRestore(data, true).GetWarnings(), "\n")
+		if !strings.Contains(got, "backup: alice (admin); remove") || !strings.Contains(got, "--backup-command") {
+			t.Errorf("warnings %q, want only alice, and the backup command", got)
+		}
+		if got := m.mustRestore(plain, true).GetWarnings(); len(got) > 0 {
+			t.Errorf("warnings %q without users and a schedule, want none", got)
+		}
+	})
+}

@@ -63,6 +63,7 @@ func (n *Node) restore(ctx context.Context, opts *localv1.RestoreOptions, im *ba
 	if err := r.checkBackup(ctx); err != nil {
 		return nil, err
 	}
+	r.answer.Warnings = n.restoreWarnings(im.Store.Snapshot(), time.Now())
 	if err := n.submit(ctx, command{before: r.mayOverwrite, do: r.initSwarm}); err != nil {
 		return nil, err
 	}

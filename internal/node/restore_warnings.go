@@ -1,0 +1,35 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/store"
+)
+
+// maxNamedUsers limits the users that a warning names. It counts the others.
+const maxNamedUsers = 20
+
+// restoreWarnings returns what the operator must check after this node has restored snap.
+func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []string) {
+	var users []string
+	for u := range snap.Users() {
+		if now.UnixNano() < u.GetCurrent().GetNotAfter() {
+			users = append(users, fmt.Sprintf("%s (%s)", u.GetName(), rpc.RoleName(u.GetRole())))
+		}
+	}
+	slices.Sort(users)
+	if len(users) > maxNamedUsers {
+		users = append(users[:maxNamedUsers], fmt.Sprintf("and %d more", len(users)-maxNamedUsers))
+	}
+	if len(users) > 0 {
+		warnings = append(warnings, fmt.Sprintf(`these users have access, even if they were removed after the backup: %s; remove such users again with "ctl user rm"`, strings.Join(users, ", ")))
+	}
+	if snap.Cluster().GetSpec().GetBackup().GetEvery() > 0 && n.cfg.BackupCommand == "" {
+		warnings = append(warnings, "the scheduled backups fail until you start this daemon with --backup-command")
+	}
+	return warnings
+}
