@@ -203,6 +203,12 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 	a := newAttempt(ctx, h, who)
 	var header metadata.MD
 	cc, resp, err := a.connect(ctx, c.remote.Dial, grpc.Header(&header))
+	if errdefs.IsUnauthorized(err) || errors.Is(err, errRejected) {
+		if err := c.finishRenewal(ctx, h, err); err != nil {
+			return nil, err
+		}
+		return c.connectTCP(ctx, at) // only once: the pending key is deleted
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -323,10 +329,23 @@ func (a *attempt) dialer(dial dialFunc) dialFunc {
 		conn, err := dial(ctx, address)
 		if err == nil {
 			context.AfterFunc(a.abandoned, func() { _ = conn.Close() }) // gRPC may have closed it before
-			return countingConn{conn, &a.received}, a.setError(nil)
+			return countingConn{readOutConn{conn}, &a.received}, a.setError(nil)
 		}
 		return conn, a.setError(err)
 	}
+}
+
+// A readOutConn leaves it to Read to report that the manager has closed the connection. In TLS 1.3 a manager rejects a certificate
+// after the client's handshake has ended. A failed write would hide the manager's alert, which waits to be read.
+type readOutConn struct{ net.Conn }
+
+// Write implements [net.Conn].
+func (c readOutConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
+		return len(b), nil
+	}
+	return n, err
 }
 
 // explain returns an error that explains why the connection failed.
@@ -344,22 +363,26 @@ func (a *attempt) explain(err error) error {
 	case cause != nil:
 		return a.unreachable(cause.Error(), cause)
 	case strings.Contains(err.Error(), "remote error: tls:"):
-		return a.explainRejection(err)
+		return a.explainRejection()
 	case rpc.RefusalOf(err) == nil && errdefs.IsUnavailable(err):
 		return a.unreachable("connection lost", err)
 	}
 	return err
 }
 
+// errRejected is the cause of the error for a manager that has rejected the user's certificate in the handshake. Another manager
+// may still accept it: this one may not have the newest root yet.
+var errRejected = errors.New("certificate rejected")
+
 // explainRejection explains a rejected user certificate. The manager ends such a handshake without
 // a reason.
-func (a *attempt) explainRejection(err error) error {
+func (a *attempt) explainRejection() error {
 	who := a.who.Credential.Identity
 	if time.Now().After(who.NotAfter) {
 		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "certificate of user %s expired at %s", who.Name, who.NotAfter.UTC().Format(time.RFC3339)),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", who.Name))
 	}
-	return a.unreachable(fmt.Sprintf("it rejected the certificate of user %s", who.Name), err)
+	return a.unreachable(fmt.Sprintf("it rejected the certificate of user %s", who.Name), errRejected)
 }
 
 func (a *attempt) unreachable(why string, err error) error {
@@ -381,6 +404,11 @@ func (c *Conn) allFailedError(errs []error) error {
 			continue
 		}
 		why = append(why, err.Error())
+	}
+	if errors.Is(errors.Join(errs...), errRejected) {
+		name := c.remote.UserContext.Name()
+		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the swarm has another root CA: %s", strings.Join(why, "; ")),
+			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", name))
 	}
 	return iostreams.UnreachableError("select another manager with --host tcp://ADDRESS:2377, or run ctl on the host of a manager",
 		"no manager of the swarm answers: %s", strings.Join(why, "; "))

@@ -35,13 +35,13 @@ func TestConnectionErrors(t *testing.T) {
 		err      error
 		notAfter time.Time
 		want     string
-		hint     string
+		hint     string // set if the user needs another certificate; the exit code is then 1
 	}{
 		{"connection refused", &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}, broke, later, "tcp://m1:2377: connection refused", ""},
 		{"no such name", &net.DNSError{Err: "no such host", Name: "m1"}, broke, later, "tcp://m1:2377: unknown host name", ""},
 		{"no response", nil, context.DeadlineExceeded, later, "tcp://m1:2377: no answer within 2s", ""},
 		{"a worker answers", errors.New("node x answers with a worker's certificate"), broke, later, "tcp://m1:2377: node x answers with a worker's", ""},
-		{"valid certificate rejected", nil, alert, later, "it rejected the certificate of user alice", ""},
+		{"valid certificate rejected", nil, alert, later, "it rejected the certificate of user alice", "ctl user renew alice"},
 		{"expired certificate rejected", nil, alert, ago, "certificate of user alice expired at ", "ctl user renew alice"},
 		{"connection lost", nil, broke, later, "connection lost", ""},
 		{"permission denied", nil, rpc.Errorf(errdefs.ErrPermissionDenied, "user alice was removed"), later, "user alice was removed", ""},
@@ -51,7 +51,7 @@ func TestConnectionErrors(t *testing.T) {
 		err := a.explain(tt.err)
 		if !callerRejected(err) {
 			err = c.allFailedError([]error{err})
-			if iostreams.Code(err) != iostreams.ExitUnreachable {
+			if (iostreams.Code(err) == iostreams.ExitUnreachable) != (tt.hint == "") {
 				t.Errorf("%s: exit %d", tt.name, iostreams.Code(err))
 			}
 		}

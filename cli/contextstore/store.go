@@ -236,6 +236,21 @@ func (s *Store) PendingKey(name string) (key *ecdsa.PrivateKey, err error) {
 	return key, nil
 }
 
+// StoredPendingKey returns the key of an unfinished renewal. The error is fs.ErrNotExist if there is none.
+func (s *Store) StoredPendingKey(name string) (key *ecdsa.PrivateKey, err error) {
+	err = s.read(func(dir *os.Root) error {
+		data, err := durable.ReadFile(dir, name+pendingSuffix)
+		if err == nil {
+			key, err = decodeKey(data)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("key for context %s: %w", name, err)
+	}
+	return key, nil
+}
+
 // Remove deletes a context.
 func (s *Store) Remove(name string) error {
 	if _, err := s.Get(name); errors.Is(err, fs.ErrNotExist) {

@@ -76,9 +76,16 @@ func renewOwn(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 }
 
 // Renew renews the certificate of the named context, which api authenticates with, and
-// returns the context. It stores the new key before it requests the certificate, so that
-// a lost response cannot lock the user out.
+// returns the context. It stores the roots and the new key before it requests the certificate.
+// After a lost response, the next connection with the context fetches the certificate with them.
 func Renew(ctx context.Context, api *conn.Conn, name string) (*contextstore.Context, error) {
+	before, _ := api.Context()
+	if err := conn.PrepareRenewal(ctx, api); err != nil {
+		return nil, err
+	}
+	if now, _ := api.Context(); now != nil && now.Credential.Identity.Generation != before.Credential.Identity.Generation {
+		return now, nil // connecting has finished an earlier renewal
+	}
 	store := contextstore.Open(api.Streams().Getenv)
 	who, err := store.Get(name)
 	if err != nil {
