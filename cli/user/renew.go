@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -18,11 +19,16 @@ func renew(s *iostreams.Streams) *cli.Command {
 		Name:      "renew",
 		Usage:     "renew the certificate of a user (default: that of the current context)",
 		ArgsUsage: "[USER]",
-		Flags:     []cli.Flag{ttlFlag("unchanged"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "if-due", Usage: "also succeed if the certificate of the current context is too new to be renewed"},
+			ttlFlag("unchanged"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
+		},
 		Before: func(c *cli.Context) error {
 			switch {
 			case c.Args().Len() > 1:
 				return iostreams.UsageError("user renew: want at most one user")
+			case c.Args().Present() && c.Bool("if-due"):
+				return iostreams.UsageError("user renew: --if-due is for the current context and takes no user name")
 			case !c.Args().Present() && (c.IsSet("ttl") || c.IsSet("output")):
 				return iostreams.UsageError("user renew: --ttl and --output need a user name; without one, the new certificate stays in the current context")
 			}
@@ -69,6 +75,9 @@ func renewOwn(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			"name the user: ctl user renew USER -o FILE")
 	}
 	next, err := Renew(ctx, api, name)
+	if c.Bool("if-due") && rpc.IsEarlyRenewal(err) {
+		next, err = contextstore.Open(s.Getenv).Get(name)
+	}
 	if err != nil {
 		return err
 	}
