@@ -82,6 +82,7 @@ func (m *Manager) lead(ctx context.Context, _ uint64) {
 
 func (m *Manager) leaderLoops() []leaderLoop {
 	cluster, member, node, token := store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindMember}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindToken}
+	backups := m.backupScheduler()
 	return []leaderLoop{
 		// These loop on their own, most because they keep a state: their step returns only when
 		// ctx ends, or with an error.
@@ -113,7 +114,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "volumes", action: "KeepVolumes", pause: 10 * time.Second, step: m.components.control.KeepVolumes},
 		// The step does not run after each change of a task: a task has the time at which it began to run.
 		{name: "node failures", watch: []store.Key{node}, pause: 2 * time.Second, step: func(ctx context.Context) error { return control.RecordNodeFailures(ctx, m.db) }},
-		{name: "backups", action: "SaveBackup", watch: []store.Key{cluster}, pause: 10 * time.Second, step: m.backupScheduler().Step},
+		{name: "backups", action: "SaveBackup", watch: []store.Key{cluster}, pause: 10 * time.Second, step: backups.Step},
 		{name: "audit trail", pause: checkpointInterval, step: m.addCheckpoint},
 		{name: "external CAs", action: "WatchExternalCA", signal: m.externalCA.Changed(), pause: probeInterval, step: m.checkExternalCAs},
 	}

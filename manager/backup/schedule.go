@@ -31,7 +31,7 @@ const (
 	maxReason = 300
 )
 
-// A Scheduler lets the managers save backups by the schedule of the cluster. Every field is required.
+// A Scheduler lets the managers save backups by the schedule of the cluster. Every exported field is required.
 type Scheduler struct {
 	DB *store.DB
 	// Self is the node of this manager.
@@ -39,38 +39,63 @@ type Scheduler struct {
 	// Ask lets a manager save a backup, see [Command.Save].
 	Ask func(ctx context.Context, manager id.ID) (*dispatchv1.SaveBackupResponse, error)
 	Log *slog.Logger
+
+	// unrecorded is the status after the last attempt, until the cluster state has it. A leader whose disk is nearly full
+	// cannot write, and must still keep the interval.
+	unrecorded *modelv1.BackupStatus
 }
 
-// Step saves a backup if one is due, and records the result in the cluster state. The leader calls it. If the leader
-// changes before the result is recorded, the next one saves another backup.
-func (s Scheduler) Step(ctx context.Context) error {
-	snap := s.DB.Snapshot()
-	began := snap.Now()
-	if !isDue(snap.Cluster(), began) {
+// Step saves a backup if one is due, and records the result in the cluster state. The leader calls it, one call at a time. After
+// an error, the next call repeats only the record. If the leader changes before the result is recorded, the next one saves another
+// backup.
+func (s *Scheduler) Step(ctx context.Context) error {
+	if snap := s.DB.Snapshot(); isDue(snap.Cluster(), s.status(snap.Cluster()), snap.Now()) {
+		if err := s.attempt(ctx, snap); err != nil {
+			return err
+		}
+	}
+	if s.unrecorded == nil {
 		return nil
 	}
+	_, err := s.DB.Update(ctx, nil, func(tx *store.Tx) error {
+		c := proto.CloneOf(tx.Cluster())
+		c.Backups = s.status(c)
+		return tx.PutCluster(c)
+	})
+	if err == nil {
+		s.unrecorded = nil
+	}
+	return err
+}
+
+// attempt lets a manager save a backup, and keeps the result in unrecorded. It returns an error only if ctx ends.
+func (s *Scheduler) attempt(ctx context.Context, snap *store.Snapshot) error {
+	began := snap.Now()
 	by, size, failure := s.askManagers(ctx, snap)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	_, err := s.DB.Update(ctx, nil, func(tx *store.Tx) error {
-		c := proto.CloneOf(tx.Cluster())
-		if c.Backups == nil {
-			c.Backups = &modelv1.BackupStatus{}
-		}
-		if b := c.GetBackups(); failure != nil {
-			b.Failures, b.FailedAt, b.Failure = b.GetFailures()+1, tx.Base().Now().UnixNano(), failure.Error()
-		} else {
-			c.Backups = &modelv1.BackupStatus{ScheduledAt: b.GetScheduledAt(), SavedAt: began.UnixNano(), SavedBy: by, Size: size}
-		}
-		return tx.PutCluster(c)
-	})
-	return err
+	if failure == nil {
+		s.unrecorded = &modelv1.BackupStatus{SavedAt: began.UnixNano(), SavedBy: by, Size: size}
+		return nil
+	}
+	after := s.DB.Snapshot()
+	b := s.status(after.Cluster())
+	b.Failures, b.FailedAt, b.Failure = b.GetFailures()+1, after.Now().UnixNano(), failure.Error()
+	s.unrecorded = b
+	return nil
+}
+
+// status returns a copy of the backup status of c, with the result of an unrecorded attempt.
+func (s *Scheduler) status(c *modelv1.Cluster) *modelv1.BackupStatus {
+	b := proto.CloneOf(cmp.Or(s.unrecorded, c.GetBackups(), &modelv1.BackupStatus{}))
+	b.ScheduledAt = c.GetBackups().GetScheduledAt()
+	return b
 }
 
 // isDue reports whether the leader should try to save a backup at the log time now.
-func isDue(c *modelv1.Cluster, now time.Time) bool {
-	every, b := clusterspec.BackupInterval(c), c.GetBackups()
+func isDue(c *modelv1.Cluster, b *modelv1.BackupStatus, now time.Time) bool {
+	every := clusterspec.BackupInterval(c)
 	switch {
 	case every == 0:
 		return false
@@ -82,7 +107,7 @@ func isDue(c *modelv1.Cluster, now time.Time) bool {
 }
 
 // askManagers asks one manager after the other until one has saved a backup, and returns its name.
-func (s Scheduler) askManagers(ctx context.Context, snap *store.Snapshot) (by string, size uint64, err error) {
+func (s *Scheduler) askManagers(ctx context.Context, snap *store.Snapshot) (by string, size uint64, err error) {
 	var reasons []string
 	for _, m := range s.managers(snap) {
 		limited, stop := context.WithTimeout(ctx, askTimeout)
@@ -110,7 +135,7 @@ type namedManager struct {
 }
 
 // managers returns the managers that have the state, this one first.
-func (s Scheduler) managers(snap *store.Snapshot) (out []namedManager) {
+func (s *Scheduler) managers(snap *store.Snapshot) (out []namedManager) {
 	for m := range snap.Members() {
 		node, err := id.FromBytes(m.GetNode())
 		if err != nil || store.IsWitness(m) || m.GetStateDiffersSince() != 0 {

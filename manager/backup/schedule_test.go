@@ -28,6 +28,12 @@ import (
 // scheduledSwarm returns the managers m1 to m3 and the witness m4, with a backup every day. Node n has the id {n}.
 func scheduledSwarm(t *testing.T, labels map[string]string, recipients ...string) *store.DB {
 	t.Helper()
+	db, _ := scheduledSwarmWithLog(t, labels, recipients...)
+	return db
+}
+
+func scheduledSwarmWithLog(t *testing.T, labels map[string]string, recipients ...string) (*store.DB, *storetest.Log) {
+	t.Helper()
 	_, db, log := storetest.New()
 	log.Advance(-40 * 365 * 24 * time.Hour) // before the clock of synctest
 	ops := []*logv1.Operation{{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{
@@ -46,7 +52,7 @@ func scheduledSwarm(t *testing.T, labels map[string]string, recipients ...string
 	if err := log.Do(ops...); err != nil {
 		t.Fatal(err)
 	}
-	return db
+	return db, log
 }
 
 // fakeManagers answers the scheduler of m2.
@@ -77,7 +83,7 @@ func (f *fakeManagers) stepAfter(d time.Duration, want ...byte) *modelv1.BackupS
 	f.t.Helper()
 	time.Sleep(d)
 	f.asked = nil
-	if err := (backup.Scheduler{DB: f.db, Self: id.ID{2}, Ask: f.ask, Log: slog.New(slog.DiscardHandler)}).Step(f.t.Context()); err != nil {
+	if err := (&backup.Scheduler{DB: f.db, Self: id.ID{2}, Ask: f.ask, Log: slog.New(slog.DiscardHandler)}).Step(f.t.Context()); err != nil {
 		f.t.Fatal(err)
 	}
 	if !slices.Equal(f.asked, want) {
@@ -120,6 +126,35 @@ func TestAFailedBackupIsRecordedAndRepeated(t *testing.T) {
 			t.Errorf("after a saved backup, the status is %v", b)
 		}
 	})
+}
+
+func TestALeaderThatCannotWriteKeepsTheIntervalOfBackups(t *testing.T) {
+	t.Parallel()
+	for does, want := range map[string]int{"save": 2, "fail": 29} { // 29: after 0, 1, 3, 7, 15, 31 and 63 minutes, then each hour
+		synctest.Test(t, func(t *testing.T) {
+			db, log := scheduledSwarmWithLog(t, nil)
+			f := &fakeManagers{t: t, db: db, does: map[byte]string{2: does}}
+			s := &backup.Scheduler{DB: db, Self: id.ID{2}, Ask: f.ask, Log: slog.New(slog.DiscardHandler)}
+			full := errors.New("less than 128 MiB are free")
+			log.Before = func([]byte) error { return full }
+			for range 24*60 + 1 {
+				if err := s.Step(t.Context()); !errors.Is(err, full) {
+					t.Fatalf("%s: a step returns %v, want the error of the log", does, err)
+				}
+				time.Sleep(time.Minute)
+			}
+			log.Before = nil
+			if err := s.Step(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if got := bytes.Count(f.asked, []byte{2}); got != want {
+				t.Errorf("%s: the command ran %d times in a day and a minute, want %d", does, got, want)
+			}
+			if b := db.Snapshot().Cluster().GetBackups(); (b.GetSavedBy() == "m2") == (int(b.GetFailures()) == want) {
+				t.Errorf("%s: when the log accepts entries again, the status is %v", does, b)
+			}
+		})
+	}
 }
 
 func newIdentity(t *testing.T) *age.X25519Identity {
