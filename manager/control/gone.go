@@ -17,6 +17,8 @@ import (
 const (
 	// minGoneAfter is the shortest gone_after of a join token. A shorter one is refused, because it would remove hosts that reboot.
 	minGoneAfter = time.Minute
+	// operatorTime is the least time for which a node stays that cannot return without an operator. Then it is removed like others.
+	operatorTime = 24 * time.Hour
 	// gonePause is the pause between two checks for gone nodes.
 	gonePause = 10 * time.Second
 )
@@ -95,9 +97,20 @@ func removeIfGone(ctx context.Context, db *store.DB, x id.ID, o outage) (removed
 // isGone reports whether the outage of n is long enough, and whether "ctl node rm" would remove n. A node that an operator has
 // chosen as the witness stays, also if it has no vote yet.
 func isGone(snap *store.Snapshot, n *modelv1.Node, o outage) bool {
-	if !o.lasts(n) || o.counted < time.Duration(n.GetGoneAfter()) || n.GetSpec().GetWitness() {
+	if !o.lasts(n) || o.counted < goneAfter(snap, n) || n.GetSpec().GetWitness() {
 		return false
 	}
 	_, err := checkRemoval(snap, n, &controlv1.RemoveNodeRequest{})
 	return err == nil
+}
+
+// goneAfter returns the time for which n may be down. A node that runs cannot end its outage by itself in two cases: it
+// has not joined again since a restore, or it has asked for a certificate that needs approval.
+func goneAfter(snap *store.Snapshot, n *modelv1.Node) time.Duration {
+	after := time.Duration(n.GetGoneAfter())
+	restored := snap.AwaitsVolumes(n) && n.GetMeta().GetCreatedIndex() < snap.Cluster().GetHistoryIndex()
+	if restored || n.GetWait() != nil && n.GetWait().GetVerdict() != modelv1.RenewalWait_VERDICT_REJECTED {
+		return max(after, operatorTime)
+	}
+	return after
 }

@@ -115,6 +115,39 @@ func TestTheLeaderKeepsGoneNodesThatTheSwarmNeeds(t *testing.T) {
 	}
 }
 
+func TestANodeThatNeedsAnOperatorIsGoneAfterADay(t *testing.T) {
+	t.Parallel()
+	asks := func(verdict modelv1.RenewalWait_Verdict) func(*world) {
+		return func(w *world) {
+			w.editNodeRecord(4, func(n *modelv1.Node) { n.Wait = &modelv1.RenewalWait{Verdict: verdict} })
+		}
+	}
+	for _, tt := range []struct {
+		name   string
+		change func(*world)
+		want   time.Duration
+	}{
+		{"the swarm was restored", func(w *world) { w.Restore() }, 24 * time.Hour},
+		{"it has returned after a restore", func(w *world) {
+			w.Restore()
+			w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: &logv1.NodeObservation{
+				Node: num(4).Bytes(), Description: &modelv1.NodeDescription{Hostname: "dev04"},
+			}}})
+			w.MarkDown(4, 2)
+		}, time.Hour},
+		{"it waits for approval", asks(modelv1.RenewalWait_VERDICT_UNSPECIFIED), 24 * time.Hour},
+		{"it was rejected", asks(modelv1.RenewalWait_VERDICT_REJECTED), time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := goneWorld(t)
+			tt.change(w)
+			if !w.hasNodeAfter(tt.want, 4) || w.hasNodeAfter(2*gonePause, 4) {
+				t.Errorf("%s: want the removal after %v", tt.name, tt.want)
+			}
+		})
+	}
+}
+
 func TestGoneAfterNeedsAWorkerAMinuteAndLevelThree(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
