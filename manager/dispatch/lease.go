@@ -391,11 +391,12 @@ func (l *leases) tick(now time.Time) (deferred int) {
 		return 0
 	}
 	var due []*lease
-	expiring := 0
+	expiring, alive := 0, 0
 	for _, ls := range l.nodes {
 		if ls.state == modelv1.NodeState_NODE_STATE_DOWN {
 			continue
 		}
+		alive++
 		l.applyLastingConditions(ls)
 		unheard := l.tickCount - ls.lastHeartbeat
 		if unheard*2 > ls.allowedTicks { // the first tick may follow the heartbeat at once
@@ -406,7 +407,7 @@ func (l *leases) tick(now time.Time) (deferred int) {
 			due = append(due, ls)
 		}
 	}
-	if l.massFailureGuard && expiring > 2 && expiring*2 > len(l.nodes) {
+	if l.massFailureGuard && expiring > 2 && expiring*2 > alive {
 		for _, ls := range due {
 			if !ls.extended {
 				ls.extended = true
