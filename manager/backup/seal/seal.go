@@ -62,7 +62,8 @@ func ToKeys(texts ...string) (Lock, error) {
 // about a second and 256 MiB.
 func ToPassphrase(p sealed.Secret) (Lock, error) { return toPassphrase(p, scryptWorkFactor) }
 
-// scryptWorkFactor is the binary logarithm of the scrypt cost, the default of the age library.
+// scryptWorkFactor is the binary logarithm of the scrypt cost, the default of the age library. It is also the highest
+// cost that a file can demand of its reader: each step doubles the memory, so a file with a higher one counts as changed.
 const scryptWorkFactor = 18
 
 func toPassphrase(p sealed.Secret, work int) (Lock, error) {
@@ -124,6 +125,7 @@ func Passphrase(phrases ...sealed.Secret) (Key, error) {
 		if err != nil {
 			return Key{}, fmt.Errorf("passphrase: %w", err)
 		}
+		i.SetMaxWorkFactor(scryptWorkFactor)
 		k.identities = append(k.identities, i)
 	}
 	return k, nil

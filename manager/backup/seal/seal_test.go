@@ -116,6 +116,23 @@ func TestPassphraseRoundTrip(t *testing.T) {
 	}
 }
 
+func TestAFileCannotDemandMoreMemoryThanABackupNeeds(t *testing.T) {
+	t.Parallel()
+	phrase := sealed.NewSecret([]byte("open sesame"))
+	l, err := seal.ToPassphraseFast(phrase)
+	if err != nil {
+		t.Fatal(err)
+	}
+	k, err := seal.Passphrase(phrase)
+	if err != nil {
+		t.Fatal(err)
+	}
+	costly := bytes.Replace(encrypt(t, l, []byte("text")), []byte(" 4\n"), []byte(" 19\n"), 1)
+	if _, err := opened(k, costly); !errors.Is(err, seal.ErrBroken) || !strings.Contains(err.Error(), "work factor too large") {
+		t.Errorf("got %v, want a refusal before the key derivation", err)
+	}
+}
+
 // TestChangedOrTruncatedFileIsRefused changes each byte of the header, and bytes at the
 // ends and in the middle of each 64 KiB chunk. It also truncates the file within and
 // between chunks.
