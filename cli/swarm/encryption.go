@@ -57,6 +57,9 @@ func lockFromFlags(ctx context.Context, s *iostreams.Streams, c *cli.Context, fi
 		if err != nil {
 			return seal.Lock{}, err
 		}
+		if text := p[0].Reveal(); len(bytes.Trim(text, " \t")) != len(text) {
+			s.Warn("--passphrase-file: the line begins or ends with spaces or tabs; they are part of the passphrase, and the backup does not open without them")
+		}
 		return asUsageError(toPassphrase(p[0]))
 	case len(keys)+len(files) > 0:
 		for _, f := range files {
