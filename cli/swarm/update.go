@@ -3,6 +3,7 @@ package swarm
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -115,6 +116,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 				api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
 			}
 			warnOfLostEncryption(ctx, api, resp.GetCluster().GetSpec(), req.GetSpec())
+			if resp.GetCluster().GetSpec().GetAutolock() && !req.GetSpec().GetAutolock() {
+				warnOfLockedManagers(ctx, api)
+			}
 			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
@@ -146,6 +150,20 @@ func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old
 		return conn.NeedFeatureLevel(ctx, api, "--witness", featurelevel.Second)
 	}
 	return nil
+}
+
+// warnOfLockedManagers names the managers that cannot learn that autolock is off before they are unlocked.
+func warnOfLockedManagers(ctx context.Context, api *conn.Conn) {
+	nodes, _, _ := conn.ListNodes(ctx, api, nil) // the change is made, so the command does not fail for a warning
+	var away []string
+	for _, n := range nodes {
+		if m := n.GetManager(); m.GetReachability() == controlv1.ManagerStatus_REACHABILITY_UNREACHABLE && !m.GetWitness() {
+			away = append(away, n.GetNode().GetDescription().GetHostname())
+		}
+	}
+	if len(away) > 0 {
+		api.Streams().Warn("keep the unlock key, which the swarm cannot show any more: these managers are locked or down, and need it once more: " + strings.Join(away, ", "))
+	}
 }
 
 // printUpdated reports success, and prints the unlock key if the update created one.

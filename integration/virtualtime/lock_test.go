@@ -229,6 +229,25 @@ func TestManagerDownDuringRotationUnlocksWithPreviousKey(t *testing.T) {
 	})
 }
 
+func TestAManagerThatIsLockedWhenAutolockEndsIsNamedUntilItIsUnlocked(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms := c.managers(3, &modelv1.ClusterSpec{Autolock: true})
+		former, last := ms[0].unlockKey().GetUnlockKey(), ms[2]
+		last.kill()
+		last.start()
+		ms[0].updateSettings(&modelv1.ClusterSpec{})
+		hints := func(text string) func() bool {
+			return func() bool {
+				_, err := ms[0].control().GetUnlockKey(t.Context(), &controlv1.GetUnlockKeyRequest{})
+				return strings.Contains(rpc.HintOf(err), text)
+			}
+		}
+		c.until(10*time.Second, "a hint with only the locked manager", hints("which the swarm cannot show: "+last.name+";"))
+		last.mustUnlock(former)
+		c.until(20*time.Second, "a hint without managers", hints("--autolock=true"))
+	})
+}
+
 // TestDemotionReplacesDataKey checks that the data key on every
 // manager's disk is replaced while writes continue, and that the demoted node's disk
 // needs no key.

@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -28,10 +29,16 @@ func updateUnlockKey(c *modelv1.Cluster, newKey sealed.Secret) {
 	}
 }
 
-// errAutolockOff returns the error for a cluster without an unlock key.
-func errAutolockOff() error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "autolock is off: the swarm has no unlock key"),
-		"enable it with: ctl swarm update --autolock=true")
+// errAutolockOff returns the error for a cluster without an unlock key. If managers still have a lock, the hint names them.
+func errAutolockOff(snap *store.Snapshot) error {
+	hint := "enable it with: ctl swarm update --autolock=true"
+	if c := snap.Cluster(); c.GetUnlockNumber() > 0 {
+		if locked := outdatedUnlockKeys(snap, c); len(locked) > 0 {
+			hint = "these managers still open with the former key, which the swarm cannot show: " + strings.Join(locked, ", ") +
+				`; without it, run "ctl swarm leave --force" there, remove the node and join it again`
+		}
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "autolock is off: the swarm has no unlock key"), hint)
 }
 
 // GetUnlockKey returns the unlock key, and the managers that do not use it yet.
@@ -42,7 +49,7 @@ func (s *Server) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (
 		return nil, err
 	}
 	if len(c.GetUnlockKey()) == 0 {
-		return nil, errAutolockOff()
+		return nil, errAutolockOff(snap)
 	}
 	return &controlv1.GetUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber(), Behind: outdatedUnlockKeys(snap, c)}, nil
 }
@@ -57,7 +64,7 @@ func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnloc
 			return err
 		}
 		if len(c.GetUnlockKey()) == 0 {
-			return errAutolockOff()
+			return errAutolockOff(tx.Snapshot)
 		}
 		c = proto.CloneOf(c)
 		c.UnlockKey, c.UnlockNumber = key.Reveal(), c.GetUnlockNumber()+1
