@@ -144,6 +144,8 @@ type Agent struct {
 	// wireguardKeys are the arguments of SetWireGuardKeys.
 	wireguardKeys [2][]byte
 	networkFault  string // see SetNetworkFault
+	// promotionFault is the argument of SetPromotionFault.
+	promotionFault string
 
 	conditions conditions
 	streams    *streams.Server
@@ -304,12 +306,23 @@ func (a *Agent) SetNetworkFault(reason string) {
 	wait.Notify(a.changed)
 }
 
+// SetPromotionFault sends the managers the reason why this node has failed to become one of them, if the reason has
+// changed. An empty reason means that it has not failed, as at the start. SetPromotionFault never blocks.
+func (a *Agent) SetPromotionFault(reason string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if reason != a.promotionFault {
+		a.promotionFault = reason
+		wait.Notify(a.changed)
+	}
+}
+
 // addChanging adds the fields of the description that change while the agent runs.
 func (a *Agent) addChanging(d *modelv1.NodeDescription) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	d.Trusts, d.WireguardKey, d.WireguardNextKey = a.trustDigest, a.wireguardKeys[0], a.wireguardKeys[1]
-	d.NetworkFault = a.networkFault
+	d.NetworkFault, d.PromotionFault = a.networkFault, a.promotionFault
 	if history, _ := a.worker.Position(); !history.IsZero() {
 		d.History = history.Bytes()
 	}

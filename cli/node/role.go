@@ -140,7 +140,16 @@ func (c roleChange) wait(ctx context.Context, api *conn.Conn, n *controlv1.NodeV
 	screen := progress.Screen{W: api.Streams().Err}
 	screen.Width, _ = api.Streams().Terminal()
 	id := formatter.ID(n.GetNode().GetId())
-	for shown := ""; !c.reached(n); {
+	for shown, warned := "", false; !c.reached(n); {
+		if fault := n.GetNode().GetDescription().GetPromotionFault(); fault != "" && c.to == modelv1.Role_ROLE_MANAGER {
+			api.Waiting(c.waitingFor+": %s", ref, fault)
+			api.Background("ctl explain " + ref)
+			if !warned {
+				screen.Draw(nil)
+				api.Streams().Warn(fmt.Sprintf("node %s has failed to become a manager and keeps trying: %s", ref, fault))
+				shown, warned = "", true
+			}
+		}
 		if line := c.progressLine(n, ref); line != shown && screen.Width > 0 {
 			screen.Draw([]progress.Line{{Text: line}})
 			shown = line

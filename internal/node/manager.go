@@ -106,8 +106,13 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 	case w.Installed: // also if the node is to be a manager: the raft group removes the witness first
 		return mem.witness(ctx, v, w)
 	case v.desired.GetRole() == modelv1.Role_ROLE_MANAGER:
-		return mem.joinManagers(ctx, v)
+		err := mem.joinManagers(ctx, v)
+		if ctx.Err() == nil {
+			mem.reportPromotion(err)
+		}
+		return err
 	}
+	mem.reportPromotion(nil)
 	if v.desired != nil { // a worker's keys need no unlock key
 		if err := mem.relock(sealed.Secret{}, 0); err != nil {
 			return err
@@ -116,6 +121,7 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 	if v.desired.GetWitness() != nil {
 		return mem.witness(ctx, v, w)
 	}
+	mem.setFault(nil) // of a promotion that was withdrawn
 	if v.addressErr != nil {
 		mem.pause(ctx, addressCheckInterval, v.changed)
 		mem.updateAddress(ctx)
@@ -126,6 +132,18 @@ func (mem *member) manageOnce(ctx context.Context, v view) error {
 	case <-v.changed:
 	}
 	return nil
+}
+
+// reportPromotion sends the managers the result of an attempt to join them, with the hint of an error.
+func (mem *member) reportPromotion(err error) {
+	reason := ""
+	if err != nil {
+		reason = err.Error()
+	}
+	if hint := rpc.HintOf(err); hint != "" {
+		reason += "; " + hint
+	}
+	mem.agent.SetPromotionFault(reason)
 }
 
 // manage runs the installed member until ctx ends, the member fails, or the raft group

@@ -320,6 +320,10 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		// description from another machine with the same identity, so it cannot show that
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
 		snap := agg.cfg.Store.Snapshot()
+		if desc.GetPromotionFault() != "" && snap.FeatureLevel() < featurelevel.Fourth {
+			desc = proto.CloneOf(desc)
+			desc.PromotionFault = ""
+		}
 		n := snap.Node(node)
 		if _, written := agg.leases.dirty[node]; written || snap.AwaitsVolumes(n) || !proto.Equal(desc, n.GetDescription()) {
 			agg.descriptions[node] = desc

@@ -85,7 +85,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		WireguardKey:     d.GetWireguardKey()[:min(maxDigest, len(d.GetWireguardKey()))],
 		WireguardNextKey: d.GetWireguardNextKey()[:min(maxDigest, len(d.GetWireguardNextKey()))],
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
-		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))],
+		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
 	}
 	if a, err := netip.ParseAddr(d.GetDataAddress()); err == nil && a.Is4() {
 		out.DataAddress, out.DataAddressChosen = a.String(), d.GetDataAddressChosen()

@@ -164,7 +164,11 @@ func (e *explainer) manager(n *modelv1.Node, m *controlv1.ManagerStatus) {
 	if at := m.GetStateDiffersSince(); at != 0 {
 		e.add(rankDegraded, name+": its copy of the state differed from the leader's, and it is loading that one", "ctl node inspect --pretty "+ref, "since "+formatTime(at))
 	}
-	switch {
+	switch promoted, fault := m == nil && n.GetSpec().GetRole() == modelv1.Role_ROLE_MANAGER, n.GetDescription().GetPromotionFault(); {
+	case promoted && fault != "":
+		e.add(rankFailing, name+": it cannot become a manager: "+fault, "ctl node demote "+ref, "the node keeps trying; the command withdraws the promotion")
+	case promoted:
+		e.add(rankWaiting, name+": it has not joined the managers yet", "ctl info", "on the machine, the command shows why")
 	case m == nil && n.GetSpec().GetWitness():
 		e.add(rankWaiting, name+": it has not joined as the witness yet", "ctl info", "on the machine, the command shows why")
 	case m != nil && !m.GetVoter() && !m.GetWitness():
