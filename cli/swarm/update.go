@@ -88,6 +88,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		}
 		req := &controlv1.UpdateClusterRequest{
 			RequestId: conn.RequestID(), Version: resp.GetCluster().GetMeta().GetVersion(), Spec: &modelv1.ClusterSpec{},
+			RetryBackup: c.IsSet("backup-every"),
 		}
 		proto.Merge(req.Spec, resp.GetCluster().GetSpec())
 		if _, err := setUpdated(c, req.GetSpec()); err != nil {
@@ -109,10 +110,10 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			return err
 		}
 		api.Waiting("the swarm to apply the new settings")
-		_, err = conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
+		updated, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateCluster, req)
 		if err == nil {
 			warnOfLostIPv6(api.Streams(), c, req.GetSpec())
-			if b := req.GetSpec().GetBackup(); b.GetEvery() != 0 && !proto.Equal(b, resp.GetCluster().GetSpec().GetBackup()) {
+			if req.GetSpec().GetBackup().GetEvery() != 0 && updated.GetCluster().GetBackups().GetScheduledAt() != resp.GetCluster().GetBackups().GetScheduledAt() {
 				api.Streams().Info(`a manager saves a backup now; "ctl info" shows the result`)
 			}
 			warnOfLostEncryption(ctx, api, resp.GetCluster().GetSpec(), req.GetSpec())

@@ -29,10 +29,10 @@ func validateBackupSchedule(f *faults.List, s *modelv1.BackupSchedule) {
 }
 
 // rescheduleBackups checks the schedule in the spec of c, which is the next version of the cluster in snap. If the schedule
-// changes, a backup becomes due, so that the operator sees at once whether it works.
-func (s *Server) rescheduleBackups(snap *store.Snapshot, c *modelv1.Cluster, at int64) error {
+// changes, a backup becomes due, so that the operator sees at once whether it works. With retry, so does one that has failed.
+func (s *Server) rescheduleBackups(snap *store.Snapshot, c *modelv1.Cluster, retry bool, at int64) error {
 	schedule := c.GetSpec().GetBackup()
-	if proto.Equal(schedule, snap.Cluster().GetSpec().GetBackup()) {
+	if proto.Equal(schedule, snap.Cluster().GetSpec().GetBackup()) && (!retry || c.GetBackups().GetFailures() == 0) {
 		return nil
 	}
 	if has := snap.FeatureLevel(); has < featurelevel.Third {

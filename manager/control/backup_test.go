@@ -66,3 +66,21 @@ func TestOnlyAChangedScheduleMakesABackupDue(t *testing.T) {
 		t.Errorf("another recipient: %v, %v; want the last backup, a later schedule and no failure", err, b)
 	}
 }
+
+func TestTheSameScheduleRepeatsOnlyAFailedBackup(t *testing.T) {
+	t.Parallel()
+	for failures, wantDue := range []bool{false, true} {
+		w := newWorld(t, 1)
+		w.raiseTo(3)
+		if err := w.scheduleBackups(time.Hour, "age1a"); err != nil {
+			t.Fatal(err)
+		}
+		c := proto.CloneOf(w.snapshot().Cluster())
+		c.Backups = &modelv1.BackupStatus{ScheduledAt: 1, SavedAt: 2, Failures: uint32(failures)}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: proto.CloneOf(c)}})
+		resp, err := w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: c.GetSpec(), RetryBackup: true})
+		if b := resp.GetCluster().GetBackups(); err != nil || b.GetScheduledAt() > b.GetSavedAt() != wantDue || b.GetFailures() != 0 {
+			t.Errorf("after %d failures: %v, %v; want no failure, and a due backup: %v", failures, b, err, wantDue)
+		}
+	}
+}

@@ -99,7 +99,7 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
 		}
-		if err := s.rescheduleBackups(tx.Snapshot, c, now(tx.Base())); err != nil {
+		if err := s.rescheduleBackups(tx.Snapshot, c, msg.GetRetryBackup(), now(tx.Base())); err != nil {
 			return err
 		}
 		ensureDefaultTokens(c, workerToken, managerToken)
