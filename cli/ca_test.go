@@ -66,7 +66,8 @@ func TestRotateFollowsProgress(t *testing.T) {
 	t.Parallel()
 	views := []*controlv1.RootView{rotating(modelv1.RootPhase_ROOT_PHASE_TRUST, 0), rotating(inRenew, 1, downNode), finishedRotation(done)}
 	check(t, clitest.Run(t, withRootViews(views...), "swarm", "ca", "--rotate"), 0, clitest.PEM([]byte("next")),
-		"root rotation: distributing the next root to all nodes\n", "  renewed certificates: 1/4\n", "  node dev10: down since 2026-03-01T11:00:00Z\n")
+		"root rotation: distributing the next root to all nodes\n", "  renewed certificates: 1/4\n", "  node dev10: down since 2026-03-01T11:00:00Z\n",
+		`save a new one with "ctl swarm backup"`)
 	if r := clitest.Run(t, withRootViews(views...), "swarm", "ca", "--rotate", "--quiet"); r.Code != 0 || r.Out+r.Err != "" {
 		t.Errorf("with --quiet: got %+v, want exit code 0 and no output", r)
 	}

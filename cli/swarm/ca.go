@@ -233,7 +233,11 @@ func (c *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, lim
 		return r.Detach(v)
 	}
 	api.Background("ctl swarm ca")
-	return r.Follow(ctx, v, limit)
+	err = r.Follow(ctx, v, limit)
+	if ended := err == nil || iostreams.Code(err) == iostreams.ExitPartial; ended && c.rotate != nil && !c.quiet && !c.json {
+		api.Streams().Info(`earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`)
+	}
+	return err
 }
 
 // order sends the request. limit is its timeout.

@@ -103,7 +103,9 @@ func isDue(c *modelv1.Cluster, b *modelv1.BackupStatus, now time.Time) bool {
 		pause := min(firstRetry<<min(b.GetFailures()-1, 10), lastRetry, every)
 		return now.Sub(time.Unix(0, b.GetFailedAt())) >= pause
 	}
-	return b.GetSavedAt() < b.GetScheduledAt() || now.Sub(time.Unix(0, b.GetSavedAt())) >= every
+	// A backup from before a rotation restores a root that the nodes do not trust any more.
+	outdatedAt := max(b.GetScheduledAt(), c.GetRoot().GetLast().GetEndedAt(), c.GetCondemned().GetEndedAt())
+	return b.GetSavedAt() < outdatedAt || now.Sub(time.Unix(0, b.GetSavedAt())) >= every
 }
 
 // askManagers asks one manager after the other until one has saved a backup, and returns its name.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/backup"
@@ -103,6 +104,31 @@ func TestOneManagerSavesOneBackupPerInterval(t *testing.T) {
 		f.does = map[byte]string{1: "hang", 3: "save"}
 		if b := f.stepAfter(time.Second, 2, 1, 3); b.GetSavedBy() != "m3" || b.GetFailures() != 0 {
 			t.Errorf("got the status %v, want a backup of m3", b)
+		}
+	})
+}
+
+func TestABackupIsDueOnceWhenTheKeysWereReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeManagers{t: t, db: scheduledSwarm(t, nil), does: map[byte]string{2: "save"}}
+		f.stepAfter(0, 2)
+		for _, end := range []func(*modelv1.Cluster, int64){
+			func(c *modelv1.Cluster, at int64) {
+				c.Root = &modelv1.RootCA{Last: &modelv1.RootRotationEnd{EndedAt: at}}
+			},
+			func(c *modelv1.Cluster, at int64) { c.Condemned = &modelv1.CondemnationEnd{EndedAt: at} },
+		} {
+			f.stepAfter(time.Minute)
+			if _, err := f.db.Update(t.Context(), nil, func(tx *store.Tx) error {
+				c := proto.CloneOf(tx.Cluster())
+				end(c, tx.Base().Now().UnixNano())
+				return tx.PutCluster(c)
+			}); err != nil {
+				t.Fatal(err)
+			}
+			f.stepAfter(0, 2)
+			f.stepAfter(0)
 		}
 	})
 }
