@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -14,16 +11,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/cli/stack/composefile"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/internal/textfile"
 	"github.com/skep-project/skep/manager/control"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// maxData is more than a secret or config may have, so that the error names the limit.
-const maxData = 2 << 20
 
 // fileFlag returns the flag that names the stack files.
 func fileFlag() cli.Flag {
@@ -70,15 +62,13 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 		}
 		warned[text] = true
 	}
+	in := &inputs{lookup: file.LookupEnv, warn: warn}
 	out := source{file: file, Stack: stackspec.Translate(project, stackspec.Options{
-		Stack: name, Ignore: c.StringSlice("ignore"), LookupEnv: file.LookupEnv, ReadData: readData,
-		ReadEnvFile: func(path string, required bool) ([]string, error) {
-			if _, err := os.Stat(path); !required && errors.Is(err, fs.ErrNotExist) {
-				return nil, nil
-			}
-			return spec.EnvFile(spec.Host{LookupEnv: file.LookupEnv, ReadFile: textfile.Read, Warn: warn}, path)
-		},
+		Stack: name, Ignore: c.StringSlice("ignore"), LookupEnv: in.lookupEnv, ReadData: in.data, ReadEnvFile: in.envFile,
 	})}
+	if err := in.err(); err != nil {
+		return source{}, fmt.Errorf("%s: %w", file.At().File, err)
+	}
 	s.Warnings(file.Warnings())
 	for _, w := range out.sorted(out.Warnings) {
 		s.Warn(out.describe(w))
@@ -90,16 +80,6 @@ func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string
 	}
 	out.checkPorts(make(map[port][]publisher))
 	return out, errors.Join(wrongTypes, out.err())
-}
-
-// readData returns the bytes of the file of a secret or config.
-func readData(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return io.ReadAll(io.LimitReader(f, maxData))
 }
 
 // checkObjects adds the faults that the managers would find in each object. An object with other faults is not

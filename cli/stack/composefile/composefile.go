@@ -4,8 +4,8 @@
 // and replaces variables. compose-go merges the files and brings their settings into one form; package
 // stackspec gives them a meaning.
 //
-// Invariant: every error names the file, and the line if there is one. One run reports all errors of the
-// syntax, or of the types.
+// Invariants: every error names the file, and the line if there is one. One run reports all errors of the
+// syntax, or of the types. Read measures what the files expand to before anything expands them without a limit.
 package composefile
 
 import (
@@ -15,6 +15,7 @@ import (
 	"io"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -23,9 +24,6 @@ import (
 	"github.com/sirupsen/logrus"
 	"go.yaml.in/yaml/v4"
 )
-
-// maxBytes limits the size of a stack file and of the file .env.
-const maxBytes = 4 << 20
 
 // projectName replaces the name of a project, which is not used: stackspec builds the names of objects.
 const projectName = "stack"
@@ -46,13 +44,16 @@ type Options struct {
 type File struct {
 	details   types.ConfigDetails
 	documents []document
-	// envWarnings are about the file .env.
+	// others contains the documents of the files that the stack files include or extend, also through other files.
+	others []document
+	// envWarnings are about the file .env, and envBudget is what it uses of the limits.
 	envWarnings []string
+	envBudget   budget
 	// LeftOut contains the paths of the settings that Project does not have because their types are wrong.
 	LeftOut [][]string
 }
 
-// Read reads the stack files and checks their syntax and the types of their settings. If only some types are wrong, it
+// Read reads the stack files and checks their syntax, their size and the types of their settings. If only some types are wrong, it
 // returns the file with the error. The caller can then look for more errors, but must not use the file for anything else.
 func Read(o Options) (*File, error) {
 	dir := "."
@@ -64,20 +65,11 @@ func Read(o Options) (*File, error) {
 		return nil, err
 	}
 	discardLogs()
-	env, warnings, err := readEnvironment(filepath.Join(dir, ".env"), o.Environ)
-	if err != nil {
+	f := &File{details: types.ConfigDetails{WorkingDir: dir}}
+	if err := f.readEnvironment(filepath.Join(dir, ".env"), o.Environ); err != nil {
 		return nil, err
 	}
-	f := &File{details: types.ConfigDetails{WorkingDir: dir, Environment: env}, envWarnings: warnings}
-	var faults []error
-	for _, path := range o.Paths {
-		text, err := o.ReadText(path, maxBytes)
-		if err == nil {
-			err = f.add(path, text)
-		}
-		faults = append(faults, err)
-	}
-	if err := errors.Join(faults...); err != nil {
+	if err := f.addAll(o); err != nil {
 		return nil, err
 	}
 	if err := f.checkTypes(); err != nil {
@@ -92,21 +84,34 @@ func Read(o Options) (*File, error) {
 	return f, nil
 }
 
-// add adds a stack file.
-func (f *File) add(path string, text []byte) error {
-	name := path
-	if path == "-" {
-		name = "standard input"
+// addAll adds the stack files if their syntax is valid and they are within the limits.
+func (f *File) addAll(o Options) (err error) {
+	var faults []error
+	documents := make([][]document, len(o.Paths))
+	for i, path := range o.Paths {
+		name := path
+		text, err := o.ReadText(path, maxBytes)
+		if path == "-" {
+			name = "standard input"
+		} else if absolute, err := filepath.Abs(path); err == nil {
+			path = absolute // compose-go compares it with the files that services extend
+		}
+		if err == nil {
+			documents[i], err = parse(name, text)
+		}
+		faults = append(faults, err)
+		f.details.ConfigFiles = append(f.details.ConfigFiles, types.ConfigFile{Filename: path, Content: text})
 	}
-	documents, err := parse(name, text)
-	if err != nil {
+	if err := errors.Join(faults...); err != nil {
 		return err
 	}
-	f.documents = append(f.documents, documents...)
-	if absolute, err := filepath.Abs(path); err == nil && path != "-" {
-		path = absolute // compose-go compares it with the files that services extend
+	f.documents = slices.Concat(documents...)
+	if f.others, err = f.measure(f.details.Environment, false); err != nil {
+		return err
 	}
-	f.details.ConfigFiles = append(f.details.ConfigFiles, types.ConfigFile{Filename: path, Content: keepLiterals(text, documents)})
+	for i, file := range f.details.ConfigFiles {
+		f.details.ConfigFiles[i].Content = keepLiterals(file.Content, documents[i])
+	}
 	return nil
 }
 
@@ -156,7 +161,11 @@ func (f *File) Merged(ctx context.Context, variables bool) (text []byte, err err
 	details := f.copyDetails()
 	if variables {
 		details.Environment = types.Mapping{}
-	} else if err := f.checkVariables(); err != nil {
+		_, err = f.measure(details.Environment, true) // the paths of other files can be different ones
+	} else {
+		err = f.checkVariables()
+	}
+	if err != nil {
 		return nil, err
 	}
 	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, func(o *loader.Options) {

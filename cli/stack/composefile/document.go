@@ -23,28 +23,35 @@ type document struct {
 }
 
 // parse returns the documents of a file, or all errors in its syntax.
-func parse(file string, text []byte) (documents []document, err error) {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
+func parse(file string, text []byte) ([]document, error) {
+	documents, err := decode(file, text)
+	if err != nil {
+		return nil, syntaxError(file, text, err)
+	}
+	if len(documents) == 0 {
+		return nil, fmt.Errorf("%s: the file is empty", file)
+	}
 	var faults []error
-	for {
+	for _, d := range documents {
+		faults = append(faults, checkKeys(file, d.root)...)
+	}
+	return documents, errors.Join(faults...)
+}
+
+// decode returns the documents of a file. With an error of the YAML parser, it returns those before it.
+func decode(file string, text []byte) (documents []document, err error) {
+	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		node := &yaml.Node{}
-		err := decoder.Decode(node)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, syntaxError(file, text, err)
+		if err := decoder.Decode(node); errors.Is(err, io.EOF) {
+			return documents, nil
+		} else if err != nil {
+			return documents, err
 		}
 		if node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
 			node = node.Content[0]
 		}
 		documents = append(documents, document{file, node})
-		faults = append(faults, checkKeys(file, node)...)
 	}
-	if len(documents) == 0 {
-		return nil, fmt.Errorf("%s: the file is empty", file)
-	}
-	return documents, errors.Join(faults...)
 }
 
 // position matches the beginning of an error about content, with the line.

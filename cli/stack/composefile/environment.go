@@ -17,41 +17,66 @@ import (
 	"github.com/skep-project/skep/internal/textfile"
 )
 
-// readEnvironment returns the variables of a file .env, which need not exist, and of the environment. A
+// readEnvironment reads the variables of a file .env, which need not exist, and of the environment. A
 // directory with this name is often a virtual environment of Python. The errors and warnings contain no
 // values, because these can be secrets.
-func readEnvironment(path string, environ []string) (env types.Mapping, warnings []string, err error) {
+func (f *File) readEnvironment(path string, environ []string) error {
 	process := make(map[string]string, len(environ))
 	for _, text := range environ {
 		key, value, _ := strings.Cut(text, "=")
 		process[key] = value
 	}
 	text, err := textfile.Read(path, maxBytes)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EISDIR) {
-		return process, nil, nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EISDIR) {
+		return err
 	}
-	if err != nil {
-		return nil, nil, err
-	}
-	lookup := func(name string) (string, bool) { value, set := process[name]; return value, set }
-	env, err = dotenv.ParseWithLookup(bytes.NewReader(text), lookup)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%s: line %d: %s", path, faultyLine(text, lookup), envFault(err))
+	env := types.Mapping{}
+	if err := f.envBudget.parseVariables(path, text, env, withVariables(noVariables, process)); err != nil {
+		return err
 	}
 	maps.Copy(env, process)
-	return env, unsetInEnvFile(path, text, env), nil
+	f.details.Environment, f.envWarnings = env, unsetInEnvFile(path, text, env)
+	return nil
 }
 
-// faultyLine returns the line of a file .env at which the entry with the error begins: the one after the most
-// lines that have no error. The parser names the line where it stopped.
-func faultyLine(text []byte, lookup dotenv.LookupFn) int {
-	lines := bytes.SplitAfter(text, []byte("\n"))
-	for n := len(lines) - 1; n > 0; n-- {
-		if _, err := dotenv.ParseWithLookup(bytes.NewReader(bytes.Join(lines[:n], nil)), lookup); err == nil {
-			return n + 1
+// noVariables is a lookup that finds nothing.
+func noVariables(string) (string, bool) { return "", false }
+
+// withVariables returns a lookup that finds the variables of outer, and otherwise those of a map.
+func withVariables(outer template.Mapping, variables map[string]string) template.Mapping {
+	return func(name string) (string, bool) {
+		value, set := outer(name)
+		if !set {
+			value, set = variables[name]
 		}
+		return value, set
 	}
-	return 1
+}
+
+// envEntry matches the lines of one entry in a file .env, or any other line. A value in quotation marks can have several lines.
+var envEntry = regexp.MustCompile(`(?s)\A(?:[^=:#\n]*[=:][\t\v\f\r \x{85}\x{a0}]*(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'))*[^\n]*\n?`)
+
+// parseVariables adds the variables of a file in the format of .env to a map. Their values can refer to those of outer. It
+// gives the parser one entry at a time, because the parser's errors do not name the line at which an entry begins.
+func (b *budget) parseVariables(path string, text []byte, variables map[string]string, outer template.Mapping) error {
+	lookup := dotenv.LookupFn(b.counting(withVariables(outer, variables)))
+	for at := (Place{File: path, Line: 1}); len(text) > 0; {
+		entry := envEntry.Find(text)
+		b.values++
+		b.addText(string(entry))
+		if err := b.checkAt(at); err != nil {
+			return err
+		}
+		err := dotenv.ParseWithFormat(bytes.NewReader(entry), "", variables, lookup, dotenv.DotEnv)
+		if err := b.checkAt(at); err != nil {
+			return err
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %s", at, envFault(err))
+		}
+		text, at.Line = text[len(entry):], at.Line+bytes.Count(entry, []byte("\n"))
+	}
+	return nil
 }
 
 // envFault returns an error of the parser without the text of the file.

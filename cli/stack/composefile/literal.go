@@ -22,7 +22,7 @@ func (d document) retyped() (all []*yaml.Node) {
 			n = n.Alias
 		}
 		if isText = isText || n.ShortTag() == "!!timestamp" && n.Kind == yaml.ScalarNode; isText {
-			if checked[n] { // anchors can contain themselves
+			if checked[n] { // several aliases can have the same anchor
 				return
 			}
 			if checked[n] = true; isRetyped(n) {
@@ -80,7 +80,7 @@ func keepLiterals(text []byte, documents []document) (out []byte) {
 // literalWarnings returns a warning for each value that is still retyped. compose-go itself reads the files that a stack
 // file includes or extends, so keepLiterals cannot change them.
 func (f *File) literalWarnings() (warnings []string) {
-	for _, d := range slices.Concat(f.documents, f.otherDocuments()) {
+	for _, d := range slices.Concat(f.documents, f.others) {
 		for _, n := range d.retyped() {
 			warnings = append(warnings, fmt.Sprintf("%s: YAML takes the value for a date, number or truth value, and changes its text; write it in quotation marks",
 				Place{File: d.file, Line: n.Line}))

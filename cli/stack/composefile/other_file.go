@@ -1,79 +1,134 @@
 package composefile
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/compose-spec/compose-go/v2/template"
 	"go.yaml.in/yaml/v4"
-
-	"github.com/skep-project/skep/internal/textfile"
 )
 
-// otherDocuments returns the documents of the files that the stack files include or extend, also through other files. It
-// omits files with errors, which Project returns.
-func (f *File) otherDocuments() (all []document) {
-	seen := make(map[string]bool)
-	var visit func(dir string, documents []document)
-	visit = func(dir string, documents []document) {
-		for _, d := range documents {
-			for _, name := range d.otherFiles() {
-				path, _ := template.Substitute(name, f.LookupEnv) // checkVariables returns the error
-				if !filepath.IsAbs(path) {
-					path = filepath.Join(dir, path)
-				}
-				if !seen[path] {
-					seen[path] = true
-					more := readDocuments(path)
-					all = append(all, more...)
-					visit(filepath.Dir(path), more)
-				}
-			}
-		}
-	}
-	visit(f.details.WorkingDir, f.documents)
-	return all
+// A scope contains what compose-go needs to find the files that a document names, and to replace its variables.
+type scope struct {
+	// dir is the base of the paths of stack files and label files.
+	dir string
+	// workingDir is the base of project_directory and env_file under include. compose-go has a relative one in included files.
+	workingDir string
+	lookup     template.Mapping
 }
 
-// readDocuments returns the documents of a file, or none if it has an error.
-func readDocuments(path string) []document {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // only compose-go may read a pipe
-		return nil
+// resolve returns a path that can be relative to dir.
+func resolve(dir, path string) string {
+	if filepath.IsAbs(path) {
+		return path
 	}
-	text, err := textfile.Read(path, maxBytes)
-	if err != nil {
-		return nil
-	}
-	documents, err := parse(path, text)
-	if err != nil {
-		return nil
-	}
-	return documents
+	return filepath.Join(dir, path)
 }
 
-// otherFiles returns the paths under include and extends, as the document has them.
-func (d document) otherFiles() (paths []string) {
-	add := func(n *yaml.Node, keys ...string) {
-		if value, _, depth := (document{root: n}).lookUp(keys); depth == len(keys) {
-			var one string
-			var several []string
-			if value.Decode(&one) == nil {
-				paths = append(paths, one)
-			} else if value.Decode(&several) == nil {
-				paths = append(paths, several...)
-			}
+// include measures the files of one item under include, and returns their services.
+func (m *measurement) include(in scope, at Place, item *yaml.Node) (services, error) {
+	paths := items(cmp.Or(setting(item, "path"), item))
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	first := resolve(in.dir, paths[0].Value)
+	if m.including[first] { // compose-go names the cycle
+		return nil, nil
+	}
+	m.including[first] = true
+	defer delete(m.including, first)
+	inner, err := m.includedScope(in, at, item, first)
+	if err != nil {
+		return nil, err
+	}
+	var documents []document
+	for _, path := range paths {
+		m.included++
+		more, err := m.readDocuments(at, resolve(in.dir, path.Value))
+		if err != nil {
+			return nil, err
+		}
+		documents = append(documents, more...)
+	}
+	return m.project(inner, documents)
+}
+
+// includedScope returns the scope of the files of one item under include. first is the path of its first file.
+func (m *measurement) includedScope(in scope, at Place, item *yaml.Node, first string) (scope, error) {
+	inner := scope{dir: filepath.Dir(first)}
+	dir := textOf(setting(item, "project_directory"))
+	if inner.workingDir = dir; dir != "" {
+		inner.dir = resolve(in.workingDir, dir)
+	} else if relative, err := filepath.Rel(in.dir, inner.dir); err == nil {
+		inner.workingDir = relative
+	}
+	var files []string
+	for _, file := range items(setting(item, "env_file")) {
+		files = append(files, resolve(in.workingDir, file.Value))
+	}
+	if len(files) == 0 {
+		files = []string{filepath.Join(inner.dir, ".env")}
+	}
+	var err error
+	inner.lookup, err = m.readVariables(at, files, in.lookup)
+	return inner, err
+}
+
+// readVariables returns the variables of outer and of files in the format of .env.
+func (m *measurement) readVariables(at Place, files []string, outer template.Mapping) (template.Mapping, error) {
+	variables := make(map[string]string)
+	for _, path := range files {
+		text, err := m.read(at, path)
+		if err == nil {
+			err = m.parseVariables(path, text, variables, outer)
+		}
+		if err != nil {
+			return nil, err
 		}
 	}
-	if include, _ := child(d.root, "include", maxMerges); include != nil {
-		for _, item := range include.Content {
-			add(item)
-			add(item, "path")
-		}
+	return withVariables(outer, variables), nil
+}
+
+// readDocuments returns the documents of a file before its first syntax error, which Project returns.
+func (m *measurement) readDocuments(at Place, path string) ([]document, error) {
+	text, err := m.read(at, path)
+	if err != nil {
+		return nil, err
 	}
-	if services, _ := child(d.root, "services", maxMerges); services != nil {
-		for _, service := range services.Content {
-			add(service, "extends", "file")
-		}
+	documents, _ := decode(path, text)
+	if !m.seen[path] {
+		m.seen[path], m.others = true, append(m.others, documents...)
 	}
-	return paths
+	return documents, nil
+}
+
+// read returns the bytes of a file that compose-go will read. It returns none if the file cannot be read, because Project
+// returns that error, and for a pipe, which only one of both could read.
+func (m *measurement) read(at Place, path string) ([]byte, error) {
+	text, err := readAtMost(path, maxBytes+1)
+	if err != nil {
+		text = nil
+	}
+	if len(text) > maxBytes {
+		return nil, fmt.Errorf("%s: %s: longer than %d bytes", at, path, maxBytes)
+	}
+	m.bytes += len(text)
+	return text, m.checkAt(at)
+}
+
+func readAtMost(path string, limit int64) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
+		return nil, errors.ErrUnsupported
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return io.ReadAll(io.LimitReader(f, limit))
 }
