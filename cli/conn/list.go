@@ -40,60 +40,65 @@ func ListNodes(ctx context.Context, c *Conn, filter *controlv1.Filter) (nodes []
 
 // ListServices returns the services that match the filter.
 func ListServices(ctx context.Context, c *Conn, filter *controlv1.Filter) (services []*controlv1.ServiceView, err error) {
-	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListServicesResponse, error) {
+	_, err = filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListServicesResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListServices, &controlv1.ListServicesRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListServicesResponse) { services = append(services, a.GetServices()...) })
-	return services, err
+	return distinct(filter, services, func(v *controlv1.ServiceView) string { return string(v.GetService().GetId()) }), err
 }
 
 // ListNetworks returns the networks that match the filter.
 func ListNetworks(ctx context.Context, c *Conn, filter *controlv1.Filter) (networks []*modelv1.Network, err error) {
-	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListNetworksResponse, error) {
+	_, err = filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListNetworksResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListNetworks, &controlv1.ListNetworksRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListNetworksResponse) { networks = append(networks, a.GetNetworks()...) })
-	return networks, err
+	return distinct(filter, networks, func(n *modelv1.Network) string { return string(n.GetId()) }), err
 }
 
 // ListSecrets returns the secrets that match the filter, without their data, and the services that use
 // them.
 func ListSecrets(ctx context.Context, c *Conn, filter *controlv1.Filter) (secrets []*modelv1.File, users []*controlv1.FileUser, err error) {
-	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
+	_, err = filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListSecretsResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListSecrets, &controlv1.ListSecretsRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListSecretsResponse) {
 		secrets, users = append(secrets, a.GetSecrets()...), append(users, a.GetUsers()...)
 	})
-	return secrets, users, err
+	return distinct(filter, secrets, fileKey), distinct(filter, users, fileUserKey), err
 }
 
 // ListConfigs returns the configs that match the filter, without their data, and the services that use
 // them.
 func ListConfigs(ctx context.Context, c *Conn, filter *controlv1.Filter) (configs []*modelv1.File, users []*controlv1.FileUser, err error) {
-	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListConfigsResponse, error) {
+	_, err = filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListConfigsResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListConfigs, &controlv1.ListConfigsRequest{Filter: filter, Page: page})
 	}, func(a *controlv1.ListConfigsResponse) {
 		configs, users = append(configs, a.GetConfigs()...), append(users, a.GetUsers()...)
 	})
-	return configs, users, err
+	return distinct(filter, configs, fileKey), distinct(filter, users, fileUserKey), err
 }
+
+func fileKey(f *modelv1.File) string { return string(f.GetId()) }
+
+func fileUserKey(u *controlv1.FileUser) string { return string(u.GetFile()) + string(u.GetService()) }
 
 // ListVolumes returns the volumes that match the filter, and a warning for each node that has not
 // answered.
 func ListVolumes(ctx context.Context, c *Conn, filter *controlv1.Filter, sizes bool) (volumes []*controlv1.VolumeView, warnings []string, err error) {
-	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
+	_, err = filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListVolumesResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListVolumes, &controlv1.ListVolumesRequest{Filter: filter, Page: page, Sizes: sizes})
 	}, func(a *controlv1.ListVolumesResponse) {
 		volumes, warnings = append(volumes, a.GetVolumes()...), append(warnings, a.GetWarnings()...)
 	})
-	return volumes, warnings, err
+	volumes = distinct(filter, volumes, func(v *controlv1.VolumeView) string { return string(v.GetNode()) + v.GetVolume().GetName() })
+	return volumes, distinct(filter, warnings, func(text string) string { return text }), err
 }
 
 // ListTasks returns the tasks that match the filter, and the log time of the answer. With pulls,
 // the tasks have the progress of their image pulls.
 func ListTasks(ctx context.Context, c *Conn, filter *controlv1.Filter, pulls bool) (tasks []*controlv1.TaskView, now int64, err error) {
-	last, err := Pages(func(page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
+	last, err := filteredPages(filter, func(filter *controlv1.Filter, page *controlv1.Page) (*controlv1.ListTasksResponse, error) {
 		return Read(ctx, c, controlv1.ControlClient.ListTasks, &controlv1.ListTasksRequest{Filter: filter, Page: page, Pulls: pulls})
 	}, func(a *controlv1.ListTasksResponse) { tasks = append(tasks, a.GetTasks()...) })
-	return tasks, last.GetNow(), err
+	return distinct(filter, tasks, func(t *controlv1.TaskView) string { return string(t.GetTask().GetId()) }), last.GetNow(), err
 }
 
 // ListUsers returns all users, and the log time of the answer.
