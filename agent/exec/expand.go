@@ -31,9 +31,9 @@ const MaxHostname = 64
 // environment and mounts are replaced, also in the options and labels of volumes. The
 // placeholders are .Service.ID .Service.Name .Service.Labels .Node.ID .Node.Hostname
 // .Node.Platform.OS .Node.Platform.Architecture .Task.ID .Task.Name .Task.Slot, in the
-// syntax of text/template. An invalid placeholder is [ErrRejected], also in the tag of the
-// log driver (see [LogAttributes]). The error does not quote variables and mounts, because they can
-// contain secrets.
+// syntax of text/template without loops and nested templates. An invalid placeholder is
+// [ErrRejected], also in the tag of the log driver (see [LogAttributes]). The error does not quote
+// variables and mounts, because they can contain secrets.
 func Expand(s Spec) (*modelv1.TaskTemplate, error) {
 	if s.Template.GetContainer() == nil {
 		return nil, Rejected(errors.New("the task has no container template"))
@@ -132,7 +132,6 @@ func (s Spec) placeholderValues() placeholders {
 
 var (
 	errTemplate = errors.New("invalid template; want placeholders like {{.Service.Name}}")
-	errNotValue = errors.New("a placeholder may only refer to a value")
 	errTooLong  = fmt.Errorf("expands to more than %d bytes", expandedBytes)
 )
 
@@ -147,12 +146,8 @@ func expand(text string, values any) (string, error) {
 	if err != nil {
 		return "", errTemplate
 	}
-	for _, node := range t.Root.Nodes {
-		switch node.Type() {
-		case parse.NodeText, parse.NodeAction:
-		default:
-			return "", errNotValue
-		}
+	if err := new(templateCheck).list(t.Root); err != nil {
+		return "", err
 	}
 	out := limitedBuilder{limit: expandedBytes}
 	switch err := t.Execute(&out, values); {
@@ -169,22 +164,31 @@ func expand(text string, values any) (string, error) {
 
 // unknownPlaceholder returns the first placeholder below .Service, .Node or .Task that
 // has no value; "" if all have one.
-func unknownPlaceholder(root *parse.ListNode, values any) string {
-	for _, node := range root.Nodes {
-		action, ok := node.(*parse.ActionNode)
-		if !ok {
-			continue
+func unknownPlaceholder(list *parse.ListNode, values any) (name string) {
+	for i := 0; list != nil && i < len(list.Nodes) && name == ""; i++ {
+		switch n := list.Nodes[i].(type) {
+		case *parse.ActionNode:
+			name = unknownArgument(n.Pipe, values)
+		case *parse.IfNode:
+			name = cmp.Or(unknownArgument(n.Pipe, values), unknownPlaceholder(n.List, values), unknownPlaceholder(n.ElseList, values))
+		case *parse.WithNode: // the placeholders in its first part refer to another value
+			name = cmp.Or(unknownArgument(n.Pipe, values), unknownPlaceholder(n.ElseList, values))
 		}
-		for _, command := range action.Pipe.Cmds {
-			for _, arg := range command.Args {
-				field, ok := arg.(*parse.FieldNode)
-				if !ok || !slices.Contains([]string{"Service", "Node", "Task"}, field.Ident[0]) {
-					continue
-				}
-				single := template.Must(template.New("value").Option("missingkey=error").Parse("{{" + field.String() + "}}"))
-				if single.Execute(io.Discard, values) != nil {
-					return field.String()
-				}
+	}
+	return name
+}
+
+// unknownArgument is unknownPlaceholder for the arguments of one action.
+func unknownArgument(pipe *parse.PipeNode, values any) string {
+	for _, command := range pipe.Cmds {
+		for _, arg := range command.Args {
+			field, ok := arg.(*parse.FieldNode)
+			if !ok || !slices.Contains([]string{"Service", "Node", "Task"}, field.Ident[0]) {
+				continue
+			}
+			single := template.Must(template.New("value").Option("missingkey=error").Parse("{{" + field.String() + "}}"))
+			if single.Execute(io.Discard, values) != nil {
+				return field.String()
 			}
 		}
 	}

@@ -29,10 +29,13 @@ func TestExpand(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"plain": "plain",
-		"{{.Service.Name}}-{{.Task.Slot}}.{{.Node.Hostname}}":   "web-3.h1",
-		`{{index .Service.Labels "tier"}}`:                      "front",
-		"{{.Service.Labels.tier}}":                              "front",
-		"{{.Node.Platform.OS}}-{{.Node.Platform.Architecture}}": runtime.GOOS + "-" + runtime.GOARCH,
+		"{{.Service.Name}}-{{.Task.Slot}}.{{.Node.Hostname}}":                      "web-3.h1",
+		`{{index .Service.Labels "tier"}}`:                                         "front",
+		"{{.Service.Labels.tier}}":                                                 "front",
+		"{{.Node.Platform.OS}}-{{.Node.Platform.Architecture}}":                    runtime.GOOS + "-" + runtime.GOARCH,
+		`{{if eq .Task.Slot "1"}}primary{{else if eq .Task.Slot "3"}}third{{end}}`: "third",
+		`{{with index .Service.Labels "tier"}}{{.}}{{else}}none{{end}}`:            "front",
+		`{{with index .Service.Labels "zone"}}{{.}}{{else}}none{{end}}`:            "none",
 		"{{.Task.Name}}": "web.3.0000000000000000000000001",
 	} {
 		if got, err := expanded(t, text); err != nil || got != want {
@@ -64,6 +67,8 @@ func TestInvalidPlaceholderIsRejected(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"{{.Secret}}", "{{", "{{range 1000000000}}x{{end}}", `{{printf "%999999d" 1}}`, "{{.Service.Labels.none}}",
+		"{{if 1}}{{range 1}}{{end}}{{end}}", "{{with 0}}{{else}}{{range 1}}{{end}}{{end}}", `{{define "a"}}{{end}}{{if 1}}{{template "a"}}{{end}}`,
+		strings.Repeat("{{if 1}}", 5001) + strings.Repeat("{{end}}", 5001),
 	} {
 		if got, err := expanded(t, text); !errors.Is(err, ErrRejected) {
 			t.Errorf("%s: %.20q, %v; want a rejection", text, got, err)
@@ -76,7 +81,7 @@ func TestTheMemoryOfAPlaceholderIsLimited(t *testing.T) {
 	t.Parallel()
 	double := `{{$x := "hunter2"}}` + strings.Repeat(`{{$x = printf "%s%s" $x $x}}`, 40)
 	repeat := `{{$x := printf "%900d" 1}}{{$x = printf "` + strings.Repeat("%[1]s", 800) + `" $x}}`
-	for _, text := range []string{double, repeat, `{{$x := printf "%*d" 1000000 1}}`} {
+	for _, text := range []string{double, repeat, "{{if 1}}" + double + "{{end}}", `{{with printf "%900d" 1}}` + strings.Repeat("{{.}}", 80) + "{{end}}", `{{$x := printf "%*d" 1000000 1}}`} {
 		if got, err := expanded(t, text); !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "expands to more than 65536 bytes") {
 			t.Errorf("%.60s: %.20q, %v; want a rejection", text, got, err)
 		}
@@ -89,14 +94,15 @@ func TestTheMemoryOfAPlaceholderIsLimited(t *testing.T) {
 func TestExpandErrorNamesVariableButNotValue(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{
-		"hunter2{{x":                            "invalid template",
-		"{{hunter2}}":                           "invalid template",
-		"{{.hunter2}}":                          "invalid template",
-		`{{index "hunter2" 99}}`:                "invalid template",
-		"{{if true}}hunter2{{end}}":             "a placeholder may only refer to a value",
-		`{{printf "%99999d" 1}}hunter2`:         "expands to more than 65536 bytes",
-		"hunter2{{.Task.ID}}{{.Service.Image}}": "unknown placeholder .Service.Image",
-		"hunter2{{.Service.Labels.none}}":       "unknown placeholder .Service.Labels.none",
+		"hunter2{{x":                "invalid template",
+		"{{hunter2}}":               "invalid template",
+		"{{.hunter2}}":              "invalid template",
+		`{{index "hunter2" 99}}`:    "invalid template",
+		"{{range 2}}hunter2{{end}}": "invalid template: range is not supported",
+		"{{if 0}}hunter2{{else}}{{.Task.Sot}}{{end}}": "unknown placeholder .Task.Sot",
+		`{{printf "%99999d" 1}}hunter2`:               "expands to more than 65536 bytes",
+		"hunter2{{.Task.ID}}{{.Service.Image}}":       "unknown placeholder .Service.Image",
+		"hunter2{{.Service.Labels.none}}":             "unknown placeholder .Service.Labels.none",
 	} {
 		for field, c := range map[string]*modelv1.ContainerSpec{
 			"env DB_PASSWORD": {Env: []string{"DB_PASSWORD=" + value}},
@@ -111,6 +117,14 @@ func TestExpandErrorNamesVariableButNotValue(t *testing.T) {
 				t.Errorf("%s, %s: %v; want %q without the value", field, value, err, want)
 			}
 		}
+	}
+}
+
+func TestAMistakeForLaterSlotsIsFoundAtOnce(t *testing.T) {
+	t.Parallel()
+	c := &modelv1.ContainerSpec{Env: []string{`ROLE={{if eq .Task.Slot "1"}}primary{{else}}replica{{.Task.Sot}}{{end}}`}}
+	if errs := ValidateTemplate(&modelv1.TaskTemplate{Container: c}, nil); len(errs) != 1 || errs[0].Error() != "env ROLE: unknown placeholder .Task.Sot" {
+		t.Errorf("errors %v, want one about .Task.Sot", errs)
 	}
 }
 

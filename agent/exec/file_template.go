@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"text/template"
-	"text/template/parse"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -18,12 +17,7 @@ const (
 	maxExpandedFile = 1000 << 10
 	// maxFileFunctionBytes limits the texts that the functions in one template take and return.
 	maxFileFunctionBytes = 4 << 20
-	// maxFileArguments limits the placeholders of a template, and the arguments in them. Each can
-	// compare two large texts. It also limits the depth of nested conditions.
-	maxFileArguments = 5000
 )
-
-var errTooManyPlaceholders = fmt.Errorf("invalid template: more than %d placeholders and arguments", maxFileArguments)
 
 // A FileTemplate is a secret or config with placeholders, which the agent fills in for each task. They
 // are those of [Expand] and Docker's functions secret, config and env.
@@ -36,7 +30,7 @@ type FileTemplate struct {
 // none of the data. Loops and nested templates are invalid, because they could occupy the agent forever.
 func ParseFileTemplate(data []byte) (*FileTemplate, error) {
 	text := string(data)
-	if strings.Count(text, "{{") > maxFileArguments {
+	if strings.Count(text, "{{") > maxArguments {
 		return nil, errTooManyPlaceholders
 	}
 	t := &FileTemplate{run: &fileExpansion{}}
@@ -51,7 +45,7 @@ func ParseFileTemplate(data []byte) (*FileTemplate, error) {
 		return nil, errors.New("invalid template: define and block are not supported")
 	}
 	if parsed.Tree != nil { // nil for empty data
-		if err := new(fileCheck).list(parsed.Root); err != nil {
+		if err := new(templateCheck).list(parsed.Root); err != nil {
 			return nil, err
 		}
 	}
@@ -60,59 +54,6 @@ func ParseFileTemplate(data []byte) (*FileTemplate, error) {
 }
 
 var parseErrorLine = regexp.MustCompile(`^template: file:(\d+):`)
-
-// A fileCheck looks for parts of a template that a file cannot have.
-type fileCheck struct{ arguments int }
-
-func (c *fileCheck) list(list *parse.ListNode) error {
-	if list == nil {
-		return nil
-	}
-	for _, node := range list.Nodes {
-		var err error
-		switch n := node.(type) {
-		case *parse.TextNode, *parse.CommentNode:
-		case *parse.ActionNode:
-			err = c.pipe(n.Pipe)
-		case *parse.IfNode:
-			err = c.branch(&n.BranchNode)
-		case *parse.WithNode:
-			err = c.branch(&n.BranchNode)
-		case *parse.RangeNode:
-			err = errors.New("invalid template: range is not supported")
-		default:
-			err = errors.New("invalid template: template is not supported")
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (c *fileCheck) branch(n *parse.BranchNode) error {
-	return errors.Join(c.pipe(n.Pipe), c.list(n.List), c.list(n.ElseList))
-}
-
-// pipe counts the arguments of a placeholder.
-func (c *fileCheck) pipe(p *parse.PipeNode) error {
-	for _, command := range p.Cmds {
-		for _, arg := range command.Args {
-			if c.arguments++; c.arguments > maxFileArguments {
-				return errTooManyPlaceholders
-			}
-			if chain, ok := arg.(*parse.ChainNode); ok {
-				arg = chain.Node
-			}
-			if nested, ok := arg.(*parse.PipeNode); ok {
-				if err := c.pipe(nested); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return nil
-}
 
 // Expand returns the file for one task. container has the expanded environment of the task. read returns
 // the data of another secret or config of the task. Expand must not run twice at the same time.

@@ -22,8 +22,8 @@ func validateVolumePlaceholders(one Spec, example *modelv1.TaskTemplate, service
 		next.Slot++
 	}
 	other, err := Expand(next)
-	if err != nil {
-		return nil // as the error of example
+	if err != nil && example != nil { // a condition can hide a mistake from the first slot
+		return []error{err}
 	}
 	for i, m := range example.GetContainer().GetMounts() {
 		typed, mount := one.Template.GetContainer().GetMounts()[i], other.GetContainer().GetMounts()[i]

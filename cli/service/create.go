@@ -11,7 +11,9 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func create(s *iostreams.Streams) *cli.Command {
@@ -30,6 +32,9 @@ func create(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			if err := checkFeatureLevel(ctx, c, api); err != nil {
+				return err
+			}
+			if err := checkTemplateLevel(ctx, api, template); err != nil {
 				return err
 			}
 			images := newImageFlags(c, api)
@@ -58,6 +63,14 @@ func create(s *iostreams.Streams) *cli.Command {
 			return converge.Wait(ctx, c, api, id, name, progress.Goal{NoRun: svc.GetSchedule() != nil})
 		}),
 	}
+}
+
+// checkTemplateLevel refuses a template with a setting that the swarm cannot run yet. An older manager would store it.
+func checkTemplateLevel(ctx context.Context, api *conn.Conn, template *modelv1.TaskTemplate) error {
+	if setting := featurelevel.FourthLevelSetting(template); setting != "" {
+		return conn.NeedFeatureLevel(ctx, api, setting, featurelevel.Fourth)
+	}
+	return nil
 }
 
 // send makes one changing call and limits the time for its answer.

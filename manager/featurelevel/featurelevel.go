@@ -15,6 +15,7 @@ package featurelevel
 
 import (
 	"iter"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -50,13 +51,16 @@ const RaiseAfter = 24 * time.Hour
 // OfTemplate returns the lowest level at which an agent can run t. If you add a field
 // that older agents would ignore, add it here too.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
+	if FourthLevelSetting(t) != "" {
+		return Fourth
+	}
 	// no_new_privileges needs no level: older agents always apply it.
 	if t.GetDefaults() > 1 || slices.ContainsFunc(t.GetContainer().GetMounts(), (*modelv1.Mount).GetCheckOptions) {
 		return Third
 	}
 	if t.GetDefaults() > 0 || len(t.GetNetworks()) > 0 || len(t.GetHostPorts()) > 0 || len(t.GetSecrets()) > 0 || len(t.GetConfigs()) > 0 || t.GetLogDriver() != nil ||
 		t.GetContainer().GetInit() || len(t.GetContainer().GetDevices()) > 0 || len(t.GetReservations().GetGeneric()) > 0 || limitsSwap(t.GetLimits()) ||
-		t.GetContainer().GetDns() != nil || t.GetContainer().GetHealth() != nil || slices.ContainsFunc(t.GetContainer().GetMounts(), IsVolume) || slices.ContainsFunc(expandedTexts(t.GetContainer()), platform.MatchString) {
+		t.GetContainer().GetDns() != nil || t.GetContainer().GetHealth() != nil || slices.ContainsFunc(t.GetContainer().GetMounts(), IsVolume) || slices.ContainsFunc(expandedTexts(t), platform.MatchString) {
 		return Second
 	}
 	if slices.ContainsFunc(t.GetContainer().GetCapAdd(), isAll) || slices.ContainsFunc(t.GetContainer().GetMounts(), hasRecursion) {
@@ -84,10 +88,12 @@ func IsVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_M
 var platform = regexp.MustCompile(`\{\{[^}]*\.Node\.Platform\b`)
 
 // expandedTexts returns the texts in which agents replace placeholders.
-func expandedTexts(c *modelv1.ContainerSpec) []string {
-	texts := append([]string{c.GetHostname()}, c.GetEnv()...)
+func expandedTexts(t *modelv1.TaskTemplate) []string {
+	c := t.GetContainer()
+	texts := append([]string{c.GetHostname(), t.GetLogDriver().GetTag()}, c.GetEnv()...)
 	for _, m := range c.GetMounts() {
 		texts = append(texts, m.GetSource(), m.GetTarget())
+		texts = slices.AppendSeq(slices.AppendSeq(texts, maps.Values(m.GetVolumeOptions())), maps.Values(m.GetVolumeLabels()))
 	}
 	return texts
 }

@@ -82,6 +82,9 @@ func TestATemplateNeedsTheLevelOfItsPlaceholders(t *testing.T) {
 		"A={{.Node.Hostname}}":              First,
 		"A={{.Node.Platform.Architecture}}": Second,
 		"A={{ printf `%s` .Node.Platform.OS }}-{{.Task.Slot}}": Second,
+		"A={{`{{if .Up}}up{{end}}`}}":                          First,
+		"A={{if eq .Task.Slot `1`}}primary{{end}}":             Fourth,
+		"A={{- with .Node.Platform}}{{.OS}}{{end}}":            Fourth,
 	} {
 		for _, c := range []*modelv1.ContainerSpec{
 			{Hostname: text}, {Env: []string{"B=1", text}},
@@ -90,6 +93,20 @@ func TestATemplateNeedsTheLevelOfItsPlaceholders(t *testing.T) {
 			if got := OfTemplate(&modelv1.TaskTemplate{Container: c}); got != want {
 				t.Errorf("%v needs level %d, want %d", c, got, want)
 			}
+		}
+	}
+}
+
+func TestConditionsNeedTheFourthLevelInVolumesAndLogTags(t *testing.T) {
+	t.Parallel()
+	const text = "{{if .Task.Slot}}a{{end}}"
+	for _, template := range []*modelv1.TaskTemplate{
+		{LogDriver: &modelv1.LogDriver{Tag: text}},
+		{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{VolumeOptions: map[string]string{"o": text}}}}},
+		{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{{VolumeLabels: map[string]string{"a": text}}}}},
+	} {
+		if got := OfTemplate(template); got != Fourth {
+			t.Errorf("%v needs level %d, want 4", template, got)
 		}
 	}
 }

@@ -1,0 +1,28 @@
+package control
+
+import (
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/manager/featurelevel"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+)
+
+func TestAConditionInAPlaceholderWaitsForTheFourthLevelAndItsAgents(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	raise := func(level uint32) {
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: level}}})
+	}
+	req := web()
+	req.Template.Container.Env = []string{`ROLE={{if eq .Task.Slot "1"}}primary{{else}}replica{{end}}`}
+	raise(featurelevel.Third)
+	_, err := w.CreateService(w.Ctx(), req)
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the service needs feature level 4, and the swarm is at level 3", "--feature-level latest")
+	raise(featurelevel.Fourth)
+	w.Create(req)
+	if got := w.Snapshot().Revision(idOf(w.View("web").GetService().GetId()), 1).GetFeatureLevel(); got != featurelevel.Fourth {
+		t.Errorf("the revision needs agents of level %d, want 4", got)
+	}
+}
