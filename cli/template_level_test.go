@@ -16,6 +16,7 @@ func TestSettingsOfTheFourthLevelAreRefusedBelowIt(t *testing.T) {
 	t.Parallel()
 	for setting, tt := range map[string]struct{ flag, updateFlag, value, inStack string }{
 		"a placeholder with if or with": {"--env", "--env-add", "A={{if .Task.Slot}}a{{end}}", `environment: {A: "{{if .Task.Slot}}a{{end}}"}`},
+		"host-gateway":                  {"--host", "--host-add", "gw:host-gateway", `extra_hosts: ["gw:host-gateway"]`},
 	} {
 		st := newStackTest(t)
 		st.write("shop.yml", "services:\n  web: {image: alpine, "+tt.inStack+"}\n")

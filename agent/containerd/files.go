@@ -12,6 +12,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -69,8 +70,9 @@ func readOnly(source, target string) specs.Mount {
 // the service's extra entries, each "ADDRESS NAME..." or "NAME:ADDRESS".
 func hostsFile(hostname string, ns *exec.NetworkNamespace, extra []string) (string, error) {
 	var hosts string
+	gateway := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	if ns != nil {
-		hosts = ownHosts(hostname, ns.Addresses)
+		hosts, gateway = ownHosts(hostname, ns.Addresses), ns.Host
 	} else {
 		shared, err := sharedHosts(hostname)
 		if err != nil {
@@ -79,7 +81,7 @@ func hostsFile(hostname string, ns *exec.NetworkNamespace, extra []string) (stri
 		hosts = shared
 	}
 	for _, entry := range extra {
-		line, err := hostsLine(entry)
+		line, err := hostsLine(entry, gateway)
 		if err != nil {
 			return "", err
 		}
@@ -114,7 +116,8 @@ func ownHosts(hostname string, addresses []netip.Addr) string {
 	return hosts
 }
 
-func hostsLine(entry string) (string, error) {
+// hostsLine returns the line for an extra entry. gateway is the address at which the container reaches its host.
+func hostsLine(entry string, gateway netip.Addr) (string, error) {
 	fields := strings.Fields(entry)
 	if len(fields) == 1 {
 		name, address, _ := strings.Cut(fields[0], ":")
@@ -122,6 +125,9 @@ func hostsLine(entry string) (string, error) {
 	}
 	if len(fields) < 2 || fields[1] == "" {
 		return "", fmt.Errorf("host entry %q: want \"ADDRESS NAME\" or \"NAME:ADDRESS\"", entry)
+	}
+	if fields[0] == clusterspec.HostGateway {
+		fields[0] = gateway.String()
 	}
 	if _, err := netip.ParseAddr(fields[0]); err != nil {
 		return "", fmt.Errorf("host entry %q: %w", entry, err)

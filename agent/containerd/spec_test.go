@@ -199,16 +199,18 @@ func TestRlimits(t *testing.T) {
 func TestHostsLine(t *testing.T) {
 	t.Parallel()
 	for entry, want := range map[string]string{
-		"192.0.2.1 a b": "192.0.2.1\ta b\n",
-		"a:192.0.2.1":   "192.0.2.1\ta\n",
-		"a:2001:db8::1": "2001:db8::1\ta\n",
-		"a:[::1]":       "::1\ta\n",
-		"192.0.2.1":     "",
-		"a b":           "",
-		"":              "",
-		":192.0.2.1":    "",
+		"192.0.2.1 a b":  "192.0.2.1\ta b\n",
+		"a:192.0.2.1":    "192.0.2.1\ta\n",
+		"a:2001:db8::1":  "2001:db8::1\ta\n",
+		"a:[::1]":        "::1\ta\n",
+		"host-gateway a": "192.0.2.254\ta\n",
+		"a:host-gateway": "192.0.2.254\ta\n",
+		"192.0.2.1":      "",
+		"a b":            "",
+		"":               "",
+		":192.0.2.1":     "",
 	} {
-		got, err := hostsLine(entry)
+		got, err := hostsLine(entry, netip.MustParseAddr("192.0.2.254"))
 		if got != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %q, %v; want %q", entry, got, err, want)
 		}
@@ -261,6 +263,15 @@ func TestResolvConf(t *testing.T) {
 	}
 }
 
+func TestTheHostGatewayDependsOnTheNetworkOfTheContainer(t *testing.T) {
+	t.Parallel()
+	for want, ns := range map[string]*exec.NetworkNamespace{"\n192.0.2.254\tgw\n": {Host: netip.MustParseAddr("192.0.2.254")}, "\n127.0.0.1\tgw\n": nil} {
+		if got, err := hostsFile("web", ns, []string{"host-gateway gw"}); err != nil || !strings.HasSuffix(got, want) {
+			t.Errorf("hosts file %q, %v; want it to end with %q", got, err, want)
+		}
+	}
+}
+
 // FuzzHostsLine checks that one entry gives exactly one line, so that an entry cannot add
 // others.
 func FuzzHostsLine(f *testing.F) {
@@ -268,7 +279,7 @@ func FuzzHostsLine(f *testing.F) {
 	f.Add("a:::1")
 	f.Add("192.0.2.1 a\n192.0.2.2 b")
 	f.Fuzz(func(t *testing.T, entry string) {
-		got, err := hostsLine(entry)
+		got, err := hostsLine(entry, netip.MustParseAddr("192.0.2.254"))
 		if err == nil && (strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, "\n")) {
 			t.Errorf("%q gives %q, want one line", entry, got)
 		}

@@ -33,4 +33,6 @@ type NetworkNamespace struct {
 	Addresses []netip.Addr
 	// Nameserver resolves the names of the networks and all others.
 	Nameserver netip.Addr
+	// Host is the address at which the task reaches its host, unless all its networks are internal.
+	Host netip.Addr
 }

@@ -54,6 +54,7 @@ func TestUpdateChangesOnlyGivenFields(t *testing.T) {
 		{"a constraint is removed despite different spaces", flagList{"constraint-rm=node.role==manager", "constraint-add=node.id!=x"}, nil,
 			func(t *modelv1.TaskTemplate) { t.Placement.Constraints = []string{"node.id!=x"} }},
 		{"a host is removed by its name", flagList{"host-rm=db"}, nil, func(t *modelv1.TaskTemplate) { t.Container.Hosts = nil }},
+		{"a name leads to the host", flagList{"host-rm=db", "host-add=gw:host-gateway"}, nil, func(t *modelv1.TaskTemplate) { t.Container.Hosts = []string{"host-gateway gw"} }},
 		{"a host gets another address", flagList{"host-rm=db:192.0.2.1", "host-rm=db:192.0.2.9", "host-add=db:[2001:db8::1]", "host-add=db=2001:db8::2"}, nil,
 			func(t *modelv1.TaskTemplate) { t.Container.Hosts = []string{"2001:db8::1 db", "2001:db8::2 db"} }},
 		{"name servers keep their order", flagList{"dns-rm=192.0.2.1", "dns-add=192.0.2.3", "dns-add=::ffff:192.0.2.2", "dns-search-add=b.example", "dns-option-rm=rotate"}, nil,

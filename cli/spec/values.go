@@ -12,6 +12,7 @@ import (
 	units "github.com/docker/go-units"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -195,7 +196,7 @@ func (p *parser) hosts(name string) []string {
 	for _, text := range p.f.StringSlice(name) {
 		host, address := splitHost(text)
 		_, err := netip.ParseAddr(address)
-		p.check(err == nil && host != "", fmt.Sprintf("--%s %s: want NAME:ADDRESS with an IPv4 or IPv6 address", name, quote(text)))
+		p.check((err == nil || address == clusterspec.HostGateway) && host != "", fmt.Sprintf("--%s %s: want NAME:ADDRESS with an IPv4 or IPv6 address, or host-gateway", name, quote(text)))
 		out = append(out, address+" "+host)
 	}
 	return out

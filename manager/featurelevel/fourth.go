@@ -5,6 +5,7 @@ import (
 	"strings"
 	"text/template/parse"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -14,8 +15,20 @@ func FourthLevelSetting(t *modelv1.TaskTemplate) string {
 	switch {
 	case slices.ContainsFunc(expandedTexts(t), hasCondition):
 		return "a placeholder with if or with"
+	case slices.ContainsFunc(t.GetContainer().GetHosts(), namesHostGateway):
+		return clusterspec.HostGateway
 	}
 	return ""
+}
+
+// namesHostGateway reports whether an entry for /etc/hosts, "ADDRESS NAME" or "NAME:ADDRESS", has host-gateway as its address.
+func namesHostGateway(entry string) bool {
+	fields := strings.Fields(entry)
+	if len(fields) == 1 {
+		_, address, _ := strings.Cut(fields[0], ":")
+		return strings.Trim(address, "[]") == clusterspec.HostGateway
+	}
+	return len(fields) > 1 && fields[0] == clusterspec.HostGateway
 }
 
 // hasCondition reports whether a text has placeholders with if or with. It parses the text, because a placeholder can also

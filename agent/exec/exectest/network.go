@@ -121,7 +121,7 @@ func (n *Network) tryAttach(task id.ID, createdIndex uint64) (exec.NetworkNamesp
 	n.attached[task] = true
 	return exec.NetworkNamespace{
 		Path: filepath.Join(n.dir, task.String()), Addresses: slices.Clone(n.tasks[task]),
-		Nameserver: netip.AddrFrom4([4]byte{127, 0, 0, 11}),
+		Nameserver: netip.AddrFrom4([4]byte{127, 0, 0, 11}), Host: netip.AddrFrom4([4]byte{192, 0, 2, 254}),
 	}, nil, nil
 }
 

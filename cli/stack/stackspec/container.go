@@ -13,6 +13,7 @@ import (
 	units "github.com/docker/go-units"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -94,8 +95,8 @@ func (t *translator) hosts(at Path, hosts types.HostsList) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
 		for _, address := range hosts[name] {
 			address = strings.Trim(address, "[]")
-			if _, err := netip.ParseAddr(address); err != nil {
-				t.unsupported(at.With("extra_hosts", name), "%q: want an IPv4 or IPv6 address", address)
+			if _, err := netip.ParseAddr(address); err != nil && address != clusterspec.HostGateway {
+				t.unsupported(at.With("extra_hosts", name), "%q: want an IPv4 or IPv6 address, or host-gateway", address)
 				continue
 			}
 			out = append(out, address+" "+name)

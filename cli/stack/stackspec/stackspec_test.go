@@ -233,7 +233,7 @@ func TestAFaultNamesItsSetting(t *testing.T) {
 		"restart":           {func(s *types.ServiceConfig) { s.Restart = "on-failure:x" }, "services.web.restart: "},
 		"swap below memory": {func(s *types.ServiceConfig) { s.MemLimit, s.MemSwapLimit = 2, 1 }, "services.web.memswap_limit: "},
 		"option of a tmpfs": {func(s *types.ServiceConfig) { s.Tmpfs = types.StringList{"/run:uid=5"} }, "services.web.tmpfs.0: the option uid=5"},
-		"address of a host": {func(s *types.ServiceConfig) { s.ExtraHosts = types.HostsList{"db": {"host-gateway"}} }, `services.web.extra_hosts.db: "host-gateway"`},
+		"address of a host": {func(s *types.ServiceConfig) { s.ExtraHosts = types.HostsList{"db": {"example.com"}} }, `services.web.extra_hosts.db: "example.com"`},
 		"generic resource": {func(s *types.ServiceConfig) {
 			s.Deploy = &types.DeployConfig{Resources: types.Resources{Reservations: &types.Resource{GenericResources: []types.GenericResource{{}}}}}
 		}, "services.web.deploy.resources.reservations.generic_resources.0: want discrete_resource_spec"},
