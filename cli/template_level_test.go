@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
@@ -39,6 +40,39 @@ func TestSettingsOfTheFourthLevelAreRefusedBelowIt(t *testing.T) {
 			if r := run(); r.Code != 0 {
 				t.Errorf("%s: command %d at level 4: exit %d, %s", setting, i+1, r.Code, r.Err)
 			}
+		}
+	}
+}
+
+func TestAnEmptyEntrypointInAStackRemovesThatOfTheImage(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string][]string{"[]": {""}, `""`: {""}, `[""]`: {""}, "null": nil} {
+		st := newStackTest(t)
+		st.write("shop.yml", "services:\n  web: {image: alpine, command: ls, entrypoint: "+value+"}\n")
+		command := func() []string { return st.swarm.Services[0].GetTemplate().GetContainer().GetCommand() }
+		r := st.run("deploy", "--detach", "shop")
+		warned := strings.Contains(r.Err, "shop.yml: line 2: services.web.entrypoint: no effect: an empty entrypoint needs feature level 4")
+		if r.Code != 0 || warned != (want != nil) || len(command()) > 0 {
+			t.Fatalf("%s at level 2: exit %d, stderr %q; want the image's entrypoint, and a warning if it is empty", value, r.Code, r.Err)
+		}
+		st.swarm.Edit(raiseToLevelFour)
+		if r := st.run("deploy", "--detach", "shop"); r.Code != 0 || !slices.Equal(command(), want) {
+			t.Errorf("%s: command %q, exit %d, stderr %q; want %q", value, command(), r.Code, r.Err, want)
+		}
+	}
+}
+
+// TestTheFlagEntrypointHasTwoEmptyValues: as in Docker's services, no word restores the entrypoint of the image.
+func TestTheFlagEntrypointHasTwoEmptyValues(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string][]string{"": nil, `""`: {""}} {
+		s := clitest.ThreeManagers()
+		raiseToLevelFour(s)
+		if r := clitest.Run(t, s, "service", "create", "--detach", "--no-resolve-image", "--entrypoint", value, "alpine", "ls"); r.Code != 0 {
+			t.Fatal(r.Err)
+		}
+		if got := s.Services[0].GetTemplate().GetContainer().GetCommand(); !slices.Equal(got, want) {
+			t.Errorf("--entrypoint %q: command %q, want %q", value, got, want)
 		}
 	}
 }

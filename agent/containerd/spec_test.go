@@ -29,6 +29,9 @@ func TestArguments(t *testing.T) {
 		{"args replace the image's arguments", img, nil, []string{"x"}, []string{"entry", "x"}},
 		{"command replaces both", img, []string{"c"}, nil, []string{"c"}},
 		{"command and args replace both", img, []string{"c"}, []string{"x"}, []string{"c", "x"}},
+		{"an empty command removes the entrypoint", img, []string{""}, []string{"x"}, []string{"x"}},
+		{"the image's arguments then run alone", img, []string{""}, nil, []string{"a", "b"}},
+		{"the image has an empty entrypoint", imagespec.ImageConfig{Entrypoint: []string{""}, Cmd: []string{"a"}}, nil, nil, []string{"a"}},
 		{"nothing to run", imagespec.ImageConfig{}, nil, nil, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -7,11 +7,13 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/featurelevel"
 )
 
-// checkLevel adds a fault for each service with a setting that the swarm cannot run yet.
+// checkLevel adds a fault for each service with a setting that the swarm cannot run yet. It leaves out an empty entrypoint
+// with a warning instead: Docker Swarm ignores it, so stacks that have one must stay deployable during an upgrade.
 func (d *deployment) checkLevel(ctx context.Context) error {
 	for _, s := range d.Services {
 		setting := featurelevel.FourthLevelSetting(s.Template)
@@ -22,7 +24,15 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 		if !errdefs.IsFailedPrecondition(err) { // no error: the level is enough for all services
 			return err
 		}
-		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: err.Error() + "; " + rpc.FeatureLevelHint})
+		text := err.Error() + "; " + rpc.FeatureLevelHint
+		if c := s.Template.GetContainer(); clusterspec.IsNoEntrypoint(c.GetCommand()) {
+			c.Command = nil
+		}
+		if featurelevel.FourthLevelSetting(s.Template) == "" {
+			d.streams().Warn(d.describe(stackspec.Fault{Path: s.Path.With("entrypoint"), Text: "no effect: " + text}))
+			continue
+		}
+		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: text})
 	}
 	return nil
 }

@@ -17,6 +17,8 @@ func FourthLevelSetting(t *modelv1.TaskTemplate) string {
 		return "a placeholder with if or with"
 	case slices.ContainsFunc(t.GetContainer().GetHosts(), namesHostGateway):
 		return clusterspec.HostGateway
+	case clusterspec.IsNoEntrypoint(t.GetContainer().GetCommand()):
+		return "an empty entrypoint"
 	}
 	return ""
 }

@@ -29,6 +29,9 @@ func (t *translator) container(at Path, s types.ServiceConfig) *modelv1.Containe
 		OomScoreAdj: s.OomScoreAdj, Hosts: t.hosts(at, s.ExtraHosts), Dns: t.dns(at, s), Health: t.health(at.With("healthcheck"), s.HealthCheck),
 		Devices: t.devices(at.With("devices"), s.Devices), NoNewPrivileges: noNewPrivileges,
 	}
+	if s.Entrypoint != nil && len(s.Entrypoint) == 0 { // [] or ""; null keeps that of the image
+		out.Command = clusterspec.NoEntrypoint()
+	}
 	if s.StopGracePeriod != nil {
 		out.StopGracePeriod = max(int64(*s.StopGracePeriod), 1) // managers replace 0 by the default
 	}
