@@ -3,6 +3,9 @@ package control
 import (
 	"time"
 
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
@@ -16,6 +19,15 @@ import (
 func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	if level < featurelevel.Second && orchestrate.IsJob(spec) {
 		return request.RefuseLevel("jobs need", featurelevel.Second, level)
+	}
+	return nil
+}
+
+// checkNewZone returns an error if spec, which replaces old, gets a time zone that not every leader has. A stored one stays.
+func checkNewZone(old, spec *modelv1.ServiceSpec) error {
+	zone := spec.GetSchedule().GetTimezone()
+	if err := orchestrate.CheckNewZone(zone); err != nil && zone != old.GetSchedule().GetTimezone() {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: schedule: %v", spec.GetName(), err)
 	}
 	return nil
 }

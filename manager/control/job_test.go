@@ -46,6 +46,7 @@ func TestInvalidJobsAreRefused(t *testing.T) {
 		"rollback config: a job has no updates":                func(s *modelv1.ServiceSpec) { s.Rollback = &modelv1.UpdateConfig{} },
 		"schedule: only a job runs at certain times":           func(s *modelv1.ServiceSpec) { s.Mode = nil },
 		`schedule: "0 25 * * *"`:                               func(s *modelv1.ServiceSpec) { s.Schedule.Cron = "0 25 * * *" },
+		`time zone "posix/UTC": the managers can have`:         func(s *modelv1.ServiceSpec) { s.Schedule.Timezone = "posix/UTC" },
 		"schedule overlap: want skip, queue or replace":        func(s *modelv1.ServiceSpec) { s.Schedule.Overlap = 9 },
 		"schedule deadline -1ns: want 0 to a year":             func(s *modelv1.ServiceSpec) { s.Schedule.Deadline = -1 },
 		"schedule keep 101: at most 100 runs":                  func(s *modelv1.ServiceSpec) { s.Schedule.Keep = 101 },
@@ -58,6 +59,21 @@ func TestInvalidJobsAreRefused(t *testing.T) {
 		if _, err := w.CreateService(w.Ctx(), req); !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got error %v, want InvalidArgument with %q", err, want)
 		}
+	}
+}
+
+func TestAStoredScheduleKeepsATimeZoneThatNewOnesCannotHave(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.RaiseToLevelTwo()
+	w.Create(swarmtest.Backup(swarmtest.Nightly()))
+	w.StoreTimezone("backup", "posix/Europe/Berlin")
+	if err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Cron = "@daily" }); err != nil || w.View("backup").GetNextRun() == 0 {
+		t.Errorf("update with the stored zone: %v, next run %d; want one", err, w.View("backup").GetNextRun())
+	}
+	err := w.Update("backup", func(q *controlv1.UpdateServiceRequest) { q.Spec.Schedule.Timezone = "right/UTC" })
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "the managers can have different ones") {
+		t.Errorf("update to another such zone: %v, want a refusal", err)
 	}
 }
 

@@ -162,6 +162,9 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	if err := checkEndpointMode(tx.FeatureLevel(), spec); err != nil {
 		return err
 	}
+	if err := checkNewZone(nil, spec); err != nil {
+		return err
+	}
 	svc := &modelv1.Service{Id: x.Bytes(), Spec: spec}
 	orchestrate.Revise(svc, 1, now(tx.Snapshot))
 	updateJob(svc, nil, true, false, now(tx.Snapshot))
@@ -282,6 +285,9 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 		return err
 	}
 	if err := checkImmutableFields(svc.GetSpec(), spec); err != nil {
+		return err
+	}
+	if err := checkNewZone(svc.GetSpec(), spec); err != nil {
 		return err
 	}
 	if err := fillWaitModes(tx.FeatureLevel(), spec, svc.GetSpec()); err != nil {

@@ -1,8 +1,8 @@
 package orchestrate
 
 import (
-	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -51,12 +51,26 @@ func ParseCalendar(s *modelv1.Schedule) (Calendar, error) {
 	return c, nil
 }
 
-// loadZone returns the time zone with the name, UTC for "".
+// sharedZone matches the names of the time zone database, which this program contains. Hosts have more files beside
+// them, such as localtime and posix/Europe/Berlin.
+var sharedZone = regexp.MustCompile(`^[A-Z][\w+-]*(/[A-Z][\w+-]*)*$`)
+
+// CheckNewZone returns an error for a time zone that only some hosts have, or that differs between them. ParseCalendar accepts
+// it, because stored schedules can have one.
+func CheckNewZone(name string) error {
+	if name != "" && (name == "Local" || !sharedZone.MatchString(name)) {
+		return fmt.Errorf("time zone %q: the managers can have different ones; want a name such as Europe/Berlin", name)
+	}
+	return nil
+}
+
+// loadZone returns the time zone with the name, UTC for "". The directories posix and right of some hosts repeat the
+// database, so their zones need no files.
 func loadZone(name string) (*time.Location, error) {
 	if name == "Local" {
-		return nil, errors.New(`time zone "Local": the managers can have different ones; want a name such as Europe/Berlin`)
+		return nil, CheckNewZone(name)
 	}
-	zone, err := time.LoadLocation(name)
+	zone, err := time.LoadLocation(strings.TrimPrefix(strings.TrimPrefix(name, "posix/"), "right/"))
 	if err != nil {
 		return nil, fmt.Errorf("time zone %q: unknown; want a name such as Europe/Berlin", name)
 	}

@@ -86,6 +86,23 @@ func TestInvalidSchedulesAreExplained(t *testing.T) {
 	}
 }
 
+func TestZonesOfOneHostStayInStoredSchedulesOnly(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]string{"posix/Europe/Berlin": "Europe/Berlin", "right/UTC": "UTC"} {
+		if c, err := ParseCalendar(&modelv1.Schedule{Cron: "@daily", Timezone: name}); err != nil || c.zone.String() != want {
+			t.Errorf("%s: zone %v, %v; want %s, which every manager has", name, c.zone, err, want)
+		}
+	}
+	for name, valid := range map[string]bool{
+		"": true, "UTC": true, "Etc/GMT+1": true, "America/Port-au-Prince": true, "America/Argentina/Buenos_Aires": true, "EST5EDT": true,
+		"Local": false, "localtime": false, "posixrules": false, "posix/Europe/Berlin": false, "right/UTC": false, "Europe//Berlin": false,
+	} {
+		if err := CheckNewZone(name); (err == nil) != valid {
+			t.Errorf("%q for a new schedule: %v, want it to be valid: %t", name, err, valid)
+		}
+	}
+}
+
 // TestLatestAndNextAgree checks that no time is lost or found twice between two times.
 func TestLatestAndNextAgree(t *testing.T) {
 	t.Parallel()

@@ -196,6 +196,11 @@ func (e *explainer) job(svc *modelv1.Service) {
 	}
 	name, run, job := svc.GetSpec().GetName(), orchestrate.LastRun(svc), svc.GetJob()
 	next := e.nextRun(svc)
+	if schedule := svc.GetSpec().GetSchedule(); schedule != nil {
+		if _, err := orchestrate.ParseCalendar(schedule); err != nil { // a former leader had a file for its time zone
+			e.add(rankStopped, name+": its schedule starts no runs", "ctl service update --schedule-timezone ZONE "+name, next)
+		}
+	}
 	switch run.GetState() {
 	case modelv1.JobRunState_JOB_RUN_STATE_UNSPECIFIED:
 		e.add(rankWaiting, name+": it has not run yet", "ctl service inspect --pretty "+name, next)
