@@ -145,7 +145,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 			return err
 		}
 		spec.Name = name
-		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), dockerSocketWarnings(name, tpl))
+		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), templateWarnings(name, tpl))
 		return createService(tx, x, spec, tpl, msg)
 	})
 	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
@@ -238,7 +238,7 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (ch
 	changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, svc))
 	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, svc, msg))
 	if svc.GetTarget() != old.GetTarget() {
-		warnings = append(warnings, dockerSocketWarnings(svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate())...)
+		warnings = append(warnings, templateWarnings(svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate())...)
 	}
 	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil || proto.Equal(svc, old) {
 		return changed, warnings, err

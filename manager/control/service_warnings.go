@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -19,6 +20,23 @@ func restartWarnings(r *modelv1.RestartPolicy) []string {
 	}
 	return []string{fmt.Sprintf("restart window %v: failed tasks are restarted without limit, because the window is too short for %d attempts with a delay of %v; "+
 		"use a longer window, or no window", time.Duration(window), most, time.Duration(delay))}
+}
+
+// templateWarnings returns the warnings for a new template of a service.
+func templateWarnings(name string, tpl *modelv1.TaskTemplate) []string {
+	return append(dockerSocketWarnings(name, tpl), engineLabelWarnings(name, tpl.GetPlacement())...)
+}
+
+// engineLabelWarnings returns a warning if a placement refers to labels of Docker's daemon. It is no error, because Docker
+// Swarm has them.
+func engineLabelWarnings(name string, p *modelv1.Placement) []string {
+	for _, text := range slices.Concat(p.GetConstraints(), p.GetSpread()) {
+		if key := strings.TrimPrefix(strings.ToLower(strings.TrimSpace(text)), "spread="); strings.HasPrefix(key, "engine.labels.") {
+			return []string{fmt.Sprintf("service %s is placed by %q, but nodes have no engine labels; use node.labels, which "+
+				`"ctl node update --label-add KEY=VALUE NODE" sets`, name, text)}
+		}
+	}
+	return nil
 }
 
 // dockerSockets are the paths at which programs expect the socket of Docker's daemon.

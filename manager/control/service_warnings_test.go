@@ -37,6 +37,23 @@ func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
 	}
 }
 
+func TestAPlacementByEngineLabelsGetsAHintToNodeLabels(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	for placement, want := range map[*modelv1.Placement]bool{
+		{Constraints: []string{"node.role==manager", "engine.labels.disk == ssd"}}: true,
+		{Spread: []string{"engine.labels.zone"}}:                                   true,
+		{Constraints: []string{"node.labels.from==engine.labels.disk"}}:            false,
+	} {
+		req := web()
+		req.Spec.Name, req.Template.Placement = "", placement
+		resp, err := w.CreateService(w.Ctx(), req)
+		if got := strings.Contains(strings.Join(resp.GetWarnings(), "\n"), "nodes have no engine labels; use node.labels"); err != nil || got != want {
+			t.Errorf("%v: warnings %q, error %v; want a hint: %t", placement, resp.GetWarnings(), err, want)
+		}
+	}
+}
+
 func TestWarningForAShortRestartWindow(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
