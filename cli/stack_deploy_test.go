@@ -212,3 +212,14 @@ func TestStackFilesAreMergedAndPrinted(t *testing.T) {
 	s.swarm = clitest.ThreeManagers()
 	check(t, s.run("deploy", "shop"), 1, "", "stack deploy needs feature level 2")
 }
+
+func TestTheHintLeavesOutEverySettingThatIsNotSupported(t *testing.T) {
+	t.Parallel()
+	st := newStackTest(t)
+	st.write("shop.yml", "services: {web: {image: alpine, volumes: [one:/one, two:/two]}}\nvolumes:\n  one: {driver: rexray}\n  two: {driver: rexray}\n")
+	const flags = "--ignore volumes.one.driver --ignore volumes.two.driver"
+	check(t, st.run("deploy", "--detach", "shop"), 1, "", "which keeps the data on one node", "not supported: "+flags+"\n")
+	if r := st.run("deploy", append(strings.Fields(flags), "--detach", "shop")...); r.Code != 0 {
+		t.Errorf("with the flags of the hint: exit %d, %s", r.Code, r.Err)
+	}
+}

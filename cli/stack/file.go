@@ -171,14 +171,15 @@ func (s source) describe(f stackspec.Fault) string {
 // err returns one error for each fault, or nil.
 func (s source) err() error {
 	var all []error
-	hint := ""
+	var flags []string
 	for _, f := range s.sorted(s.Faults) {
 		all = append(all, errors.New(s.describe(f)))
 		if f.Ignorable {
-			hint = "to leave out a setting that is not supported: --ignore " + f.Path.String()
+			flags = append(flags, "--ignore "+f.Path.String())
 		}
 	}
-	if hint != "" {
+	if len(flags) > 0 {
+		hint := "to leave out a setting that is not supported: " + strings.Join(slices.Compact(flags), " ")
 		all[len(all)-1] = iostreams.WithHint(all[len(all)-1], hint)
 	}
 	return errors.Join(all...)

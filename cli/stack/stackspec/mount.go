@@ -90,7 +90,7 @@ func (t *translator) checkVolumes() {
 		at, v := Path{"volumes", key}, t.project.Volumes[key]
 		t.checkKeys(at, v, "name driver driver_opts external labels", nil)
 		if v.Driver != "" && v.Driver != localDriver {
-			t.unsupported(at.With("driver"), "%q: want local, the only driver", v.Driver)
+			t.unsupported(at.With("driver"), "%q: want local, the only driver, which keeps the data on one node", v.Driver)
 			if len(v.DriverOpts) > 0 && t.ignores(at.With("driver")) {
 				t.warn(at.With("driver_opts"), "no effect: they are options of the driver %s", v.Driver)
 			}
