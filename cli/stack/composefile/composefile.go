@@ -149,7 +149,7 @@ func (f *File) Project(ctx context.Context) (project *types.Project, err error) 
 }
 
 func (f *File) load(ctx context.Context) (*types.Project, error) {
-	return loader.LoadWithContext(ctx, f.copyDetails(), withoutNames, func(o *loader.Options) {
+	return loader.LoadWithContext(ctx, f.copyDetails(), withoutNames, withOneLetterVolumes, func(o *loader.Options) {
 		o.SkipConsistencyCheck, o.SkipResolveEnvironment, o.Profiles = true, true, []string{"*"}
 	})
 }
@@ -168,7 +168,7 @@ func (f *File) Merged(ctx context.Context, variables bool) (text []byte, err err
 	if err != nil {
 		return nil, err
 	}
-	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, func(o *loader.Options) {
+	model, err := loader.LoadModelWithContext(ctx, details, withoutNames, withOneLetterVolumes, func(o *loader.Options) {
 		o.SkipInterpolation, o.SkipValidation = variables, variables // its schema refuses variables in settings with fixed values
 	})
 	if err != nil {

@@ -2,17 +2,39 @@ package composefile
 
 import (
 	"fmt"
+	"maps"
+	"path"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/format"
+	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/compose-spec/compose-go/v2/template"
+	"github.com/compose-spec/compose-go/v2/tree"
 	"go.yaml.in/yaml/v4"
 )
 
 // volumeOptions lists the options in the short form of a volume, "data:/data:ro".
 var volumeOptions = append([]string{"ro", "rw", "nocopy", "z", "Z", "cached", "delegated", "consistent"}, format.Propagations...)
+
+// oneLetterVolume matches the short form of a volume whose name has one letter. A path of Windows has a second path after it.
+var oneLetterVolume = regexp.MustCompile(`^[A-Za-z]:/[^:]*(:[^:/]+)?$`)
+
+// withOneLetterVolumes keeps compose-go from taking the name of a volume for a drive of Windows. It gets the long form instead.
+func withOneLetterVolumes(o *loader.Options) {
+	casts := maps.Clone(o.Interpolate.TypeCastMapping)
+	casts[tree.NewPath("services", tree.PathMatchAll, "volumes", tree.PathMatchList)] = func(text string) (any, error) {
+		if !oneLetterVolume.MatchString(text) {
+			return text, nil
+		}
+		v, err := format.ParseVolume("_" + text)
+		return map[string]any{"type": v.Type, "source": text[:1], "target": path.Clean(v.Target), "read_only": v.ReadOnly,
+			"volume": map[string]any{"nocopy": v.Volume != nil && v.Volume.NoCopy}}, err
+	}
+	o.Interpolate.TypeCastMapping = casts
+}
 
 // volumeWarnings returns a warning for each option of a volume that has no effect.
 func (f *File) volumeWarnings() (warnings []string) {
