@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/skep-project/skep/agent/exec"
 )
 
 // cgroupMount mounts the container's own cgroup, so that programs can read their limits
@@ -22,10 +24,11 @@ const cgroupRoot = "/sys/fs/cgroup"
 // exitKilled is the exit code of a process that SIGKILL has ended. Shells and init processes pass it on.
 const exitKilled = 128 + int32(syscall.SIGKILL)
 
-// endedByOOM reports whether a lack of memory has ended the container of a cgroup. The kernel counts the
-// kills of all its processes, and a container can outlive them, so the exit must be that of a kill.
-func endedByOOM(code int32, group string) bool {
-	return code == exitKilled && oomKills(cgroupRoot, group) > 0
+// addOOMKills adds to an exit how many processes the kernel has killed for lack of memory. A container can outlive
+// them, so they are the reason only of an exit by a kill. An exit keeps a count from before its cgroup was deleted.
+func addOOMKills(end *exec.Exit, kills int) {
+	end.OOMKills = max(end.OOMKills, kills)
+	end.OOM = end.OOM || end.Code == exitKilled && kills > 0
 }
 
 // oomKills returns how many processes of a cgroup the kernel has killed because memory

@@ -34,7 +34,7 @@ func (r *Runtime) recordExitLocked(ctx context.Context, c client.Container, end 
 		end = *known
 	} else {
 		end.Unhealthy, end.Hint = labels[labelUnhealthy], exitHint(labels, end.Code)
-		end.OOM = end.OOM || r.oomKilled(ctx, c, end.Code)
+		addOOMKills(&end, oomKillsOf(ctx, c))
 		if _, err := c.SetLabels(ctx, exitLabels(end)); err != nil {
 			if !unwritable(ctx, err) {
 				return exec.Exit{}, r.wrapError("store the exit of container "+c.ID(), err)
@@ -81,16 +81,13 @@ func (r *Runtime) deleteProcess(ctx context.Context, c client.Container, opts ..
 	return ignoreNotFound(err)
 }
 
-// oomKilled reports whether a lack of memory has ended the container with this code.
-func (r *Runtime) oomKilled(ctx context.Context, c client.Container, code int32) bool {
-	if code != exitKilled { // saves a call to containerd
-		return false
-	}
+// oomKillsOf returns oomKills for the cgroup of a container.
+func oomKillsOf(ctx context.Context, c client.Container) int {
 	spec, err := c.Spec(ctx)
 	if err != nil || spec.Linux == nil {
-		return false
+		return 0
 	}
-	return endedByOOM(code, spec.Linux.CgroupsPath)
+	return oomKills(cgroupRoot, spec.Linux.CgroupsPath)
 }
 
 // exitAt returns the exit of a stopped process.

@@ -120,8 +120,8 @@ func TestAnOOMKillOfAChildIsNotTheReasonOfAnotherExit(t *testing.T) {
 	th := newTestHost(t)
 	tmpl := shell("(x=0123456789abcdef; while :; do x=$x$x; done); echo child $?; exit 3")
 	tmpl.Limits = &modelv1.Limits{MemoryBytes: 16 << 20}
-	if end, printed := th.run(tmpl); end.Code != 3 || end.OOM || !strings.Contains(printed, "child 137") {
-		t.Errorf("ended %+v and printed %q; want a killed child, and code 3 without a lack of memory", end, printed)
+	if end, printed := th.run(tmpl); end.Code != 3 || end.OOM || end.OOMKills != 1 || !strings.Contains(printed, "child 137") {
+		t.Errorf("ended %+v and printed %q; want one killed child, and code 3 that no kill has caused", end, printed)
 	}
 }
 

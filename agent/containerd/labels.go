@@ -13,10 +13,11 @@ const (
 	labelStarted = "skep.started"
 	// labelNoStart is set when the container must not be started any more.
 	labelNoStart = "skep.barred"
-	// labelCode, labelAt and labelOOM hold the container's exit.
-	labelCode = "skep.exit-code"
-	labelAt   = "skep.exit-at"
-	labelOOM  = "skep.exit-oom"
+	// labelCode, labelAt, labelOOM and labelOOMKills hold the container's exit.
+	labelCode     = "skep.exit-code"
+	labelAt       = "skep.exit-at"
+	labelOOM      = "skep.exit-oom"
+	labelOOMKills = "skep.exit-oom-kills"
 	// labelHealthy, labelHealthFailures and labelUnhealthy hold the state of the health check (see
 	// exec.HealthState).
 	labelHealthy        = "skep.healthy"
@@ -50,6 +51,9 @@ func exitLabels(e exec.Exit) map[string]string {
 	if e.OOM {
 		l[labelOOM] = "true"
 	}
+	if e.OOMKills > 0 {
+		l[labelOOMKills] = strconv.Itoa(e.OOMKills)
+	}
 	return l
 }
 
@@ -60,7 +64,8 @@ func exitOf(labels map[string]string) *exec.Exit {
 		return nil
 	}
 	at, _ := time.Parse(time.RFC3339Nano, labels[labelAt]) // zero if unknown
+	kills, _ := strconv.Atoi(labels[labelOOMKills])        // 0 without the label
 	return &exec.Exit{
-		Code: int32(code), At: at, OOM: labels[labelOOM] == "true", Unhealthy: labels[labelUnhealthy], Hint: exitHint(labels, int32(code)),
+		Code: int32(code), At: at, OOM: labels[labelOOM] == "true", OOMKills: kills, Unhealthy: labels[labelUnhealthy], Hint: exitHint(labels, int32(code)),
 	}
 }

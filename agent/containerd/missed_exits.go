@@ -62,7 +62,7 @@ func missedExitOf(ctx context.Context, bundle, name string) (*exec.Exit, error) 
 	defer stop()
 	end, err := stateOf(ctx, cl, version, name)
 	if err == nil && end != nil {
-		end.OOM = endedByOOM(end.Code, bundleCgroup(bundle))
+		addOOMKills(end, oomKills(cgroupRoot, bundleCgroup(bundle)))
 	}
 	return end, err
 }

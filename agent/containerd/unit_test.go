@@ -106,6 +106,7 @@ func TestExitLabelsRoundTrip(t *testing.T) {
 	t.Parallel()
 	for _, want := range []exec.Exit{
 		{Code: 137, At: time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC), OOM: true},
+		{OOMKills: 2},
 		{},
 	} {
 		if got := exitOf(exitLabels(want)); got == nil || *got != want {

@@ -148,7 +148,7 @@ func (w *watch) pause(ctx context.Context) {
 	if w.pendingExit == nil {
 		w.pendingExit = w.shim.wait(ctx, w.ContainerID())
 		if w.pendingExit != nil { // the cgroup may be deleted when containerd is back
-			w.pendingExit.OOM = endedByOOM(w.pendingExit.Code, w.cgroup(w.spec.Task))
+			addOOMKills(w.pendingExit, oomKills(cgroupRoot, w.cgroup(w.spec.Task)))
 		}
 	}
 	<-ctx.Done()

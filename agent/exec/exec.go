@@ -114,6 +114,9 @@ type Exit struct {
 	At time.Time
 	// OOM is true if the kernel killed the process because it was out of memory.
 	OOM bool
+	// OOMKills is how many processes of the container the kernel has killed for lack of memory. The first
+	// process can outlive them.
+	OOMKills int
 	// Unhealthy is the reason why the container was unhealthy, if it was. The agent has then stopped
 	// it.
 	Unhealthy string

@@ -17,6 +17,7 @@
 package task
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -110,7 +111,7 @@ type Outcome struct {
 type Transition struct {
 	// State is the task's next state. Zero means no change: retry the action.
 	State State
-	// Error is the reason why the task failed or was rejected.
+	// Error is the reason why the task failed or was rejected, or a fault that a complete task has outlived.
 	Error string
 	// Exit is the container's exit, if it has ended.
 	Exit *exec.Exit
@@ -167,9 +168,9 @@ func waitTransition(o Outcome) Transition {
 	case o.Err != nil || o.Exit == nil:
 		return Transition{}
 	case o.Exit.Unhealthy != "":
-		return Transition{State: taskstate.Failed, Error: o.Exit.Unhealthy, Exit: o.Exit}
+		return Transition{State: taskstate.Failed, Error: withOOMKills(o.Exit.Unhealthy, o.Exit), Exit: o.Exit}
 	case o.Exit.Code == 0:
-		return Transition{State: taskstate.Complete, Exit: o.Exit}
+		return Transition{State: taskstate.Complete, Error: withOOMKills("", o.Exit), Exit: o.Exit}
 	}
 	why := fmt.Sprintf("task: non-zero exit (%d)", o.Exit.Code)
 	if o.Exit.OOM {
@@ -178,7 +179,20 @@ func waitTransition(o Outcome) Transition {
 	if o.Exit.Hint != "" {
 		why += ": " + o.Exit.Hint
 	}
-	return Transition{State: taskstate.Failed, Error: why, Exit: o.Exit}
+	return Transition{State: taskstate.Failed, Error: withOOMKills(why, o.Exit), Exit: o.Exit}
+}
+
+// withOOMKills returns the error of a task, which can be empty, with the processes that the kernel has killed before its
+// end. The managers recognise a lack of memory by the last words.
+func withOOMKills(why string, exit *exec.Exit) string {
+	if exit == nil || exit.OOM || exit.OOMKills == 0 {
+		return why
+	}
+	processes := "1 process"
+	if exit.OOMKills > 1 {
+		processes = fmt.Sprintf("%d processes", exit.OOMKills)
+	}
+	return cmp.Or(why, "task") + ": the kernel killed " + processes + ": out of memory"
 }
 
 // unhealthyTransition returns the effect of Stop on a task that the managers want to run, but that
@@ -186,7 +200,7 @@ func waitTransition(o Outcome) Transition {
 func unhealthyTransition(o Outcome, reason string) Transition {
 	tr := NextTransition(Stop, o, 0)
 	if tr.State == taskstate.Shutdown {
-		tr.State, tr.Error = taskstate.Failed, reason
+		tr.State, tr.Error = taskstate.Failed, withOOMKills(reason, o.Exit)
 	}
 	return tr
 }

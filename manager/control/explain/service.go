@@ -52,6 +52,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	}
 	e.update(svc, tasks)
 	e.job(svc)
+	e.completedDespiteFaults(tasks)
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
 		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
 	}
@@ -211,6 +212,17 @@ func (e *explainer) job(svc *modelv1.Service) {
 	}
 	if job.GetSkippedAt() > run.GetStartedAt() {
 		e.add(rankDegraded, fmt.Sprintf("%s: no run started at %s: %s", name, formatTime(job.GetSkippedAt()), job.GetSkippedReason()), "ctl service inspect --pretty "+name, next)
+	}
+}
+
+// completedDespiteFaults adds the first task that has completed although something went wrong in it, such as a killed
+// child process. Its result can be incomplete.
+func (e *explainer) completedDespiteFaults(tasks []*store.Task) {
+	for _, t := range tasks {
+		if text := t.Status().GetError(); t.Observed == taskstate.Complete && text != "" {
+			e.add(rankDegraded, fmt.Sprintf("%s: it has completed, but %s", display.TaskName(e.snap, t), strings.TrimPrefix(text, "task: ")), e.errorCommand(t))
+			return
+		}
 	}
 }
 
