@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
@@ -66,6 +68,15 @@ func counter(file, name string) (int, bool) {
 // unified reports whether the host uses cgroup v2 only.
 func unified(root string) bool {
 	_, err := os.Stat(filepath.Join(root, "cgroup.controllers"))
+	return err == nil
+}
+
+// memoryLimited reports whether the kernel can limit a cgroup's memory. Some kernels start without this controller.
+func memoryLimited(root string) bool {
+	if controllers, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil {
+		return slices.Contains(strings.Fields(string(controllers)), "memory")
+	}
+	_, err := os.Stat(filepath.Join(root, "memory", "memory.limit_in_bytes"))
 	return err == nil
 }
 

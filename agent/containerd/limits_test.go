@@ -1,7 +1,6 @@
 package containerd
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -12,22 +11,20 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// cgroups returns a directory that has a file of the kernel's cgroups.
-func cgroups(t *testing.T, file string) string {
+// cgroups returns a directory that has files of the kernel's cgroups, each with the text.
+func cgroups(t *testing.T, text string, files ...string) string {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), file)
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		t.Fatal(err)
+	root := t.TempDir()
+	for _, file := range files {
+		write(t, filepath.Join(root, file), text)
 	}
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return strings.TrimSuffix(path, "/"+file)
+	return root
 }
 
 func TestSwapIsLimitedTogetherWithMemory(t *testing.T) {
 	t.Parallel()
-	v2, v1, noSwap := cgroups(t, "cgroup.controllers"), cgroups(t, "memory/memory.memsw.limit_in_bytes"), cgroups(t, "memory/memory.limit_in_bytes")
+	v2, noSwap := cgroups(t, "cpu memory pids\n", "cgroup.controllers"), cgroups(t, "", "memory/memory.limit_in_bytes")
+	v1 := cgroups(t, "", "memory/memory.limit_in_bytes", "memory/memory.memsw.limit_in_bytes")
 	memory := func(limit, swap int64) *specs.LinuxMemory { return &specs.LinuxMemory{Limit: &limit, Swap: &swap} }
 	limit, eighty := int64(100), uint64(80)
 	swappiness := uint32(80)
@@ -58,5 +55,17 @@ func TestSwapIsLimitedTogetherWithMemory(t *testing.T) {
 				t.Errorf("want(-) got(+):\n%s", d)
 			}
 		})
+	}
+}
+
+func TestALimitWithoutAMemoryControllerNamesTheCure(t *testing.T) {
+	t.Parallel()
+	for version, root := range map[string]string{"v1": cgroups(t, "", "cpu/cpu.shares"), "v2": cgroups(t, "cpu pids\n", "cgroup.controllers")} {
+		if _, err := memoryLimits(&modelv1.Limits{MemoryBytes: 100}, root); err == nil || !strings.Contains(err.Error(), "no memory controller; start its kernel with cgroup_enable=memory") {
+			t.Errorf("cgroup %s: %v, want the cause and the cure", version, err)
+		}
+		if _, err := memoryLimits(&modelv1.Limits{Pids: 5}, root); err != nil {
+			t.Errorf("cgroup %s without a limit of memory: %v", version, err)
+		}
 	}
 }
