@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"runtime/debug"
 	"strings"
-	"time"
 )
 
 //go:embed VERSION
@@ -56,9 +55,9 @@ var pseudoVersionEnd = regexp.MustCompile(`[0-9]{14}-[0-9a-f]{12}$`)
 // commitOf returns "TIME-HASH", or "" if the build does not name its commit. A build in a clone names it in its settings,
 // "go install MODULE@COMMIT" only in the version of the module.
 func commitOf(moduleVersion string, settings map[string]string) string {
-	at, err := time.Parse(time.RFC3339, settings["vcs.time"])
-	if hash := settings["vcs.revision"]; err == nil && len(hash) >= 12 {
-		return at.UTC().Format("20060102150405") + "-" + hash[:12]
+	if hash := settings["vcs.revision"]; len(hash) >= 12 {
+		digits := strings.NewReplacer("-", "", "T", "", ":", "", "Z", "") // Go records the time as RFC 3339, in UTC
+		return digits.Replace(settings["vcs.time"]) + "-" + hash[:12]
 	}
 	return pseudoVersionEnd.FindString(moduleVersion)
 }
