@@ -40,7 +40,7 @@ PROMTOOL := $(or $(shell command -v promtool),$(CACHE)/promtool/promtool)
 BUILD_PACKAGES := gcc=gcc pkg-config=pkg-config /usr/include/stdlib.h=libc6-dev libseccomp.pc=libseccomp-dev
 NODE_PACKAGES  := nft=nftables
 LAB_PACKAGES   := $(NODE_PACKAGES) ip=iproute2 busybox=busybox-static mkfs.ext4=e2fsprogs mount=mount redis-cli=redis-tools
-TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish mandoc=mandoc col=bsdextrautils systemd-analyze=systemd openssl=openssl \
+TEST_PACKAGES  := $(BUILD_PACKAGES) $(LAB_PACKAGES) zsh=zsh fish=fish tcsh=tcsh mandoc=mandoc col=bsdextrautils systemd-analyze=systemd openssl=openssl \
 	curl=curl iptables-legacy=iptables ethtool=ethtool ssh-keygen=openssh-client pgrep=procps /usr/share/zoneinfo/UTC=tzdata
 BROWSER_PACKAGES := npm=npm chromium=chromium
 
@@ -209,7 +209,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus packaging
 
 # These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
-REUSED := agent/network/liveness agent/network/names agent/network/overlay agent/network/plan agent/network/state
+REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state
 
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
