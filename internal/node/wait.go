@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -103,6 +104,10 @@ func (mem *member) awaitAnswer(ctx context.Context) {
 // awaitJoin waits until a manager answers this node's session. If the node is to be a
 // manager, it also waits until the node is a voter. It returns the node's role.
 func (mem *member) awaitJoin(ctx context.Context) (modelv1.Role, error) {
+	var nearDeadline <-chan time.Time
+	if deadline, limited := ctx.Deadline(); limited {
+		nearDeadline = time.After(time.Until(deadline) - answerMargin)
+	}
 	for {
 		v := mem.snapshot()
 		switch {
@@ -117,11 +122,24 @@ func (mem *member) awaitJoin(ctx context.Context) (modelv1.Role, error) {
 		}
 		select {
 		case <-ctx.Done():
-			return 0, rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the node has its certificate and continues to join in the background%s", causeSuffix(v.fault)),
-				`see "ctl info" for its progress`)
+			return 0, stillJoining(mem.snapshot().fault)
+		case <-nearDeadline:
+			if fault := mem.snapshot().fault; fault != nil {
+				return 0, stillJoining(fault)
+			}
 		case <-v.changed:
 		}
 	}
+}
+
+// answerMargin is how long before its caller's deadline a join answers with its last fault. At the deadline, the caller
+// would see only a timeout.
+const answerMargin = time.Second
+
+// stillJoining returns the error of a join that has not ended. fault is the error of the last attempt, or nil.
+func stillJoining(fault error) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrUnavailable, "the node has its certificate and continues to join in the background%s", causeSuffix(fault)),
+		cmp.Or(rpc.HintOf(fault), `see "ctl info" for its progress`))
 }
 
 func causeSuffix(err error) string {
