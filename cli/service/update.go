@@ -57,6 +57,9 @@ func update(s *iostreams.Streams) *cli.Command {
 				if err := checkNewPrivileges(c, v); err != nil {
 					return err
 				}
+				if err := checkTemplateLevel(ctx, api, req.GetTemplate()); err != nil {
+					return err
+				}
 				image := cmp.Or(req.GetTemplate().GetContainer().GetImage(), v.GetTemplate().GetContainer().GetImage())
 				if req.RegistryAuth, err = images.credentials(ctx, image, keepsCredentials); err != nil {
 					return err
