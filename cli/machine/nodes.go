@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	shellword "github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -32,12 +33,7 @@ func labelOf(n *node, k string) string { return n.GetNode().GetSpec().GetLabels(
 func sameNode(a, b *node) bool         { return bytes.Equal(a.GetNode().GetId(), b.GetNode().GetId()) }
 
 // nameOf returns a name that is safe in a command to copy. A node chooses its hostname itself.
-func nameOf(n *node) string {
-	if isPlainName(hostnameOf(n)) {
-		return hostnameOf(n)
-	}
-	return idOf(n)
-}
+func nameOf(n *node) string { return shellword.NodeRef(hostnameOf(n), idOf(n)) }
 
 func ready(n *node) bool {
 	return n.GetNode().GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY
