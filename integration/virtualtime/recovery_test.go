@@ -112,6 +112,9 @@ func TestAManagerThatWasOffFor40DaysJoinsTheOthers(t *testing.T) {
 		}
 		ms[2].start()
 		ms[2].awaitAdvice(joinCommand)
+		if _, err := ms[2].forceNew(); !errdefs.IsFailedPrecondition(err) || !strings.Contains(rpc.HintOf(err), "ctl swarm join") {
+			t.Fatalf("force a new cluster: %v, hint %q; want a refusal that names the join", err, rpc.HintOf(err))
+		}
 		ms[2].mustJoinAgain(ms[0].defaultToken(), ms[0])
 		ms[0].awaitWorking(ms...)
 		if m := ms[0].member(ms[2]); !m.GetVoter() {

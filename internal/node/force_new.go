@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/ca"
@@ -15,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager"
+	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -39,11 +41,33 @@ func mayForceNew(ctx context.Context, life *member) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s; a second swarm beside the other managers would run every task twice", rpc.Removed),
 			`use "ctl swarm leave --force", then "ctl swarm join"; only to continue from this node's state: stop all other managers for good, restart this daemon and repeat the command`)
 	}
+	if life.isExpiredBesideALeader(ctx) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the other managers have a leader; a second swarm beside them would run every task twice"),
+			`to replace the expired certificate of this manager, run "ctl swarm join" here`)
+	}
 	if life.othersHaveQuorum(ctx) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the swarm has a leader; a second swarm beside the other managers would run every task twice"),
 			`to make this node the only manager, demote the others with "ctl node demote"`)
 	}
 	return nil
+}
+
+// leaderProbeTime limits the search for a leader among the other managers. After it, they count as having none.
+const leaderProbeTime = 10 * time.Second
+
+// isExpiredBesideALeader reports whether the other managers have a leader, but do not accept this one's certificate for raft
+// any more. Such a node may only ask for a renewal. The request is empty, so a leader refuses it and changes nothing.
+func (mem *member) isExpiredBesideALeader(ctx context.Context) bool {
+	if !rpc.PastGrace(mem.node.holder.Get().Identity, time.Now()) || !mem.hasOthers() {
+		return false
+	}
+	ctx, stop := context.WithTimeout(ctx, leaderProbeTime)
+	defer stop()
+	err := mem.anyManager(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := cav1.NewAuthorityClient(conn).Renew(ctx, &cav1.RenewRequest{})
+		return err
+	})
+	return errdefs.IsInvalidArgument(err) || errdefs.IsPermissionDenied(err)
 }
 
 // othersHaveQuorum reports whether a quorum with another voter answers now. If the manager of this node does not run,
