@@ -281,14 +281,15 @@ func (s *Server) RenewUser(ctx context.Context, msg *controlv1.RenewUserRequest)
 }
 
 // FetchUserCertificate returns the current certificate of a user to the holder of its key, who needs no other certificate. It
-// changes nothing. All refusals are equal, so that a caller without the key learns nothing about users.
+// changes nothing, so it refuses under an external CA, where each signature extends the certificate.
+// All refusals are equal, so that a caller without the key learns nothing about users.
 func (s *Server) FetchUserCertificate(ctx context.Context, msg *controlv1.FetchUserCertificateRequest) (*controlv1.FetchUserCertificateResponse, error) {
 	x, idErr := id.FromBytes(msg.GetUser())
 	key, keyErr := ca.ParseCSR(msg.GetCsr())
 	snap := s.snapshot()
 	current := snap.User(x).GetCurrent()
 	if idErr != nil || keyErr != nil || !bytes.Equal(current.GetKeySha256(), key.SHA256[:]) ||
-		time.Now().UnixNano() > current.GetNotAfter() || issuedByPreviousRoot(snap, current) {
+		time.Now().UnixNano() > current.GetNotAfter() || issuedByPreviousRoot(snap, current) || len(snap.Cluster().GetRoot().GetExternal()) > 0 {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated, "fetch a user's certificate: the swarm has no valid certificate for this user and key"),
 			"ask an admin for a new one: ctl user renew USER -o FILE")
 	}

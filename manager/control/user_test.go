@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/ca/issue"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -215,6 +216,10 @@ func TestOnlyTheHolderOfTheRecordedKeyFetchesAValidCertificate(t *testing.T) {
 		w.Do(opPutUser(u))
 		refused(who.User.Bytes(), req.GetCsr())
 	}
+	c := proto.CloneOf(w.snapshot().Cluster())
+	c.Root.Key, c.Root.External = nil, []*modelv1.ExternalCA{{Url: "https://ca.example"}}
+	w.Do(opPutUser(proto.CloneOf(valid)), &logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
+	refused(who.User.Bytes(), req.GetCsr())
 }
 
 // age makes a user's certificate older.
