@@ -236,6 +236,11 @@ func (s *Store) PendingKey(name string) (key *ecdsa.PrivateKey, err error) {
 	return key, nil
 }
 
+// RemovePendingKey deletes the key of a renewal that the managers have refused.
+func (s *Store) RemovePendingKey(name string) error {
+	return s.write(func(dir *os.Root) error { return durable.Remove(dir, name+pendingSuffix) })
+}
+
 // StoredPendingKey returns the key of an unfinished renewal. The error is fs.ErrNotExist if there is none.
 func (s *Store) StoredPendingKey(name string) (key *ecdsa.PrivateKey, err error) {
 	err = s.read(func(dir *os.Root) error {

@@ -2,6 +2,7 @@ package user
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -109,6 +110,9 @@ func Renew(ctx context.Context, api *conn.Conn, name string) (*contextstore.Cont
 		return nil, err
 	}
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.RenewUser, &controlv1.RenewUserRequest{RequestId: conn.RequestID(), Csr: csr})
+	if rpc.IsEarlyRenewal(err) { // a key that waits on disk for days would give its copies the next certificate
+		return nil, errors.Join(err, store.RemovePendingKey(name))
+	}
 	if err != nil {
 		return nil, err
 	}
