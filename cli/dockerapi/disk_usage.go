@@ -19,13 +19,14 @@ type diskUsage struct {
 }
 
 // getDiskUsage returns the containers and volumes that the server lists and the role may see. A worker has its own.
+// While no manager answers, the lists are empty: released versions never fail here.
 func (s *Server) getDiskUsage(r *http.Request) (response, error) {
 	types := r.URL.Query()["type"]
 	wanted := func(kind string) bool { return len(types) == 0 || slices.Contains(types, kind) }
 	src, out := s.source(), diskUsage{Images: []any{}, BuildCache: []any{}, Containers: []container.Summary{}, Volumes: []volume.Volume{}}
 	if wanted("container") {
 		all, err := src.containers(r.Context())
-		if err != nil {
+		if err != nil && statusOf(err) != http.StatusServiceUnavailable {
 			return response{}, err
 		}
 		for _, c := range all {
@@ -34,7 +35,7 @@ func (s *Server) getDiskUsage(r *http.Request) (response, error) {
 	}
 	if wanted("volume") && s.permits(rpcv1.Need_NEED_VIEW) {
 		all, _, err := src.volumes(r.Context(), true) // the answer has no place for warnings
-		if err != nil {
+		if err != nil && statusOf(err) != http.StatusServiceUnavailable {
 			return response{}, err
 		}
 		for i, name := range listedNames(all) {

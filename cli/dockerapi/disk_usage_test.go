@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/skep-project/skep/cli/clitest"
+	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,5 +37,17 @@ func TestTheDiskUsageHasTheListedContainersAndVolumes(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%q: got %q, want %q", tt.query, got, tt.want)
 		}
+	}
+}
+
+func TestTheDiskUsageIsEmptyWhileNoManagerAnswers(t *testing.T) {
+	t.Parallel()
+	s := withVolumes()
+	s.Edit(func(s *clitest.Swarm) {
+		s.Fail["ListVolumes"] = []error{rpc.Errorf(errdefs.ErrUnavailable, "no leader")}
+	})
+	var usage struct{ Volumes []volume.Volume }
+	if newClient(t, s).send("GET", "/system/df", "", &usage); usage.Volumes == nil || len(usage.Volumes) > 0 {
+		t.Errorf("got %v, want an empty list", usage.Volumes)
 	}
 }

@@ -161,7 +161,7 @@ func TestPruneRemovesOnlyWhatNoServiceUses(t *testing.T) {
 			t.Errorf("networks%s: removed %q, want %q", tt.query, got.NetworksDeleted, tt.want)
 		}
 	}
-	for _, tt := range []struct{ query, want string }{{"", "a1"}, {"?filters=" + escape(`{"all":["false"]}`), ""}, {"?filters=" + escape(`{"all":["1"],"label!":["keep"]}`), ""}, {"?filters=" + escape(`{"all":["1"]}`), "named"}} {
+	for _, tt := range []struct{ query, want string }{{"", "dev01/a1"}, {"?filters=" + escape(`{"all":["false"]}`), ""}, {"?filters=" + escape(`{"all":["1"],"label!":["keep"]}`), ""}, {"?filters=" + escape(`{"all":["1"]}`), "dev01/named"}} {
 		var got volume.PruneReport
 		if c.send("POST", "/volumes/prune"+tt.query, "", &got); strings.Join(got.VolumesDeleted, ",") != tt.want || got.SpaceReclaimed != uint64(100*len(got.VolumesDeleted)) {
 			t.Errorf("volumes%s: removed %+v, want %q", tt.query, got, tt.want)

@@ -54,8 +54,8 @@ func (s *Server) pruneVolumes(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	out, listed := volume.PruneReport{VolumesDeleted: []string{}}, listedNames(all)
-	for i, v := range all {
+	out := volume.PruneReport{VolumesDeleted: []string{}}
+	for _, v := range all {
 		from := v.GetVolume()
 		_, unnamed := from.GetLabels()[anonymousLabel]
 		if len(v.GetServices()) > 0 || v.GetPinned() || len(from.GetId()) > 0 || !selected.Matches(from.GetLabels(), 0) ||
@@ -65,7 +65,11 @@ func (s *Server) pruneVolumes(r *http.Request) (response, error) {
 		_, err := s.api.RemoveVolume(r.Context(), &controlv1.RemoveVolumeRequest{RequestId: requestID(), Ref: exactRef(v)})
 		switch {
 		case err == nil:
-			out.VolumesDeleted = append(out.VolumesDeleted, listed[i])
+			name := from.GetName()
+			if !s.ownVolumes {
+				name = v.GetNodeName() + "/" + name
+			}
+			out.VolumesDeleted = append(out.VolumesDeleted, name)
 			out.SpaceReclaimed += uint64(max(0, from.GetSize()))
 		case !mayStay(err):
 			return response{}, err

@@ -143,11 +143,11 @@ func TestAWorkerShowsItsVolumesAndRemovesNone(t *testing.T) {
 	c.refused(c.send("DELETE", "/volumes/spare", "", nil), 503, "hint: on a manager: ctl volume rm "+n.id.String()+"/spare")
 }
 
-func TestPrunedVolumesHaveTheirListedNames(t *testing.T) {
+func TestPrunedVolumesAreNamedWithTheirNodes(t *testing.T) {
 	t.Parallel()
 	var pruned volume.PruneReport
 	newClient(t, withVolumes()).send("POST", "/volumes/prune?filters="+escape(`{"all":["1"]}`), "", &pruned)
-	if want := []string{"cache", "dev01/data", "dev02/data", "db"}; !slices.Equal(pruned.VolumesDeleted, want) {
+	if want := []string{"dev01/cache", "dev01/data", "dev02/data", "dev02/db"}; !slices.Equal(pruned.VolumesDeleted, want) {
 		t.Errorf("got %q, want %q", pruned.VolumesDeleted, want)
 	}
 }
