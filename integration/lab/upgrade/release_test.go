@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -32,11 +31,8 @@ var releases = []release{
 	{"v0.0.0-20261226230049-2779dd64b918", "2779dd64b9180080b4b992f8784f14deaec0d864", 3},
 }
 
-// isLastOfItsLevel reports whether no later release has the same feature level.
-func (r release) isLastOfItsLevel() bool {
-	next := slices.Index(releases, r) + 1
-	return next == len(releases) || releases[next].level > r.level
-}
+// isSlowToBuild reports whether the released program takes over ten minutes of processor time to build with an empty cache.
+func (r release) isSlowToBuild() bool { return r.level == 3 }
 
 // hasNetworks reports whether the released program connects containers to networks.
 func (r release) hasNetworks() bool { return r.level > 1 }

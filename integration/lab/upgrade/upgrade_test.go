@@ -14,7 +14,7 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
 		t.Run(r.commit[:8], func(t *testing.T) {
-			if testing.Short() && !r.isLastOfItsLevel() {
+			if testing.Short() && r.isSlowToBuild() {
 				t.Skip("make lab-long runs it")
 			}
 			t.Parallel()
