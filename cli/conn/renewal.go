@@ -101,6 +101,6 @@ func callOnce[Q, A any](ctx context.Context, c *Conn, h Host, conf *tls.Config, 
 	if err != nil {
 		return a, err
 	}
-	defer cc.Close() //nolint:errcheck // no call is pending on it
+	defer cc.Close()
 	return method(controlv1.NewControlClient(cc), ctx, q)
 }
