@@ -298,6 +298,7 @@ LONGEST := membership walkthrough networks upgrade
 
 lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network namespaces (as root)
 	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 ./internal/hosts ./integration/internal/... && \
+		$(call gotest,lab-releases) -short -tags lab -count=1 -run TheReleasedProgramsBuild ./integration/lab/upgrade && \
 		suites=$$($(GO) list -tags lab ./integration/lab/... ./integration/cmd/lab ./integration/security) && \
 		$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 $(LONGEST:%=./integration/lab/%) $$(grep -v /lab/quorum <<<"$$suites"))
 
@@ -306,7 +307,7 @@ quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while
 
 lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
 	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
-		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/upgrade && \
+		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 40m ./integration/lab/upgrade && \
 		tools/packages.sh rpm=rpm && $(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/machine && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)

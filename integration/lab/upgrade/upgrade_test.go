@@ -23,6 +23,16 @@ func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	}
 }
 
+// TestTheReleasedProgramsBuild fills the cache. The Makefile runs it before the lab suites, beside which the builds would use up
+// the time of the upgrades.
+func TestTheReleasedProgramsBuild(t *testing.T) {
+	for _, r := range releases {
+		if !testing.Short() || !r.isSlowToBuild() {
+			r.ctl(t)
+		}
+	}
+}
+
 func upgrade(s *swarm) {
 	s.Helper()
 	containers := s.containers()
