@@ -2,6 +2,7 @@ package control
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -282,13 +283,16 @@ func (s *Server) RenewUser(ctx context.Context, msg *controlv1.RenewUserRequest)
 
 // FetchUserCertificate returns the current certificate of a user to the holder of its key, who needs no other certificate. It
 // changes nothing, so it refuses under an external CA, where each signature extends the certificate.
-// All refusals are equal, so that a caller without the key learns nothing about users.
+// All refusals of a well-formed request are equal, so that a caller without the key learns nothing about users.
 func (s *Server) FetchUserCertificate(ctx context.Context, msg *controlv1.FetchUserCertificateRequest) (*controlv1.FetchUserCertificateResponse, error) {
 	x, idErr := id.FromBytes(msg.GetUser())
 	key, keyErr := ca.ParseCSR(msg.GetCsr())
+	if err := cmp.Or(idErr, keyErr); err != nil {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "fetch a user's certificate: %v", err)
+	}
 	snap := s.snapshot()
 	current := snap.User(x).GetCurrent()
-	if idErr != nil || keyErr != nil || !bytes.Equal(current.GetKeySha256(), key.SHA256[:]) ||
+	if !bytes.Equal(current.GetKeySha256(), key.SHA256[:]) ||
 		time.Now().UnixNano() > current.GetNotAfter() || issuedByPreviousRoot(snap, current) || len(snap.Cluster().GetRoot().GetExternal()) > 0 {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated, "fetch a user's certificate: the swarm has no valid certificate for this user and key"),
 			"ask an admin for a new one: ctl user renew USER -o FILE")

@@ -202,9 +202,12 @@ func TestOnlyTheHolderOfTheRecordedKeyFetchesAValidCertificate(t *testing.T) {
 	unsigned := bytes.Clone(req.GetCsr())
 	unsigned[len(unsigned)-1] ^= 1
 	refused(who.User.Bytes(), other)
-	refused(who.User.Bytes(), unsigned)
 	refused(num(77).Bytes(), req.GetCsr())
-	refused(nil, nil)
+	for _, csr := range [][]byte{unsigned, nil} {
+		if _, err := fetch(who.User.Bytes(), csr); !errdefs.IsInvalidArgument(err) {
+			t.Errorf("a request without a valid signature: got %v, want an invalid argument", err)
+		}
+	}
 	valid := w.snapshot().User(who.User)
 	for _, spoil := range []func(*modelv1.User){
 		func(u *modelv1.User) { u.Current.NotAfter = time.Now().Add(-time.Second).UnixNano() },
