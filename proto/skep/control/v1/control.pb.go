@@ -2511,8 +2511,11 @@ type UpdateNodeRequest struct {
 	Witness *bool `protobuf:"varint,10,opt,name=witness,proto3,oneof" json:"witness,omitempty"`
 	// With witness: the node replaces the present witness.
 	ReplaceWitness bool `protobuf:"varint,11,opt,name=replace_witness,json=replaceWitness,proto3" json:"replace_witness,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Time for which running tasks that must leave the node wait for their successors, in nanoseconds. Negative: for ever.
+	// Absent: ClusterSpec.drain_deadline. Below feature level 4, the tasks stop at once.
+	Deadline      *int64 `protobuf:"varint,12,opt,name=deadline,proto3,oneof" json:"deadline,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateNodeRequest) Reset() {
@@ -2620,6 +2623,13 @@ func (x *UpdateNodeRequest) GetReplaceWitness() bool {
 		return x.ReplaceWitness
 	}
 	return false
+}
+
+func (x *UpdateNodeRequest) GetDeadline() int64 {
+	if x != nil && x.Deadline != nil {
+		return *x.Deadline
+	}
+	return 0
 }
 
 type UpdateNodeResponse struct {
@@ -3331,7 +3341,9 @@ type ServiceView struct {
 	Completed   uint64 `protobuf:"varint,7,opt,name=completed,proto3" json:"completed,omitempty"`
 	Completions uint64 `protobuf:"varint,8,opt,name=completions,proto3" json:"completions,omitempty"`
 	// Time at which the schedule starts the next run. 0: the service has no schedule.
-	NextRun       int64 `protobuf:"varint,9,opt,name=next_run,json=nextRun,proto3" json:"next_run,omitempty"`
+	NextRun int64 `protobuf:"varint,9,opt,name=next_run,json=nextRun,proto3" json:"next_run,omitempty"`
+	// Only with a slot for each node: the part of desired, or of completions, on nodes that get no task now.
+	LeftOut       uint64 `protobuf:"varint,10,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3425,6 +3437,13 @@ func (x *ServiceView) GetCompletions() uint64 {
 func (x *ServiceView) GetNextRun() int64 {
 	if x != nil {
 		return x.NextRun
+	}
+	return 0
+}
+
+func (x *ServiceView) GetLeftOut() uint64 {
+	if x != nil {
+		return x.LeftOut
 	}
 	return 0
 }
@@ -3706,7 +3725,7 @@ type UpdateServiceRequest struct {
 	// Return to the previous revision. The leader then ignores spec and template.
 	Rollback bool `protobuf:"varint,6,opt,name=rollback,proto3" json:"rollback,omitempty"`
 	// Credentials for the registry of the image that the service has after the change.
-	// Absent: existing credentials for this registry stay.
+	// Absent: existing credentials for this registry stay. An empty message removes the stored credentials.
 	RegistryAuth *v1.RegistryAuth `protobuf:"bytes,7,opt,name=registry_auth,json=registryAuth,proto3" json:"registry_auth,omitempty"`
 	// Use the latest defaults for settings missing in the template. False: the service
 	// keeps its version of the defaults, whatever the field defaults of the template
@@ -5619,7 +5638,9 @@ type TaskView struct {
 	Template *v1.TaskTemplate `protobuf:"bytes,9,opt,name=template,proto3" json:"template,omitempty"`
 	// Log time before which the slot gets no next task: the end of the restart delay, or of the lease of an exclusive
 	// task on a lost node. Only ListTasks sets it. 0: the slot does not wait for a time.
-	NextAt        int64 `protobuf:"varint,10,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
+	NextAt int64 `protobuf:"varint,10,opt,name=next_at,json=nextAt,proto3" json:"next_at,omitempty"`
+	// The task has not ended, and its node is drained or does not satisfy its constraints. Only ListTasks sets it.
+	MustLeave     bool `protobuf:"varint,11,opt,name=must_leave,json=mustLeave,proto3" json:"must_leave,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5722,6 +5743,13 @@ func (x *TaskView) GetNextAt() int64 {
 		return x.NextAt
 	}
 	return 0
+}
+
+func (x *TaskView) GetMustLeave() bool {
+	if x != nil {
+		return x.MustLeave
+	}
+	return false
 }
 
 type ListTasksRequest struct {
@@ -8754,7 +8782,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"node_names\x18\x02 \x03(\v28.skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntryR\tnodeNames\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x04\n" +
 	"\x11UpdateNodeRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
@@ -8769,7 +8797,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06revoke\x18\t \x01(\bR\x06revoke\x12\x1d\n" +
 	"\awitness\x18\n" +
 	" \x01(\bH\x03R\awitness\x88\x01\x01\x12'\n" +
-	"\x0freplace_witness\x18\v \x01(\bR\x0ereplaceWitness\x1a<\n" +
+	"\x0freplace_witness\x18\v \x01(\bR\x0ereplaceWitness\x12\x1f\n" +
+	"\bdeadline\x18\f \x01(\x03H\x04R\bdeadline\x88\x01\x01\x1a<\n" +
 	"\x0eLabelsAddEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\a\n" +
@@ -8777,7 +8806,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\r_availabilityB\a\n" +
 	"\x05_nameB\n" +
 	"\n" +
-	"\b_witness\"}\n" +
+	"\b_witnessB\v\n" +
+	"\t_deadline\"}\n" +
 	"\x12UpdateNodeResponse\x12-\n" +
 	"\x04node\x18\x01 \x01(\v2\x19.skep.control.v1.NodeViewR\x04node\x12\x1a\n" +
 	"\bwarnings\x18\x02 \x03(\tR\bwarnings\x12\x1c\n" +
@@ -8819,7 +8849,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x8e\x03\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xa9\x03\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -8829,7 +8859,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\bnetworks\x18\x06 \x03(\v2\x1f.skep.control.v1.NetworkSummaryR\bnetworks\x12\x1c\n" +
 	"\tcompleted\x18\a \x01(\x04R\tcompleted\x12 \n" +
 	"\vcompletions\x18\b \x01(\x04R\vcompletions\x12\x19\n" +
-	"\bnext_run\x18\t \x01(\x03R\anextRun\"b\n" +
+	"\bnext_run\x18\t \x01(\x03R\anextRun\x12\x19\n" +
+	"\bleft_out\x18\n" +
+	" \x01(\x04R\aleftOut\"b\n" +
 	"\x0eNetworkSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -8978,7 +9010,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aservice\x18\x04 \x01(\tR\aservice\"J\n" +
 	"\x14ResolveImageResponse\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1c\n" +
-	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\xf5\x02\n" +
+	"\tplatforms\x18\x02 \x03(\tR\tplatforms\"\x94\x03\n" +
 	"\bTaskView\x12'\n" +
 	"\x04task\x18\x01 \x01(\v2\x13.skep.model.v1.TaskR\x04task\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1b\n" +
@@ -8991,7 +9023,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"stateSince\x127\n" +
 	"\btemplate\x18\t \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12\x17\n" +
 	"\anext_at\x18\n" +
-	" \x01(\x03R\x06nextAt\"\xa2\x01\n" +
+	" \x01(\x03R\x06nextAt\x12\x1d\n" +
+	"\n" +
+	"must_leave\x18\v \x01(\bR\tmustLeave\"\xa2\x01\n" +
 	"\x10ListTasksRequest\x12/\n" +
 	"\x06filter\x18\x01 \x01(\v2\x17.skep.control.v1.FilterR\x06filter\x12)\n" +
 	"\x04page\x18\n" +

@@ -1114,8 +1114,10 @@ type CheckNetworkResponse struct {
 	Faults []string `protobuf:"bytes,2,rep,name=faults,proto3" json:"faults,omitempty"`
 	// What encrypts the packets to other nodes, and the UDP port on which this node receives
 	// them. Not set if the node runs no container of a network.
-	Encryption    LinkEncryption `protobuf:"varint,3,opt,name=encryption,proto3,enum=skep.local.v1.LinkEncryption" json:"encryption,omitempty"`
-	Port          uint32         `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	Encryption LinkEncryption `protobuf:"varint,3,opt,name=encryption,proto3,enum=skep.local.v1.LinkEncryption" json:"encryption,omitempty"`
+	Port       uint32         `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	// One sentence for each part that the check could not examine.
+	Unchecked     []string `protobuf:"bytes,5,rep,name=unchecked,proto3" json:"unchecked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1176,6 +1178,13 @@ func (x *CheckNetworkResponse) GetPort() uint32 {
 		return x.Port
 	}
 	return 0
+}
+
+func (x *CheckNetworkResponse) GetUnchecked() []string {
+	if x != nil {
+		return x.Unchecked
+	}
+	return nil
 }
 
 // NetworkLink is the way of packets from this node to another one.
@@ -2240,14 +2249,15 @@ const file_skep_local_v1_local_proto_rawDesc = "" +
 	"node_names\x18\x03 \x03(\v21.skep.local.v1.CheckNetworkRequest.NodeNamesEntryR\tnodeNames\x1a<\n" +
 	"\x0eNodeNamesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd1\x01\n" +
 	"\x14CheckNetworkResponse\x120\n" +
 	"\x05links\x18\x01 \x03(\v2\x1a.skep.local.v1.NetworkLinkR\x05links\x12\x16\n" +
 	"\x06faults\x18\x02 \x03(\tR\x06faults\x12=\n" +
 	"\n" +
 	"encryption\x18\x03 \x01(\x0e2\x1d.skep.local.v1.LinkEncryptionR\n" +
 	"encryption\x12\x12\n" +
-	"\x04port\x18\x04 \x01(\rR\x04port\"\xe7\x01\n" +
+	"\x04port\x18\x04 \x01(\rR\x04port\x12\x1c\n" +
+	"\tunchecked\x18\x05 \x03(\tR\tunchecked\"\xe7\x01\n" +
 	"\vNetworkLink\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12=\n" +

@@ -1032,7 +1032,10 @@ type TaskUpdate struct {
 	// Addresses of the task, if node places it. From feature level 2.
 	Attachments []*v1.Attachment `protobuf:"bytes,7,rep,name=attachments,proto3" json:"attachments,omitempty"`
 	// As in TaskCreate, if node places the task.
-	Volumes       []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Volumes []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	// The task becomes the incumbent of its slot. This releases a held task: its desired state becomes RUNNING. From
+	// feature level 4.
+	TakesOver     bool `protobuf:"varint,9,opt,name=takes_over,json=takesOver,proto3" json:"takes_over,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1123,6 +1126,13 @@ func (x *TaskUpdate) GetVolumes() []*v1.Volume {
 	return nil
 }
 
+func (x *TaskUpdate) GetTakesOver() bool {
+	if x != nil {
+		return x.TakesOver
+	}
+	return false
+}
+
 // TaskCreate creates a task of the service. The planner generates its id.
 type TaskCreate struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1147,7 +1157,10 @@ type TaskCreate struct {
 	Volumes []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Run of a job that the task belongs to, as in Task. Managers refuse a new task if another
 	// one of this run has completed in the slot. From feature level 2.
-	Run           uint64 `protobuf:"varint,9,opt,name=run,proto3" json:"run,omitempty"`
+	Run uint64 `protobuf:"varint,9,opt,name=run,proto3" json:"run,omitempty"`
+	// As in Task. A held task gets the desired state READY. From feature level 4.
+	Role          v1.TaskRole    `protobuf:"varint,10,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
+	Memory        *v1.SlotMemory `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1243,6 +1256,20 @@ func (x *TaskCreate) GetRun() uint64 {
 		return x.Run
 	}
 	return 0
+}
+
+func (x *TaskCreate) GetRole() v1.TaskRole {
+	if x != nil {
+		return x.Role
+	}
+	return v1.TaskRole(0)
+}
+
+func (x *TaskCreate) GetMemory() *v1.SlotMemory {
+	if x != nil {
+		return x.Memory
+	}
+	return nil
 }
 
 // Expect is a condition of a unit: the object must have this version. For a task, the
@@ -3409,7 +3436,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3477,7 +3504,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"n\n" +
 	"\bSlotPlan\x121\n" +
 	"\aupdates\x18\x01 \x03(\v2\x17.skep.log.v1.TaskUpdateR\aupdates\x12/\n" +
-	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xb0\x02\n" +
+	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xcf\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3487,8 +3514,10 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06reason\x18\x05 \x01(\tH\x00R\x06reason\x88\x01\x01\x12\x16\n" +
 	"\x06delete\x18\x06 \x01(\bR\x06delete\x12;\n" +
 	"\vattachments\x18\a \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12/\n" +
-	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumesB\t\n" +
-	"\a_reason\"\x9e\x02\n" +
+	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumes\x12\x1d\n" +
+	"\n" +
+	"takes_over\x18\t \x01(\bR\ttakesOverB\t\n" +
+	"\a_reason\"\xfe\x02\n" +
 	"\n" +
 	"TaskCreate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x1a\n" +
@@ -3500,7 +3529,10 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"mayRunWith\x12;\n" +
 	"\vattachments\x18\a \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12/\n" +
 	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumes\x12\x10\n" +
-	"\x03run\x18\t \x01(\x04R\x03run\"[\n" +
+	"\x03run\x18\t \x01(\x04R\x03run\x12+\n" +
+	"\x04role\x18\n" +
+	" \x01(\x0e2\x17.skep.model.v1.TaskRoleR\x04role\x121\n" +
+	"\x06memory\x18\v \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\"[\n" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
@@ -3739,23 +3771,25 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 	(v1.TaskState)(0),          // 39: skep.model.v1.TaskState
 	(*v1.Attachment)(nil),      // 40: skep.model.v1.Attachment
 	(*v1.Volume)(nil),          // 41: skep.model.v1.Volume
-	(*v1.Cluster)(nil),         // 42: skep.model.v1.Cluster
-	(*v1.Node)(nil),            // 43: skep.model.v1.Node
-	(*v1.Member)(nil),          // 44: skep.model.v1.Member
-	(*v1.Service)(nil),         // 45: skep.model.v1.Service
-	(*v1.Revision)(nil),        // 46: skep.model.v1.Revision
-	(*v1.Task)(nil),            // 47: skep.model.v1.Task
-	(*v1.Claim)(nil),           // 48: skep.model.v1.Claim
-	(*v1.User)(nil),            // 49: skep.model.v1.User
-	(*v1.JoinToken)(nil),       // 50: skep.model.v1.JoinToken
-	(*v1.Network)(nil),         // 51: skep.model.v1.Network
-	(*v1.File)(nil),            // 52: skep.model.v1.File
-	(*v1.NodeFailure)(nil),     // 53: skep.model.v1.NodeFailure
-	(*LeaseEnded)(nil),         // 54: skep.log.v1.LeaseEnded
-	(*v1.TaskStatus)(nil),      // 55: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),      // 56: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil), // 57: skep.model.v1.NodeDescription
-	(v1.Role)(0),               // 58: skep.model.v1.Role
+	(v1.TaskRole)(0),           // 42: skep.model.v1.TaskRole
+	(*v1.SlotMemory)(nil),      // 43: skep.model.v1.SlotMemory
+	(*v1.Cluster)(nil),         // 44: skep.model.v1.Cluster
+	(*v1.Node)(nil),            // 45: skep.model.v1.Node
+	(*v1.Member)(nil),          // 46: skep.model.v1.Member
+	(*v1.Service)(nil),         // 47: skep.model.v1.Service
+	(*v1.Revision)(nil),        // 48: skep.model.v1.Revision
+	(*v1.Task)(nil),            // 49: skep.model.v1.Task
+	(*v1.Claim)(nil),           // 50: skep.model.v1.Claim
+	(*v1.User)(nil),            // 51: skep.model.v1.User
+	(*v1.JoinToken)(nil),       // 52: skep.model.v1.JoinToken
+	(*v1.Network)(nil),         // 53: skep.model.v1.Network
+	(*v1.File)(nil),            // 54: skep.model.v1.File
+	(*v1.NodeFailure)(nil),     // 55: skep.model.v1.NodeFailure
+	(*LeaseEnded)(nil),         // 56: skep.log.v1.LeaseEnded
+	(*v1.TaskStatus)(nil),      // 57: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),      // 58: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil), // 59: skep.model.v1.NodeDescription
+	(v1.Role)(0),               // 60: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -3777,67 +3811,69 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	41, // 16: skep.log.v1.TaskUpdate.volumes:type_name -> skep.model.v1.Volume
 	40, // 17: skep.log.v1.TaskCreate.attachments:type_name -> skep.model.v1.Attachment
 	41, // 18: skep.log.v1.TaskCreate.volumes:type_name -> skep.model.v1.Volume
-	0,  // 19: skep.log.v1.Expect.kind:type_name -> skep.log.v1.Kind
-	42, // 20: skep.log.v1.Operation.put_cluster:type_name -> skep.model.v1.Cluster
-	43, // 21: skep.log.v1.Operation.put_node:type_name -> skep.model.v1.Node
-	44, // 22: skep.log.v1.Operation.put_member:type_name -> skep.model.v1.Member
-	45, // 23: skep.log.v1.Operation.put_service:type_name -> skep.model.v1.Service
-	46, // 24: skep.log.v1.Operation.put_revision:type_name -> skep.model.v1.Revision
-	47, // 25: skep.log.v1.Operation.create_task:type_name -> skep.model.v1.Task
-	19, // 26: skep.log.v1.Operation.decide:type_name -> skep.log.v1.Decide
-	20, // 27: skep.log.v1.Operation.report:type_name -> skep.log.v1.Report
-	18, // 28: skep.log.v1.Operation.delete:type_name -> skep.log.v1.Delete
-	48, // 29: skep.log.v1.Operation.claim:type_name -> skep.model.v1.Claim
-	48, // 30: skep.log.v1.Operation.release:type_name -> skep.model.v1.Claim
-	23, // 31: skep.log.v1.Operation.node_observation:type_name -> skep.log.v1.NodeObservation
-	24, // 32: skep.log.v1.Operation.node_role:type_name -> skep.log.v1.NodeRole
-	49, // 33: skep.log.v1.Operation.put_user:type_name -> skep.model.v1.User
-	50, // 34: skep.log.v1.Operation.put_token:type_name -> skep.model.v1.JoinToken
-	16, // 35: skep.log.v1.Operation.raise_feature_level:type_name -> skep.log.v1.RaiseFeatureLevel
-	17, // 36: skep.log.v1.Operation.hash_state:type_name -> skep.log.v1.HashState
-	21, // 37: skep.log.v1.Operation.reports:type_name -> skep.log.v1.Reports
-	51, // 38: skep.log.v1.Operation.put_network:type_name -> skep.model.v1.Network
-	25, // 39: skep.log.v1.Operation.node_number:type_name -> skep.log.v1.NodeNumber
-	52, // 40: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
-	41, // 41: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
-	53, // 42: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
-	26, // 43: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
-	54, // 44: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
-	0,  // 45: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	39, // 46: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	55, // 47: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 48: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
-	39, // 49: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	55, // 50: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	56, // 51: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	57, // 52: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	58, // 53: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 54: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 55: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	42, // 56: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	43, // 57: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	44, // 58: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	45, // 59: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	46, // 60: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	47, // 61: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	48, // 62: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 63: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 64: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	49, // 65: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	50, // 66: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	51, // 67: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 68: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	52, // 69: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 70: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	53, // 71: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	40, // 72: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 73: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 74: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	75, // [75:75] is the sub-list for method output_type
-	75, // [75:75] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	42, // 19: skep.log.v1.TaskCreate.role:type_name -> skep.model.v1.TaskRole
+	43, // 20: skep.log.v1.TaskCreate.memory:type_name -> skep.model.v1.SlotMemory
+	0,  // 21: skep.log.v1.Expect.kind:type_name -> skep.log.v1.Kind
+	44, // 22: skep.log.v1.Operation.put_cluster:type_name -> skep.model.v1.Cluster
+	45, // 23: skep.log.v1.Operation.put_node:type_name -> skep.model.v1.Node
+	46, // 24: skep.log.v1.Operation.put_member:type_name -> skep.model.v1.Member
+	47, // 25: skep.log.v1.Operation.put_service:type_name -> skep.model.v1.Service
+	48, // 26: skep.log.v1.Operation.put_revision:type_name -> skep.model.v1.Revision
+	49, // 27: skep.log.v1.Operation.create_task:type_name -> skep.model.v1.Task
+	19, // 28: skep.log.v1.Operation.decide:type_name -> skep.log.v1.Decide
+	20, // 29: skep.log.v1.Operation.report:type_name -> skep.log.v1.Report
+	18, // 30: skep.log.v1.Operation.delete:type_name -> skep.log.v1.Delete
+	50, // 31: skep.log.v1.Operation.claim:type_name -> skep.model.v1.Claim
+	50, // 32: skep.log.v1.Operation.release:type_name -> skep.model.v1.Claim
+	23, // 33: skep.log.v1.Operation.node_observation:type_name -> skep.log.v1.NodeObservation
+	24, // 34: skep.log.v1.Operation.node_role:type_name -> skep.log.v1.NodeRole
+	51, // 35: skep.log.v1.Operation.put_user:type_name -> skep.model.v1.User
+	52, // 36: skep.log.v1.Operation.put_token:type_name -> skep.model.v1.JoinToken
+	16, // 37: skep.log.v1.Operation.raise_feature_level:type_name -> skep.log.v1.RaiseFeatureLevel
+	17, // 38: skep.log.v1.Operation.hash_state:type_name -> skep.log.v1.HashState
+	21, // 39: skep.log.v1.Operation.reports:type_name -> skep.log.v1.Reports
+	53, // 40: skep.log.v1.Operation.put_network:type_name -> skep.model.v1.Network
+	25, // 41: skep.log.v1.Operation.node_number:type_name -> skep.log.v1.NodeNumber
+	54, // 42: skep.log.v1.Operation.put_file:type_name -> skep.model.v1.File
+	41, // 43: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
+	55, // 44: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
+	26, // 45: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
+	56, // 46: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
+	0,  // 47: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	39, // 48: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	57, // 49: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 50: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
+	39, // 51: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	57, // 52: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	58, // 53: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	59, // 54: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	60, // 55: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 56: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 57: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	44, // 58: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	45, // 59: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	46, // 60: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	47, // 61: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	48, // 62: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	49, // 63: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	50, // 64: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 65: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 66: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	51, // 67: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	52, // 68: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	53, // 69: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 70: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	54, // 71: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	41, // 72: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	55, // 73: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	40, // 74: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 75: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 76: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	77, // [77:77] is the sub-list for method output_type
+	77, // [77:77] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }

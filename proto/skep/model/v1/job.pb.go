@@ -404,9 +404,13 @@ type JobRun struct {
 	// Reason for the end, as text. Empty for a run that completed.
 	Message string `protobuf:"bytes,7,opt,name=message,proto3" json:"message,omitempty"`
 	// The run started more than a minute after its scheduled time.
-	Late          bool `protobuf:"varint,8,opt,name=late,proto3" json:"late,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Late bool `protobuf:"varint,8,opt,name=late,proto3" json:"late,omitempty"`
+	// Number of nodes that an ended run of a global job has left out, and the first ten of them with the reason, for
+	// example "dev02 is down". From feature level 4.
+	LeftOut        uint64   `protobuf:"varint,9,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
+	LeftOutReasons []string `protobuf:"bytes,10,rep,name=left_out_reasons,json=leftOutReasons,proto3" json:"left_out_reasons,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JobRun) Reset() {
@@ -495,6 +499,20 @@ func (x *JobRun) GetLate() bool {
 	return false
 }
 
+func (x *JobRun) GetLeftOut() uint64 {
+	if x != nil {
+		return x.LeftOut
+	}
+	return 0
+}
+
+func (x *JobRun) GetLeftOutReasons() []string {
+	if x != nil {
+		return x.LeftOutReasons
+	}
+	return nil
+}
+
 var File_skep_model_v1_job_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_job_proto_rawDesc = "" +
@@ -515,7 +533,7 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\x0fscheduled_until\x18\x02 \x01(\x03R\x0escheduledUntil\x12\x1d\n" +
 	"\n" +
 	"skipped_at\x18\x03 \x01(\x03R\tskippedAt\x12%\n" +
-	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\"\xf9\x01\n" +
+	"\x0eskipped_reason\x18\x04 \x01(\tR\rskippedReason\"\xbe\x02\n" +
 	"\x06JobRun\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -525,7 +543,10 @@ const file_skep_model_v1_job_proto_rawDesc = "" +
 	"\bended_at\x18\x05 \x01(\x03R\aendedAt\x120\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x1a.skep.model.v1.JobRunStateR\x05state\x12\x18\n" +
 	"\amessage\x18\a \x01(\tR\amessage\x12\x12\n" +
-	"\x04late\x18\b \x01(\bR\x04late*\x88\x01\n" +
+	"\x04late\x18\b \x01(\bR\x04late\x12\x19\n" +
+	"\bleft_out\x18\t \x01(\x04R\aleftOut\x12(\n" +
+	"\x10left_out_reasons\x18\n" +
+	" \x03(\tR\x0eleftOutReasons*\x88\x01\n" +
 	"\x0fScheduleOverlap\x12 \n" +
 	"\x1cSCHEDULE_OVERLAP_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15SCHEDULE_OVERLAP_SKIP\x10\x01\x12\x1a\n" +

@@ -2415,7 +2415,9 @@ type ClusterSpec struct {
 	// new swarm gets the latest. From feature level 3.
 	ContainerDefaults uint32 `protobuf:"varint,33,opt,name=container_defaults,json=containerDefaults,proto3" json:"container_defaults,omitempty"`
 	// Absent: the managers save no backups. From feature level 3.
-	Backup        *BackupSchedule `protobuf:"bytes,34,opt,name=backup,proto3" json:"backup,omitempty"`
+	Backup *BackupSchedule `protobuf:"bytes,34,opt,name=backup,proto3" json:"backup,omitempty"`
+	// UpdateNodeRequest.deadline for requests without one, in nanoseconds. From feature level 4.
+	DrainDeadline int64 `protobuf:"varint,35,opt,name=drain_deadline,json=drainDeadline,proto3" json:"drain_deadline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2602,6 +2604,13 @@ func (x *ClusterSpec) GetBackup() *BackupSchedule {
 		return x.Backup
 	}
 	return nil
+}
+
+func (x *ClusterSpec) GetDrainDeadline() int64 {
+	if x != nil {
+		return x.DrainDeadline
+	}
+	return 0
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -3476,7 +3485,10 @@ type Node struct {
 	// services whose tasks were created at this index or before have ended, or never start. Apply sets it.
 	LeaseEnded uint64 `protobuf:"varint,31,opt,name=lease_ended,json=leaseEnded,proto3" json:"lease_ended,omitempty"`
 	// The gone_after of the join token that created the node. From feature level 3.
-	GoneAfter     int64 `protobuf:"varint,32,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
+	GoneAfter int64 `protobuf:"varint,32,opt,name=gone_after,json=goneAfter,proto3" json:"gone_after,omitempty"`
+	// Log time until which a running task that must leave the node, because of a drain or a constraint, waits for its
+	// successor. The largest value means for ever. From feature level 4.
+	LeaveBy       int64 `protobuf:"varint,33,opt,name=leave_by,json=leaveBy,proto3" json:"leave_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3647,6 +3659,13 @@ func (x *Node) GetLeaseEnded() uint64 {
 func (x *Node) GetGoneAfter() int64 {
 	if x != nil {
 		return x.GoneAfter
+	}
+	return 0
+}
+
+func (x *Node) GetLeaveBy() int64 {
+	if x != nil {
+		return x.LeaveBy
 	}
 	return 0
 }
@@ -5854,8 +5873,10 @@ type UpdateConfig struct {
 	MaxFailureRatio float64     `protobuf:"fixed64,5,opt,name=max_failure_ratio,json=maxFailureRatio,proto3" json:"max_failure_ratio,omitempty"`
 	Order           UpdateOrder `protobuf:"varint,6,opt,name=order,proto3,enum=skep.model.v1.UpdateOrder" json:"order,omitempty"`
 	Wait            UpdateWait  `protobuf:"varint,7,opt,name=wait,proto3,enum=skep.model.v1.UpdateWait" json:"wait,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Under stop-first, a task stops before its successor has a node and an image. From feature level 4.
+	NoPrepare     bool `protobuf:"varint,8,opt,name=no_prepare,json=noPrepare,proto3" json:"no_prepare,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpdateConfig) Reset() {
@@ -5937,6 +5958,13 @@ func (x *UpdateConfig) GetWait() UpdateWait {
 	return UpdateWait_UPDATE_WAIT_UNSPECIFIED
 }
 
+func (x *UpdateConfig) GetNoPrepare() bool {
+	if x != nil {
+		return x.NoPrepare
+	}
+	return false
+}
+
 // RestartPolicy states when the leader creates a new task for a slot whose task has
 // ended.
 type RestartPolicy struct {
@@ -5949,7 +5977,10 @@ type RestartPolicy struct {
 	MaxAttempts uint64 `protobuf:"varint,3,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// Period over which restarts are counted, in nanoseconds. 0: the whole life of the
 	// slot.
-	Window        int64 `protobuf:"varint,4,opt,name=window,proto3" json:"window,omitempty"`
+	Window int64 `protobuf:"varint,4,opt,name=window,proto3" json:"window,omitempty"`
+	// The delay doubles with each restart up to this time, in nanoseconds, until a task has run for five minutes. 0: the
+	// delay is constant. From feature level 4.
+	MaxDelay      int64 `protobuf:"varint,5,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6012,12 +6043,21 @@ func (x *RestartPolicy) GetWindow() int64 {
 	return 0
 }
 
+func (x *RestartPolicy) GetMaxDelay() int64 {
+	if x != nil {
+		return x.MaxDelay
+	}
+	return 0
+}
+
 type UpdateStatus struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	State         UpdateState            `protobuf:"varint,1,opt,name=state,proto3,enum=skep.model.v1.UpdateState" json:"state,omitempty"`
-	StartedAt     int64                  `protobuf:"varint,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	CompletedAt   int64                  `protobuf:"varint,3,opt,name=completed_at,json=completedAt,proto3" json:"completed_at,omitempty"`
-	Message       string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	State       UpdateState            `protobuf:"varint,1,opt,name=state,proto3,enum=skep.model.v1.UpdateState" json:"state,omitempty"`
+	StartedAt   int64                  `protobuf:"varint,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
+	CompletedAt int64                  `protobuf:"varint,3,opt,name=completed_at,json=completedAt,proto3" json:"completed_at,omitempty"`
+	Message     string                 `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	// Time at which a task of the target revision had first run for the monitoring time. From feature level 4.
+	ProvenAt      int64 `protobuf:"varint,5,opt,name=proven_at,json=provenAt,proto3" json:"proven_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6078,6 +6118,13 @@ func (x *UpdateStatus) GetMessage() string {
 		return x.Message
 	}
 	return ""
+}
+
+func (x *UpdateStatus) GetProvenAt() int64 {
+	if x != nil {
+		return x.ProvenAt
+	}
+	return 0
 }
 
 // Revision is one immutable task template of a service.
@@ -6439,7 +6486,9 @@ type Placement struct {
 	MaxReplicasPerNode uint64 `protobuf:"varint,2,opt,name=max_replicas_per_node,json=maxReplicasPerNode,proto3" json:"max_replicas_per_node,omitempty"`
 	// Node labels over whose values the tasks are spread evenly, for example
 	// "node.labels.zone".
-	Spread        []string `protobuf:"bytes,3,rep,name=spread,proto3" json:"spread,omitempty"`
+	Spread []string `protobuf:"bytes,3,rep,name=spread,proto3" json:"spread,omitempty"`
+	// Platforms that the image has, as "OS/ARCHITECTURE", for example "linux/arm64". Empty: any node. From feature level 4.
+	Platforms     []string `protobuf:"bytes,4,rep,name=platforms,proto3" json:"platforms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6491,6 +6540,13 @@ func (x *Placement) GetMaxReplicasPerNode() uint64 {
 func (x *Placement) GetSpread() []string {
 	if x != nil {
 		return x.Spread
+	}
+	return nil
+}
+
+func (x *Placement) GetPlatforms() []string {
+	if x != nil {
+		return x.Platforms
 	}
 	return nil
 }
@@ -7083,7 +7139,14 @@ type Task struct {
 	// Ids of the pinned volumes of the task. They are written with node and never change.
 	Volumes [][]byte `protobuf:"bytes,14,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Number of the job's run to which the task belongs. 0: the service is no job.
-	Run           uint64 `protobuf:"varint,30,opt,name=run,proto3" json:"run,omitempty"`
+	Run uint64 `protobuf:"varint,30,opt,name=run,proto3" json:"run,omitempty"`
+	// From feature level 4. Only the reconcile loop writes role and memory, and memory never changes.
+	Role   TaskRole    `protobuf:"varint,31,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
+	Memory *SlotMemory `protobuf:"bytes,32,opt,name=memory,proto3" json:"memory,omitempty"`
+	// Time at which the state RUNNING was committed. 0: it never was. Apply sets it, from feature level 4.
+	RanAt int64 `protobuf:"varint,33,opt,name=ran_at,json=ranAt,proto3" json:"ran_at,omitempty"`
+	// The task has ended because its host rebooted. Apply sets it, from feature level 4.
+	HostLost      bool `protobuf:"varint,34,opt,name=host_lost,json=hostLost,proto3" json:"host_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7221,6 +7284,34 @@ func (x *Task) GetRun() uint64 {
 		return x.Run
 	}
 	return 0
+}
+
+func (x *Task) GetRole() TaskRole {
+	if x != nil {
+		return x.Role
+	}
+	return TaskRole_TASK_ROLE_UNSPECIFIED
+}
+
+func (x *Task) GetMemory() *SlotMemory {
+	if x != nil {
+		return x.Memory
+	}
+	return nil
+}
+
+func (x *Task) GetRanAt() int64 {
+	if x != nil {
+		return x.RanAt
+	}
+	return 0
+}
+
+func (x *Task) GetHostLost() bool {
+	if x != nil {
+		return x.HostLost
+	}
+	return false
 }
 
 // TaskStatus is the observed state of a task. All other fields describe this state.
@@ -7720,7 +7811,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -7799,7 +7890,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\x96\b\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xbd\b\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -7824,7 +7915,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x1f \x01(\x0e2\x1a.skep.model.v1.WitnessModeR\awitness\x12!\n" +
 	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
 	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
-	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x1a9\n" +
+	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
+	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -7902,7 +7994,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\fR\x04user\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xab\x06\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xc6\x06\n" +
 	"\x04Node\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12+\n" +
@@ -7932,7 +8024,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\vlease_ended\x18\x1f \x01(\x04R\n" +
 	"leaseEnded\x12\x1d\n" +
 	"\n" +
-	"gone_after\x18  \x01(\x03R\tgoneAfterJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
+	"gone_after\x18  \x01(\x03R\tgoneAfter\x12\x19\n" +
+	"\bleave_by\x18! \x01(\x03R\aleaveByJ\x04\b\x0e\x10\x14J\x04\b\x18\x10\x1e\"\x93\x02\n" +
 	"\vRenewalWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x19\n" +
@@ -8166,7 +8259,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Replicated\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\x04R\breplicas\"\b\n" +
-	"\x06Global\"\xb2\x02\n" +
+	"\x06Global\"\xd1\x02\n" +
 	"\fUpdateConfig\x12 \n" +
 	"\vparallelism\x18\x01 \x01(\x04R\vparallelism\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12C\n" +
@@ -8174,18 +8267,22 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\amonitor\x18\x04 \x01(\x03R\amonitor\x12*\n" +
 	"\x11max_failure_ratio\x18\x05 \x01(\x01R\x0fmaxFailureRatio\x120\n" +
 	"\x05order\x18\x06 \x01(\x0e2\x1a.skep.model.v1.UpdateOrderR\x05order\x12-\n" +
-	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitR\x04wait\"\x9f\x01\n" +
+	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitR\x04wait\x12\x1d\n" +
+	"\n" +
+	"no_prepare\x18\b \x01(\bR\tnoPrepare\"\xbc\x01\n" +
 	"\rRestartPolicy\x12=\n" +
 	"\tcondition\x18\x01 \x01(\x0e2\x1f.skep.model.v1.RestartConditionR\tcondition\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12!\n" +
 	"\fmax_attempts\x18\x03 \x01(\x04R\vmaxAttempts\x12\x16\n" +
-	"\x06window\x18\x04 \x01(\x03R\x06window\"\x9c\x01\n" +
+	"\x06window\x18\x04 \x01(\x03R\x06window\x12\x1b\n" +
+	"\tmax_delay\x18\x05 \x01(\x03R\bmaxDelay\"\xb9\x01\n" +
 	"\fUpdateStatus\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.skep.model.v1.UpdateStateR\x05state\x12\x1d\n" +
 	"\n" +
 	"started_at\x18\x02 \x01(\x03R\tstartedAt\x12!\n" +
 	"\fcompleted_at\x18\x03 \x01(\x03R\vcompletedAt\x12\x18\n" +
-	"\amessage\x18\x04 \x01(\tR\amessage\"\xc3\x01\n" +
+	"\amessage\x18\x04 \x01(\tR\amessage\x12\x1b\n" +
+	"\tproven_at\x18\x05 \x01(\x03R\bprovenAt\"\xc3\x01\n" +
 	"\bRevision\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
@@ -8219,11 +8316,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"swappiness\x18\x05 \x01(\rH\x00R\n" +
 	"swappiness\x88\x01\x01B\r\n" +
-	"\v_swappiness\"x\n" +
+	"\v_swappiness\"\x96\x01\n" +
 	"\tPlacement\x12 \n" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
-	"\x06spread\x18\x03 \x03(\tR\x06spread\"\xe3\a\n" +
+	"\x06spread\x18\x03 \x03(\tR\x06spread\x12\x1c\n" +
+	"\tplatforms\x18\x04 \x03(\tR\tplatforms\"\xe3\a\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -8292,7 +8390,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
 	"\x12VolumeOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x04\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x1a\n" +
@@ -8311,7 +8409,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06reason\x18\f \x01(\tR\x06reason\x12;\n" +
 	"\vattachments\x18\r \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12\x18\n" +
 	"\avolumes\x18\x0e \x03(\fR\avolumes\x12\x10\n" +
-	"\x03run\x18\x1e \x01(\x04R\x03runJ\x04\b\x0f\x10\x1e\"\xb9\x01\n" +
+	"\x03run\x18\x1e \x01(\x04R\x03run\x12+\n" +
+	"\x04role\x18\x1f \x01(\x0e2\x17.skep.model.v1.TaskRoleR\x04role\x121\n" +
+	"\x06memory\x18  \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12\x15\n" +
+	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
+	"\thost_lost\x18\" \x01(\bR\bhostLostJ\x04\b\x0f\x10\x1e\"\xb9\x01\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
@@ -8639,6 +8741,8 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*HealthCheck)(nil),       // 109: skep.model.v1.HealthCheck
 	(*Device)(nil),            // 110: skep.model.v1.Device
 	(BindRecursion)(0),        // 111: skep.model.v1.BindRecursion
+	(TaskRole)(0),             // 112: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),        // 113: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -8756,22 +8860,24 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	23,  // 112: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
 	80,  // 113: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
 	60,  // 114: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	23,  // 115: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	28,  // 116: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	24,  // 117: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	52,  // 118: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	52,  // 119: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	28,  // 120: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 121: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	98,  // 122: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	83,  // 123: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 124: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 125: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	126, // [126:126] is the sub-list for method output_type
-	126, // [126:126] is the sub-list for method input_type
-	126, // [126:126] is the sub-list for extension type_name
-	126, // [126:126] is the sub-list for extension extendee
-	0,   // [0:126] is the sub-list for field type_name
+	112, // 115: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	113, // 116: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	23,  // 117: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	28,  // 118: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	24,  // 119: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	52,  // 120: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	52,  // 121: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	28,  // 122: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 123: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	98,  // 124: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	83,  // 125: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	25,  // 126: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	26,  // 127: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	128, // [128:128] is the sub-list for method output_type
+	128, // [128:128] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -8787,6 +8893,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_logging_proto_init()
 	file_skep_model_v1_mount_proto_init()
 	file_skep_model_v1_rotation_proto_init()
+	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[29].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[35].OneofWrappers = []any{
