@@ -39,7 +39,7 @@ const (
 	// the option encrypted of networks, updates of jobs that have run since they were read, version 2 of the defaults of containers,
 	// the removal of gone nodes, and scheduled backups.
 	Third uint32 = 3
-	// Fourth is the level of everything that programs of version 0.1 do not know.
+	// Fourth is the level of everything that programs of version 0.1 do not know, such as the roles and memories of tasks.
 	Fourth uint32 = 4
 )
 

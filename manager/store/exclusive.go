@@ -60,17 +60,17 @@ func (s *state) leaseEndedAt(n *modelv1.Node) uint64 {
 	return max(n.GetLeaseEnded(), s.cluster.GetHistoryIndex())
 }
 
-// checkExclusive returns a Conflict if t must not be placed on a node, because another container of its slot may
-// run. So a mistake of a planner never starts two.
+// checkExclusive returns a Conflict if t must not be placed on a node or be released, because another container of its
+// slot may run. So a mistake of a planner never starts two. A held task has no container that runs.
 func (s *state) checkExclusive(t *Task) *Conflict {
-	if !s.service(t.Service[:]).GetSpec().GetExclusive() {
+	if t.Held() || !s.service(t.Service[:]).GetSpec().GetExclusive() {
 		return nil
 	}
 	if s.cluster.GetFormerLeases() {
 		return conflictf(KindCluster, s.cluster.GetId(), "can have containers of exclusive services that it does not know")
 	}
 	for other := range (&Snapshot{state: s}).TasksBySlot(t.Service, t.Slot) {
-		if other.ID != t.ID && s.mayRun(other) {
+		if other.ID != t.ID && !other.Held() && s.mayRun(other) {
 			return mayRunConflict(other)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -81,7 +82,7 @@ func (s *state) placeTask(t *Task, node id.ID) *Conflict {
 		return nil
 	}
 	for other := range snap.TasksByNode(node) {
-		if other.ID == t.ID || other.Terminal() {
+		if other.ID == t.ID || other.Terminal() || sharePorts(t, other) {
 			continue
 		}
 		for _, p := range snap.hostPorts(other) {
@@ -91,6 +92,13 @@ func (s *state) placeTask(t *Task, node id.ID) *Conflict {
 		}
 	}
 	return nil
+}
+
+// sharePorts reports whether t may have the host ports of another task of its node. A held task uses none before
+// its release, and its ports are reserved only against other slots.
+func sharePorts(t, other *Task) bool {
+	sameSlot := t.Service == other.Service && t.Slot == other.Slot
+	return sameSlot && (t.Held() || other.Held()) || other.Held() && !other.HoldsReplica()
 }
 
 // hostPorts returns the ports of its own node that lead to a task.
@@ -150,12 +158,19 @@ type taskDecision struct {
 	attachments []Attachment
 	volumes     []*modelv1.Volume
 	reason      *string
+	takesOver   bool
 }
 
 // decideTask is decide for the task old.
 func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 	t, node := *old, d.node
 	changed := false
+	if d.takesOver || t.Held() && d.desired == taskstate.Running {
+		if c := s.makeIncumbent(&t); c != nil {
+			return c
+		}
+		d.desired, changed = taskstate.Running, true
+	}
 	if d.desired > t.Desired {
 		t.Desired, t.DesiredAt, t.DecidedIndex, changed = d.desired, s.now, s.index, true
 	}
@@ -189,6 +204,20 @@ func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 	return nil
 }
 
+// makeIncumbent makes t, which is not published yet, the incumbent of its slot. It returns a Conflict if t has ended since the
+// plan was made, or if a held task cannot start yet.
+func (s *state) makeIncumbent(t *Task) *Conflict {
+	if !t.HoldsReplica() {
+		return conflictf(KindTask, t.ID.Bytes(), "has ended or must stop, so it cannot take over its slot")
+	}
+	held := t.Held()
+	t.Role, t.DecidedIndex = modelv1.TaskRole_TASK_ROLE_INCUMBENT, s.index
+	if held && !t.Node.IsZero() {
+		return s.placeTask(t, t.Node)
+	}
+	return nil
+}
+
 // report merges an agent's report into a task. It never conflicts: it ignores reports for
 // unknown tasks, for tasks of other nodes, and without a change.
 func (s *state) report(r *logv1.Report) {
@@ -209,8 +238,22 @@ func (s *state) mergeReport(task, node id.ID, news *modelv1.TaskStatus) {
 	}
 	t := *old
 	t.observe(news)
+	s.recordRun(&t)
 	s.markVolumesUsed(&t)
 	c := taskChange(&t, old)
 	c.Observed = true
 	s.setTask(&t, s.now, c)
+}
+
+// recordRun stores the facts of a new report in t that later reports and reboots would hide.
+func (s *state) recordRun(t *Task) {
+	if featurelevel.OfCluster(s.cluster) < featurelevel.Fourth {
+		return
+	}
+	switch t.ObservedAt = s.now; t.Observed {
+	case taskstate.Running:
+		t.RanAt = s.now
+	case taskstate.Failed:
+		t.HostLost = t.LostToReboot(s.node(t.Node[:]).GetStatus().GetRebootedAt())
+	}
 }

@@ -10,14 +10,14 @@ import (
 // A ServiceCount is the number of tasks of a service. The store maintains it, so that
 // reading a service's status does not walk its tasks.
 type ServiceCount struct {
-	// Wanted counts the tasks that are meant to run and have not ended. Running counts
+	// Wanted counts the tasks that are meant to run and have not ended, without held ones. Running counts
 	// those of them whose last reported state is Running, even if their node is lost.
 	Wanted, Running int
 }
 
 // plus returns c with by added to each counter that includes t. A nil task changes nothing.
 func (c ServiceCount) plus(t *Task, by int) ServiceCount {
-	if !t.HoldsReplica() {
+	if !t.HoldsReplica() || t.Held() {
 		return c
 	}
 	c.Wanted += by

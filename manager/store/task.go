@@ -25,9 +25,17 @@ type Task struct {
 	// do not change it, so they do not conflict with plans.
 	CreatedIndex, DecidedIndex uint64
 	Desired, Observed          modelv1.TaskState
+	// Role is the part that the task has in its slot. It is UNSPECIFIED below feature level 4.
+	Role modelv1.TaskRole
+	// HostLost is true if the task has ended because its host rebooted. From feature level 4.
+	HostLost bool
 	// Log times in Unix nanoseconds: of the creation, of the last change of Desired, and
 	// of the commit of Observed. AgentAt is the agent's clock and only displayed.
 	CreatedAt, DesiredAt, ObservedAt, AgentAt int64
+	// RanAt is the log time at which the state RUNNING was committed, or 0. From feature level 4.
+	RanAt int64
+	// Memory has the failures of the earlier tasks of the slot. It is nil without any.
+	Memory *modelv1.SlotMemory
 	// Reason says why the task is pending.
 	Reason string
 	// Attachments has the addresses of the task, one per network. It is written with Node. It
@@ -51,21 +59,25 @@ func (t *Task) Status() *modelv1.TaskStatus {
 // Terminal reports whether t has ended.
 func (t *Task) Terminal() bool { return taskstate.Terminal(t.Observed) }
 
-// HoldsReplica reports whether t is meant to run and has not ended, so that its slot needs
-// no other task. It is false for nil.
+// Held reports whether t is a successor that was never released, so that its container has never run.
+func (t *Task) Held() bool { return t.Role == modelv1.TaskRole_TASK_ROLE_HELD }
+
+// HoldsReplica reports whether t is meant to run, now or after its release, and has not ended. It is false for nil.
 func (t *Task) HoldsReplica() bool {
 	return t != nil && t.Desired <= taskstate.Running && !t.Terminal()
 }
 
-// HadContainer reports whether the container of t was created, so that its volumes can have data.
+// HadContainer reports whether the container of t was created, so that its volumes can have data. A held task
+// attaches no named volume.
 func (t *Task) HadContainer() bool {
-	return t.Observed >= taskstate.Ready && t.Observed <= taskstate.Complete || t.Observed == taskstate.Failed || t.Status().ExitCode != nil
+	created := t.Observed >= taskstate.Ready && t.Observed <= taskstate.Complete || t.Observed == taskstate.Failed || t.Status().ExitCode != nil
+	return created && !t.Held()
 }
 
 // UnderWay reports whether t is placed but has not reached its desired state: its node
-// has yet to report that t runs or has ended.
+// has yet to report that t is prepared, runs or has ended.
 func (t *Task) UnderWay() bool {
-	return !t.Node.IsZero() && !t.Terminal() && (t.Desired > modelv1.TaskState_TASK_STATE_RUNNING || t.Observed < modelv1.TaskState_TASK_STATE_RUNNING)
+	return !t.Node.IsZero() && !t.Terminal() && (t.Desired > modelv1.TaskState_TASK_STATE_RUNNING || t.Observed < t.Desired)
 }
 
 // Proto returns t as a protobuf message. The store may share the status: do not change
@@ -78,6 +90,7 @@ func (t *Task) Proto() *modelv1.Task {
 		Desired: t.Desired, Status: t.Status(),
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, Reason: t.Reason,
 		Attachments: attachmentsToProto(t.Attachments), Volumes: idsToProto(t.Volumes),
+		Role: t.Role, Memory: t.Memory, RanAt: t.RanAt, HostLost: t.HostLost,
 	}
 }
 
@@ -90,9 +103,18 @@ func TaskFromProto(p *modelv1.Task) *Task {
 		CreatedIndex: p.GetCreatedIndex(), DecidedIndex: p.GetDecidedIndex(),
 		Desired: p.GetDesired(), CreatedAt: p.GetCreatedAt(), DesiredAt: p.GetDesiredAt(),
 		Reason: p.GetReason(), Attachments: AttachmentsFromProto(p.GetAttachments()), Volumes: idsFromProto(p.GetVolumes()),
+		Role: p.GetRole(), Memory: p.GetMemory(), RanAt: p.GetRanAt(), HostLost: p.GetHostLost(),
 	}
 	t.observe(p.GetStatus())
 	return t
+}
+
+// LostToReboot reports whether t has ended because of a reboot of its host at the given log time. That is so if the
+// task is older than the reboot, its end was reported after the reboot, and its exit code is unknown. The result is also
+// true for a task that started only after the reboot and whose exit the agent missed. This is harmless: its successor is
+// newer than the reboot.
+func (t *Task) LostToReboot(rebootedAt int64) bool {
+	return t.Observed == taskstate.Failed && t.Status().ExitCode == nil && t.CreatedAt < rebootedAt && t.ObservedAt >= rebootedAt
 }
 
 // observe writes st into t, which must not be published yet. The store takes ownership of

@@ -24,6 +24,7 @@ func TestATaskSurvivesItsMessage(t *testing.T) {
 		want := &modelv1.Task{
 			Id: num(1).Bytes(), Service: num(2).Bytes(), Node: num(3).Bytes(), Revision: 4, Slot: 5,
 			Desired: taskstate.Running, Status: st, CreatedIndex: 6, DecidedIndex: 7, CreatedAt: 8, DesiredAt: 9, Reason: "r",
+			Role: modelv1.TaskRole_TASK_ROLE_HELD, Memory: &modelv1.SlotMemory{Ends: 10}, RanAt: 11, HostLost: true,
 		}
 		if diff := cmp.Diff(want, TaskFromProto(want).Proto(), protocmp.Transform()); diff != "" {
 			t.Errorf("round trip (-want +got):\n%s", diff)
@@ -36,6 +37,7 @@ func running(n uint64) *modelv1.Task {
 	return &modelv1.Task{
 		Id: id.New().Bytes(), Service: num(n / 100).Bytes(), Node: num(n % 1000).Bytes(), Revision: 3, Slot: n%100 + 1,
 		Desired: taskstate.Running, CreatedIndex: 1 << 30, DecidedIndex: 1 << 30, CreatedAt: 1 << 60, DesiredAt: 1 << 60,
+		Role: modelv1.TaskRole_TASK_ROLE_INCUMBENT, RanAt: 1 << 60,
 		Status: &modelv1.TaskStatus{State: taskstate.Running, At: 1 << 60, AgentAt: 1 << 60},
 	}
 }
