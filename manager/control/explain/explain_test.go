@@ -131,6 +131,12 @@ func TestExplainNamesTheFaultFirst(t *testing.T) {
 				w.ThreeWebs(nil)
 				w.Settle(swarmtest.Ends(taskstate.Rejected, "image app: registry r.test refuses anonymous pulls"))
 			}},
+		{name: "registry without TLS", ref: "web", cause: "web.1, web.2, web.3: image r.test/app: registry r.test", command: "vi /etc/containerd/certs.d/REGISTRY/hosts.toml",
+			fault: func(w *world) {
+				w.ThreeWebs(nil)
+				w.Settle(swarmtest.Ends(taskstate.Rejected, `image r.test/app: registry r.test: request to r.test: http: server gave HTTP response to HTTPS client; `+
+					`to allow plain HTTP, write server = "http://r.test" into /etc/containerd/certs.d/r.test/hosts.toml on each node`))
+			}},
 		{name: "health check", ref: "web.1", cause: "web.1: it started on dev01 less than a second ago, but is not healthy yet", command: "ctl service logs --tail 20 ",
 			fault: func(w *world) { w.ThreeWebs(nil); w.Settle(swarmtest.Ends(taskstate.Starting, "")) }},
 		{name: "image pull", ref: "web.1", cause: "web.1: dev01 has been preparing its container for less than a second", command: "ctl service ps web",

@@ -205,6 +205,8 @@ func errorText(t *store.Task) string {
 func (e *explainer) errorCommand(t *store.Task) string {
 	name, text := e.snap.Service(t.Service).GetSpec().GetName(), t.Status().GetError()
 	switch rejected := t.Observed == taskstate.Rejected; {
+	case rejected && strings.Contains(text, "/hosts.toml"): // plain HTTP, a private CA, or a fault in the file
+		return "vi /etc/containerd/certs.d/REGISTRY/hosts.toml"
 	case rejected && strings.Contains(text, ": registry ") && strings.Contains(text, " refuses "):
 		return "ctl service update --with-registry-auth " + name
 	case rejected && strings.Contains(text, "image "):
