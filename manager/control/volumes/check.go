@@ -47,18 +47,18 @@ func withoutIdleCopies(found []*controlv1.VolumeView) []*controlv1.VolumeView {
 
 // MayPin reports whether a change of a service can pin volumes, so that CheckNewPins is necessary. old is nil for a
 // new service. Both need only the service and its template.
-func MayPin(old, next *controlv1.ServiceView) bool { return len(pinsOfChange(old, next)) > 0 }
+func MayPin(old, next *controlv1.ServiceView) bool { return len(pinsOfChange(nil, old, next)) > 0 }
 
 // CheckNewPins returns an error if a change of a service pins a volume for which several nodes have data, or only a silent
 // one can. services and volumes are all those of the swarm, and silent has the warnings of the list of volumes.
 func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.ServiceView, volumes []*controlv1.VolumeView, silent []string) error {
-	pins := pinsOfChange(old, next)
+	pins := pinsOfChange(nil, old, next)
 	if keepsPlaces(old, next) { // the only user of a volume keeps the data of its last task
-		own, all := countSlots([]*controlv1.ServiceView{old}), countSlots(services)
+		own, all := countSlots(nil, []*controlv1.ServiceView{old}), countSlots(nil, services)
 		maps.DeleteFunc(pins, func(name string, p newPin) bool { return !p.known && own[name] == 1 && all[name] == 1 })
 	}
 	for _, v := range services {
-		pins.addUser(v)
+		pins.addUser(nil, v)
 	}
 	found, _, err := chooseData(pins, volumes)
 	for _, name := range slices.Sorted(maps.Keys(pins)) {

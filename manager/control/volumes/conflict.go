@@ -35,16 +35,17 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 
 // serviceVolumes returns the pinned volumes that new tasks in the first slots of a service need, if they exist.
 func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.Volume) {
-	slots, mounts := uint64(1), snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
-	if slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return template.HasPlaceholders(m.GetSource()) }) {
-		slots = max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
-	}
-	follower := reconcile.NewFollower(snap, svc)
-	for slot := range min(slots, maxCheckedSlots) {
-		for _, v := range slotVolumes(snap, svc, follower, svc.GetTarget(), slot+1) {
+	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
+	varies := slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return template.HasPlaceholders(m.GetSource()) })
+	follower, checked := reconcile.NewFollower(snap, svc), 0
+	for slot := range slotsOf(snap, svc) {
+		for _, v := range slotVolumes(snap, svc, follower, svc.GetTarget(), slot) {
 			if !slices.Contains(out, v) {
 				out = append(out, v)
 			}
+		}
+		if checked++; !varies || checked == maxCheckedSlots {
+			break
 		}
 	}
 	return out

@@ -161,7 +161,7 @@ func runningCopyWarnings(snap *store.Snapshot, v *modelv1.Volume) (warnings []st
 func lostPinWarnings(snap *store.Snapshot, name string) []string {
 	var services []string
 	for svc := range snap.Services() {
-		if !svc.GetRemoving() && reconcile.NewFollower(snap, svc).Needs(name, max(1, slotCount(svc))) {
+		if !svc.GetRemoving() && followsPin(snap, svc, name) {
 			services = append(services, svc.GetSpec().GetName())
 		}
 	}

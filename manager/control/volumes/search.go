@@ -109,7 +109,7 @@ func (s *Server) changeAndPin(ctx context.Context, msg request.Message, prepare 
 // and the nodes must be asked for the others.
 func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 	old, next := withTemplate(before, before.Service(x)), withTemplate(after, after.Service(x))
-	pins, located = pinsOfChange(old, next), newPins{}
+	pins, located = pinsOfChange(after, old, next), newPins{}
 	maps.DeleteFunc(pins, func(name string, _ newPin) bool { return after.VolumeByName(name) != nil })
 	if len(pins) == 0 {
 		return nil, nil
@@ -118,7 +118,7 @@ func newPinsOf(before, after *store.Snapshot, x id.ID) (pins, located newPins) {
 	for svc := range before.Services() {
 		services = append(services, withTemplate(before, svc))
 	}
-	nodes, slots := locatedByTasks(after, next.GetService()), countSlots(services)
+	nodes, slots := locatedByTasks(after, next.GetService()), countSlots(before, services)
 	// A restored state can be older than the pin and a move of the volume, so its tasks prove nothing until all nodes have reported.
 	current := !slices.ContainsFunc(slices.Collect(after.Nodes()), after.AwaitsVolumes)
 	for name, p := range pins {
@@ -151,16 +151,16 @@ func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.Service
 	return &controlv1.ServiceView{Service: svc, Template: snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()}
 }
 
-// pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already.
-func pinsOfChange(old, next *controlv1.ServiceView) newPins {
+// pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already. snap can be nil.
+func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPins {
 	pins, had, grows := make(newPins), make(map[string]bool), slotCount(next.GetService()) > slotCount(old.GetService())
 	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), exec.IsPinned) {
 		return pins
 	}
-	for name, m := range slotMounts(old, slotCount(next.GetService())) {
+	for name, m := range slotMounts(old, slotsOf(snap, next.GetService())) {
 		had[name] = had[name] || exec.IsPinned(m)
 	}
-	for name, m := range slotMounts(next, slotCount(next.GetService())) {
+	for name, m := range slotMounts(next, slotsOf(snap, next.GetService())) {
 		if exec.IsPinned(m) && (!had[name] || grows) {
 			pinned, mounted := had[name]
 			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !reconcile.IsShared(m), labels: m.GetVolumeLabels()}
@@ -169,14 +169,20 @@ func pinsOfChange(old, next *controlv1.ServiceView) newPins {
 	return pins
 }
 
-// slotMounts returns the names of the volumes in the first slots of a service, with their mounts. It has at least one slot,
-// because a service that is scaled to 0 needs its data later. A name without placeholders occurs only once for each mount.
-func slotMounts(v *controlv1.ServiceView, slots uint64) iter.Seq2[string, *modelv1.Mount] {
+// slotMounts returns the names of the volumes that a service has in the slots, with their mounts. A name without placeholders
+// occurs only once for each mount.
+func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[string, *modelv1.Mount] {
 	return func(yield func(string, *modelv1.Mount) bool) {
 		for _, m := range v.GetTemplate().GetContainer().GetMounts() {
-			for slot := uint64(1); featurelevel.IsVolume(m) && (slot == 1 || slot <= min(slots, template.MaxReplicas) && template.HasPlaceholders(m.GetSource())); slot++ {
+			if !featurelevel.IsVolume(m) {
+				continue
+			}
+			for slot := range slots {
 				if name, err := exec.VolumeName(m, v.GetService(), slot); err == nil && !yield(name, m) {
 					return
+				}
+				if !template.HasPlaceholders(m.GetSource()) {
+					break
 				}
 			}
 		}
@@ -185,11 +191,11 @@ func slotMounts(v *controlv1.ServiceView, slots uint64) iter.Seq2[string, *model
 
 // countSlots returns how many slots of the services mount each volume, by its name. Without a pin, each slot can have
 // data on another node.
-func countSlots(services []*controlv1.ServiceView) map[string]uint64 {
+func countSlots(snap *store.Snapshot, services []*controlv1.ServiceView) map[string]uint64 {
 	all := make(map[string]uint64)
 	for _, v := range services {
 		slots, own := max(1, slotCount(v.GetService())), make(map[string]uint64)
-		for name, m := range slotMounts(v, slots) {
+		for name, m := range slotMounts(v, slotsOf(snap, v.GetService())) {
 			if own[name] = slots; strings.Contains(m.GetSource(), ".Task.Slot") {
 				own[name] = 1
 			}
@@ -207,11 +213,6 @@ func countSlots(services []*controlv1.ServiceView) map[string]uint64 {
 func keepsPlaces(old, next *controlv1.ServiceView) bool {
 	was, is := old.GetService().GetSpec().GetReplicated().GetReplicas(), next.GetService().GetSpec().GetReplicated().GetReplicas()
 	return was > 0 && is >= was && slices.Equal(old.GetTemplate().GetPlacement().GetConstraints(), next.GetTemplate().GetPlacement().GetConstraints())
-}
-
-// slotCount returns the number of slots of a replicated service or job.
-func slotCount(svc *modelv1.Service) uint64 {
-	return max(svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
 }
 
 // locatedByTasks returns the nodes of the volumes whose last task has used them without a pin, and keeps its record, by the
@@ -241,7 +242,7 @@ func (s *Server) searchData(ctx context.Context, snap *store.Snapshot, pins newP
 		req.Names = names
 	}
 	for svc := range snap.Services() {
-		if used := pins.addUser(withTemplate(snap, svc)); len(used) > 0 {
+		if used := pins.addUser(snap, withTemplate(snap, svc)); len(used) > 0 {
 			pins.addLastNodes(snap, used, locatedByTasks(snap, svc))
 		}
 	}

@@ -23,7 +23,6 @@ import (
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/featurelevel"
-	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -386,15 +385,13 @@ func servicesPinnedTo(snap *store.Snapshot, v *modelv1.Volume) (names []string) 
 // needsPinned reports whether a slot of the service has the pinned volume.
 func needsPinned(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
 	tpl := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
-	// A service that is scaled to 0 needs its data later.
-	slots := max(1, svc.GetSpec().GetReplicated().GetReplicas(), svc.GetSpec().GetReplicatedJob().GetCompletions())
-	if reconcile.NewFollower(snap, svc).Needs(name, slots) {
+	if followsPin(snap, svc, name) {
 		return true
 	}
 	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), exec.IsPinned) {
 		return false
 	}
-	for slot := uint64(1); slot <= slots; slot++ {
+	for slot := range slotsOf(snap, svc) {
 		volumes, err := exec.PinnedVolumes(tpl, svc, slot)
 		if err != nil || slices.ContainsFunc(volumes, func(v exec.PinnedVolume) bool { return v.Name == name }) {
 			return true // a name that this version cannot read may be this one
