@@ -54,7 +54,13 @@ func (c *controller) load(ctx context.Context) (client.Container, map[string]str
 }
 
 // Prepare fetches the image and creates the container.
-func (c *controller) Prepare(ctx context.Context) error {
+func (c *controller) Prepare(ctx context.Context) error { return c.prepare(ctx, c.create) }
+
+// An imageStep is the part of a preparation that needs the image.
+type imageStep func(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error
+
+// prepare checks the template, fetches the image and executes step, unless the container exists.
+func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	ctx = c.withNamespace(ctx)
 	leave, err := c.locks.Lock(ctx, c.ContainerID())
 	if err != nil {
@@ -82,7 +88,7 @@ func (c *controller) Prepare(ctx context.Context) error {
 		return err
 	}
 	defer release()
-	err = c.createFromImage(ctx, tmpl)
+	err = c.withImage(ctx, tmpl, step)
 	if errors.Is(err, exec.ErrRejected) {
 		// Return the rejection in any case; Remove deletes the remains later.
 		if err := c.discard(ctx); err != nil {
@@ -93,13 +99,16 @@ func (c *controller) Prepare(ctx context.Context) error {
 	return err
 }
 
-// createFromImage creates the container from its image. If another program removes the
+// withImage executes step with the task's image. If another program removes the
 // image meanwhile, it pulls the image again.
-func (c *controller) createFromImage(ctx context.Context, tmpl *modelv1.TaskTemplate) error {
+func (c *controller) withImage(ctx context.Context, tmpl *modelv1.TaskTemplate, step imageStep) error {
 	for try := 1; ; try++ {
-		img, err := c.image(ctx, tmpl.GetContainer().GetImage(), c.spec.Service, c.spec.RegistryAuth)
+		img, err := c.keptImage(ctx)
+		if errdefs.IsNotFound(err) {
+			img, err = c.image(ctx, tmpl.GetContainer().GetImage(), c.spec.Service, c.spec.RegistryAuth)
+		}
 		if err == nil {
-			err = c.createLocked(ctx, tmpl, img)
+			err = c.withLockedImage(ctx, tmpl, img, step)
 		}
 		// The client returns some errors of the content store as plain gRPC errors.
 		if try == createTries || !errdefs.IsNotFound(err) && grpcstatus.Code(err) != codes.NotFound {
@@ -108,15 +117,15 @@ func (c *controller) createFromImage(ctx context.Context, tmpl *modelv1.TaskTemp
 	}
 }
 
-// createLocked keeps an image from being removed while it creates the container. The image can have another name than that
+// withLockedImage keeps an image from being removed during step. The image can have another name than that
 // of the template.
-func (c *controller) createLocked(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
+func (c *controller) withLockedImage(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image, step imageStep) error {
 	release, err := c.images.use(ctx, img.Name())
 	if err != nil {
 		return err
 	}
 	defer release()
-	return c.create(ctx, tmpl, img)
+	return step(ctx, tmpl, img)
 }
 
 // createTries limits how often a creation is retried because the image disappeared.
@@ -208,6 +217,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err != nil && !errdefs.IsAlreadyExists(err) {
 		return c.createError(err)
 	}
+	c.releaseImage(ctx)
 	return nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/errdefs"
 
@@ -19,11 +18,10 @@ func (r *Runtime) Images(ctx context.Context) ([]*localv1.Image, error) {
 	if err != nil {
 		return nil, r.wrapError("list images", err)
 	}
-	all, err := r.client.ContainerService().List(ctx)
+	uses, err := r.imageUses(ctx)
 	if err != nil {
 		return nil, r.wrapError("list images: containers", err)
 	}
-	uses := usesOf(all)
 	out := make([]*localv1.Image, 0, len(found))
 	for _, img := range found {
 		size, err := r.layerBytes(ctx, img)
@@ -39,18 +37,29 @@ func (r *Runtime) Images(ctx context.Context) ([]*localv1.Image, error) {
 	return out, nil // containerd returns them ordered by name
 }
 
-// usesOf returns how containers use each image. Containers of other nodes and clusters
-// count, because they need their image too.
-func usesOf(all []containers.Container) map[string]localv1.ImageUse {
+// imageUses returns how held tasks and the containers that match the filters use each image. Containers of other
+// nodes and clusters count, because they need their image too.
+func (r *Runtime) imageUses(ctx context.Context, filters ...string) (map[string]localv1.ImageUse, error) {
+	kept, err := r.keptImages() // first, because a task releases its image after it has created its container
+	if err != nil {
+		return nil, err
+	}
+	all, err := r.client.ContainerService().List(ctx, filters...)
+	if err != nil {
+		return nil, err
+	}
 	uses := map[string]localv1.ImageUse{}
+	for _, name := range kept {
+		uses[name] = localv1.ImageUse_IMAGE_USE_RUNNING
+	}
 	for _, c := range all {
 		use := localv1.ImageUse_IMAGE_USE_RUNNING
-		if exitOf(c.Labels) != nil {
+		if neverStarts := c.Labels[labelNoStart] != "" && c.Labels[labelStarted] == ""; neverStarts || exitOf(c.Labels) != nil {
 			use = localv1.ImageUse_IMAGE_USE_ENDED
 		}
 		uses[c.Image] = max(uses[c.Image], use)
 	}
-	return uses
+	return uses, nil
 }
 
 // layerBytes returns the size of an image's compressed layers; 0 if its manifest is
@@ -136,11 +145,11 @@ func (r *Runtime) removeImage(ctx context.Context, img *localv1.Image) (removed 
 	}
 	defer done()
 	ctx = r.withNamespace(ctx)
-	now, err := r.client.ContainerService().List(ctx, fmt.Sprintf("image==%q", img.GetName()))
+	uses, err := r.imageUses(ctx, fmt.Sprintf("image==%q", img.GetName()))
 	if err != nil {
 		return false, r.wrapError("remove image "+img.GetName(), err)
 	}
-	if usesOf(now)[img.GetName()] > img.GetUse() {
+	if uses[img.GetName()] > img.GetUse() {
 		return false, nil
 	}
 	err = r.client.ImageService().Delete(ctx, img.GetName(), images.SynchronousDelete())

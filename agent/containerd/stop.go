@@ -24,6 +24,7 @@ func (c *controller) Shutdown(ctx context.Context) error {
 		return err
 	}
 	if found == nil {
+		c.releaseImage(ctx)
 		c.unmountVolumes(ctx, c.ContainerID()) // a container that never ran has no exit that does it
 		return nil
 	}

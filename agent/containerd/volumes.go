@@ -50,9 +50,10 @@ func (c *controller) attachVolumes(ctx context.Context, tmpl *modelv1.TaskTempla
 		if err != nil {
 			return nil, err
 		}
-		// Another container of the slot can use the file system of the volume on another host.
-		if err := c.startGuard(ctx); err != nil {
-			return nil, err
+		if exec.IsNamedVolume(m) { // another container of the slot can use its file system on another host
+			if err := c.startGuard(ctx); err != nil {
+				return nil, err
+			}
 		}
 		v := attachedVolume{Volume: volume, subpath: m.GetVolumeSubpath()}
 		v.noCopy, v.MustExist = m.GetVolumeNocopy() || v.subpath != "", started

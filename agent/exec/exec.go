@@ -39,9 +39,9 @@ type Runtime interface {
 	// lacks only the version of the runtime.
 	Describe(ctx context.Context) (*modelv1.NodeDescription, error)
 	// List returns every container with the labels of this cluster and node, running or
-	// not. It also lists the remains of an interrupted Prepare, as not started and with
-	// index 0, so that Remove can delete them. A runtime may still finish such a
-	// container later.
+	// not. It also lists the remains of an interrupted Prepare and held tasks without a container,
+	// as not started and with index 0, so that Remove can delete them. A runtime may still finish
+	// such a container later.
 	List(ctx context.Context) ([]Container, error)
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
@@ -50,12 +50,16 @@ type Runtime interface {
 	Task(spec Spec) Controller
 }
 
-// A Controller controls the container of one task. One goroutine calls Prepare and Start;
+// A Controller controls the container of one task. One goroutine prepares and starts it;
 // the other methods may run concurrently.
 type Controller interface {
 	// Prepare fetches the image and creates the container without starting it. It returns
 	// nil at once if the container exists.
 	Prepare(ctx context.Context) error
+	// PrepareHeld is Prepare for a held task, whose predecessor still runs. If the task has named volumes (see
+	// [HasNamedVolumes]), it attaches none and creates no container: it fetches the image, checks the rest of the
+	// template, and keeps the image until Prepare, Shutdown or Remove. The caller calls Prepare before Start.
+	PrepareHeld(ctx context.Context) error
 	// Start starts the prepared container. It does nothing if the container was ever
 	// started, even if it has ended since. It returns [ErrGone] if there is no container.
 	Start(ctx context.Context) error

@@ -8,8 +8,9 @@
 //
 // Invariants:
 //   - A task's state only moves forward, and a terminal state never changes.
-//   - A task whose desired state is READY is not started. A task that should stop is
-//     never started afterwards.
+//   - A task whose desired state is READY is not started and attaches no named volume. It
+//     finishes its preparation before it becomes STARTING.
+//   - A task that should stop is never started afterwards.
 //   - A task with a health check stays STARTING until its container is healthy. An unhealthy
 //     container is stopped, and its task ends in FAILED.
 //   - A started task ends only when the runtime reports its end. A runtime that does not

@@ -54,10 +54,12 @@ type Runner struct {
 	// unhealthy is the reason why the container is unhealthy. The task is then stopped too.
 	unhealthy string
 	held      bool // see Hold
-	status    *modelv1.TaskStatus
-	action    Action             // the current action
-	retry     string             // see Retry
-	cancel    context.CancelFunc // ends the current action; nil between actions
+	// created is true if this runner has seen that the container exists. A task can be READY without one.
+	created bool
+	status  *modelv1.TaskStatus
+	action  Action             // the current action
+	retry   string             // see Retry
+	cancel  context.CancelFunc // ends the current action; nil between actions
 }
 
 // NewRunner returns the runner of one task; Run runs it.
@@ -114,6 +116,9 @@ func (r *Runner) plan() Action {
 		desired = max(desired, taskstate.Shutdown)
 	}
 	action := Plan(desired, r.status.GetState())
+	if action == Start && r.status.GetState() == taskstate.Ready && !r.created {
+		action = Prepare
+	}
 	if r.held && r.status.GetState() < taskstate.Starting && (action == Prepare || action == Start) {
 		return Idle
 	}
@@ -260,7 +265,9 @@ func (r *Runner) step(ctx, step context.Context, a *attempts) {
 		if o.Err != nil && (a.action == Prepare || a.action == Start) {
 			r.giveUp(ctx)
 		}
-		r.transition(ctx, tr)
+		if tr.State != r.state() { // the rest of a preparation leaves a task READY
+			r.transition(ctx, tr)
+		}
 		return
 	}
 	r.setRetry(a.action, o.Err)
@@ -286,7 +293,7 @@ func (r *Runner) giveUp(ctx context.Context) {
 func (r *Runner) execute(ctx context.Context, action Action) Outcome {
 	switch action {
 	case Prepare:
-		return Outcome{Err: r.ctrl.Prepare(ctx)}
+		return Outcome{Err: r.prepare(ctx)}
 	case Start:
 		if err := r.ctrl.Start(ctx); err != nil {
 			return Outcome{Err: err}
@@ -304,6 +311,30 @@ func (r *Runner) execute(ctx context.Context, action Action) Outcome {
 		<-ctx.Done()
 		return Outcome{}
 	}
+}
+
+// prepare prepares the container as far as the desired state allows. A task that is released meanwhile is prepared
+// completely, because the managers conclude from its state READY that its volumes exist.
+func (r *Runner) prepare(ctx context.Context) error {
+	if !r.shouldRun() {
+		if err := r.ctrl.PrepareHeld(ctx); err != nil || !r.shouldRun() {
+			return err
+		}
+	}
+	if err := r.ctrl.Prepare(ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.created = true
+	return nil
+}
+
+// shouldRun reports whether the managers want the task to run now.
+func (r *Runner) shouldRun() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.desired > taskstate.Ready && r.desired <= taskstate.Complete
 }
 
 // lastExit returns the exit of a container after its shutdown. If a container ran and its

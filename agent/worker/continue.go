@@ -22,6 +22,13 @@ func (c continuing) Prepare(ctx context.Context) error {
 	return c.Controller.Prepare(ctx)
 }
 
+func (c continuing) PrepareHeld(ctx context.Context) error {
+	if c.only() {
+		return c.check(ctx)
+	}
+	return c.Controller.PrepareHeld(ctx)
+}
+
 func (c continuing) Start(ctx context.Context) error {
 	if c.only() {
 		if err := c.check(ctx); err != nil {

@@ -82,10 +82,30 @@ func (c *controller) find() (found *container, news <-chan struct{}, script Scri
 	return found, news, c.host.script(c.spec), nil
 }
 
-func (c *controller) Prepare(ctx context.Context) error {
+func (c *controller) PrepareHeld(ctx context.Context) error {
+	if !exec.HasNamedVolumes(c.spec.Template) {
+		return c.Prepare(ctx)
+	}
 	found, _, script, err := c.find()
 	if err != nil || found != nil {
 		return err
+	}
+	if err := c.fetch(ctx, script); err != nil {
+		return err
+	}
+	c.host.mu.Lock()
+	defer c.host.mu.Unlock()
+	c.host.remnants[c.spec.Task], c.host.fetched[c.spec.Task] = c.spec, true
+	return nil
+}
+
+// fetch checks the template and fetches the image, unless PrepareHeld has done that.
+func (c *controller) fetch(ctx context.Context, script Script) error {
+	c.host.mu.Lock()
+	fetched := c.host.fetched[c.spec.Task]
+	c.host.mu.Unlock()
+	if fetched {
+		return ctx.Err()
 	}
 	if c.spec.Template.GetContainer() == nil {
 		return exec.Rejected(errors.New("the task has no container template"))
@@ -97,8 +117,19 @@ func (c *controller) Prepare(ctx context.Context) error {
 		c.recordRemains()
 		return err
 	}
-	if script.PrepareErr != nil {
-		return script.PrepareErr
+	return script.PrepareErr
+}
+
+func (c *controller) Prepare(ctx context.Context) error {
+	found, _, script, err := c.find()
+	if err != nil || found != nil {
+		return err
+	}
+	if err := c.fetch(ctx, script); err != nil {
+		return err
+	}
+	if script.VolumeErr != nil && exec.HasNamedVolumes(c.spec.Template) {
+		return script.VolumeErr
 	}
 	if err := c.attach(ctx); err != nil {
 		return err
@@ -319,6 +350,7 @@ func (c *controller) Remove(ctx context.Context) error {
 		return err
 	}
 	delete(c.host.remnants, c.spec.Task)
+	delete(c.host.fetched, c.spec.Task)
 	return nil
 }
 

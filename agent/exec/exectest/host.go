@@ -29,10 +29,12 @@ import (
 // A Script defines how one task's container behaves. With the zero Script every call
 // succeeds at once, and the container runs until it is stopped.
 type Script struct {
-	// PrepareDelay and PrepareErr are the duration and the result of creating the
-	// container.
+	// PrepareDelay and PrepareErr are the duration and the result of fetching the image and checking
+	// the template. A held task does that before its release.
 	PrepareDelay time.Duration
 	PrepareErr   error
+	// VolumeErr is the result of attaching named volumes. A held task does that after its release.
+	VolumeErr error
 	// StartDelay and StartErr are the duration and the result of starting it.
 	StartDelay time.Duration
 	StartErr   error
@@ -54,7 +56,8 @@ type Script struct {
 type Host struct {
 	mu         sync.Mutex // guards the fields below; held for memory only
 	containers map[id.ID]*container
-	remnants   map[id.ID]exec.Spec // remains of interrupted Prepare calls
+	remnants   map[id.ID]exec.Spec // remains of interrupted Prepare calls, and held tasks without a container
+	fetched    map[id.ID]bool      // tasks whose image PrepareHeld has fetched
 	script     func(exec.Spec) Script
 	down       bool
 	starts     map[id.ID]int
@@ -67,6 +70,7 @@ func NewHost() *Host {
 	return &Host{
 		containers: make(map[id.ID]*container),
 		remnants:   make(map[id.ID]exec.Spec),
+		fetched:    make(map[id.ID]bool),
 		starts:     make(map[id.ID]int),
 		script:     ReadScript,
 		network:    NewNetwork("/run/netns"),
@@ -83,7 +87,7 @@ func (h *Host) Runtime(cluster, node id.ID) exec.Runtime {
 }
 
 // ReadScript is the default script of a host. It derives the behaviour from the template:
-// Prepare rejects an image whose last part is "missing"; the command or arguments "exit
+// Prepare rejects an image, or the source of a bind mount, whose last part is "missing"; the command or arguments "exit
 // N" end at once with code N; "sleep D" ends with code 0 after the duration D. Any other
 // container runs until it is stopped.
 func ReadScript(s exec.Spec) Script {
@@ -91,6 +95,11 @@ func ReadScript(s exec.Spec) Script {
 	image := c.GetImage()
 	if name, _, _ := strings.Cut(image[strings.LastIndex(image, "/")+1:], ":"); name == "missing" {
 		return Script{PrepareErr: exec.Rejected(fmt.Errorf("no such image: %s", image))}
+	}
+	for _, m := range c.GetMounts() {
+		if m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND && !m.GetCreateSource() && strings.HasSuffix(m.GetSource(), "/missing") {
+			return Script{PrepareErr: exec.Rejected(fmt.Errorf("mount at %q: source on this node: stat %s: no such file or directory", m.GetTarget(), m.GetSource()))}
+		}
 	}
 	words := strings.Fields(strings.Join(slices.Concat(c.GetCommand(), c.GetArgs()), " "))
 	if len(words) < 2 {

@@ -1,0 +1,91 @@
+package containerd_test
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// withVolume returns a template that prints a file of its volume.
+func withVolume(name string) *modelv1.TaskTemplate {
+	tmpl := shell("grep -c app /etc/passwd")
+	tmpl.Container.Mounts = []*modelv1.Mount{volumeMount(name, "/etc")}
+	return tmpl
+}
+
+func (th *testHost) prune() []string {
+	th.t.Helper()
+	removed, _, err := th.newRuntime(th.cluster, th.node).PruneImages(th.ctx, true, false)
+	th.must(err)
+	return names(removed)
+}
+
+// TestAHeldTaskTouchesNoVolumeThatItsPredecessorCanUse also has a volume without a name, whose options name a file system.
+func TestAHeldTaskTouchesNoVolumeThatItsPredecessorCanUse(t *testing.T) {
+	th := newTestHost(t)
+	device := withVolume("")
+	device.Container.Mounts[0].VolumeOptions = map[string]string{"type": "tmpfs", "device": "tmpfs"}
+	for _, tmpl := range []*modelv1.TaskTemplate{device, withVolume("conf")} {
+		spec := th.spec(tmpl)
+		c := th.runtime.Task(spec)
+		th.must(c.PrepareHeld(th.ctx))
+		if found, err := os.ReadDir(filepath.Join(th.Dir, "volumes")); len(found) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("before the release, the node has the volumes %v, %v; want none", found, err)
+		}
+		th.must(errors.Join(c.Prepare(th.ctx), c.Start(th.ctx)))
+		_, err := c.Wait(th.ctx)
+		if got := th.printed(spec); err != nil || got != "1\n" {
+			t.Errorf("after the release, the task printed %q, %v; want the content of the image in its volume", got, err)
+		}
+		th.must(c.Remove(th.ctx))
+	}
+}
+
+func TestAHeldTaskKeepsItsImageUntilItEnds(t *testing.T) {
+	th := newTestHost(t)
+	for name, tmpl := range map[string]*modelv1.TaskTemplate{"with a volume": withVolume("conf"), "without a volume": shell("true")} {
+		c := th.runtime.Task(th.spec(tmpl))
+		th.must(c.PrepareHeld(th.ctx))
+		if removed := th.prune(); len(removed) > 0 {
+			t.Errorf("%s: removed %v while the task is held", name, removed)
+		}
+		th.must(c.Shutdown(th.ctx))
+		if removed := th.prune(); !slices.Equal(removed, []string{"box:1"}) {
+			t.Errorf("%s: removed %v after the shutdown, want its image", name, removed)
+		}
+		th.must(c.Remove(th.ctx))
+	}
+}
+
+func TestAReleasedTaskPullsAnImageThatAnotherProgramHasRemoved(t *testing.T) {
+	th := newTestHost(t)
+	c := th.runtime.Task(th.spec(withVolume("conf")))
+	th.must(c.PrepareHeld(th.ctx))
+	other, own := th.containerd()
+	th.must(other.ImageService().Delete(own, box))
+	th.must(errors.Join(c.Prepare(th.ctx), c.Start(th.ctx)))
+	_, err := c.Wait(th.ctx)
+	th.must(err)
+	if removed := th.prune(); !slices.Equal(removed, []string{"box:1"}) {
+		t.Errorf("removed %v after the end of the task, want its image", removed)
+	}
+}
+
+// TestAHeldTaskOfAnExclusiveServiceStartsNoGuard runs on a node without a lease, for which a guard would wait.
+func TestAHeldTaskOfAnExclusiveServiceStartsNoGuard(t *testing.T) {
+	th := newTestHost(t)
+	guards := guarded(t, th)
+	for _, volume := range []string{"conf", ""} {
+		spec := th.spec(withVolume(volume))
+		spec.Exclusive = true
+		th.must(th.runtime.Task(spec).PrepareHeld(th.ctx))
+		if guards.Runs(th.ctx, spec.Task) {
+			t.Errorf("volume %q: the held task has a guard", volume)
+		}
+	}
+}
