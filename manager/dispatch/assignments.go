@@ -189,9 +189,9 @@ func (w *assignedWork) attach(snap *store.Snapshot, a *dispatchv1.Assignments) {
 
 // authFor returns the service's credentials for the registry of the image. It returns nil
 // if there are none, or if the node does not need to pull the image, because then it must
-// not have the secret.
+// not have the secret. A READY task can be without a container, and another program can remove its image.
 func authFor(svc *modelv1.Service, rev *modelv1.Revision, t *store.Task) *modelv1.RegistryAuth {
-	if t.Desired > taskstate.Running || t.Observed >= taskstate.Ready || len(svc.GetRegistryAuths()) == 0 {
+	if t.Desired > taskstate.Running || t.Observed > taskstate.Ready || len(svc.GetRegistryAuths()) == 0 {
 		return nil
 	}
 	named, err := reference.ParseNormalizedNamed(rev.GetTemplate().GetContainer().GetImage())

@@ -76,6 +76,14 @@ func TestCredentialsAreSentOnlyForTasksThatNeedAnImage(t *testing.T) {
 		r.task(13, 1)
 		a = follower.open(ctx, t, 1, opening(3))
 		want("one of four tasks needs an image", auths(a), "r.test=wax")
+		a.drop()
+		becomes(13, modelv1.TaskState_TASK_STATE_READY)
+		a = follower.open(ctx, t, 1, opening(4))
+		want("it is ready, so it can be without a container", auths(a), "r.test=wax")
+		a.drop()
+		becomes(13, modelv1.TaskState_TASK_STATE_STARTING)
+		a = follower.open(ctx, t, 1, opening(5))
+		want("it starts", auths(a), "none")
 	})
 }
 

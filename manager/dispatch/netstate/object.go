@@ -160,6 +160,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 // networkTask returns the message for a task, or nil if it has ended or is in no network. A node
 // without a number cannot exchange packets, so its tasks are in no network. While a host shuts down, its
 // tasks are ready and stopping: they get new connections only if their service has no other ready task.
+// A held task has only its addresses: the names and the host ports belong to its predecessor.
 func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	if t == nil || len(t.Attachments) == 0 || t.Terminal() {
 		return nil
@@ -175,6 +176,9 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 		Stopping:  t.Desired > taskstate.Running || node.stopping,
 		HostPorts: template.GetHostPorts(), Nameservers: template.GetContainer().GetDns().GetNameservers(),
 		Hostname: hostnameOf(snap, t, template, node),
+	}
+	if t.Held() { // agents of all versions leave a stopping task out of their names, unlike a starting one
+		m.Stopping, m.HostPorts, m.Hostname = true, nil, ""
 	}
 	for _, a := range t.Attachments {
 		m.Attachments = append(m.Attachments, a.Proto())
