@@ -68,8 +68,8 @@ func (l *light) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Durat
 		if err != nil {
 			return err
 		}
-		state := taskstate.Running
-		if assignment.GetDesired() > taskstate.Running {
+		state := assignment.GetDesired()
+		if state > taskstate.Running {
 			state = taskstate.Shutdown
 		}
 		if l.known[task] < state {

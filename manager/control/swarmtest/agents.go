@@ -21,7 +21,7 @@ import (
 )
 
 // Settle runs the reconcile loop until it waits. It must be called under synctest. The nodes start and stop their tasks, but outcome can return
-// another status for a task that should run.
+// another status for a task that should run. A held task gets no further than READY, unless it is rejected.
 func (w *World) Settle(outcome func(*store.Task) *modelv1.TaskStatus) {
 	w.Helper()
 	ctx, stop := context.WithCancel(w.Context())
@@ -40,6 +40,9 @@ func (w *World) Settle(outcome func(*store.Task) *modelv1.TaskStatus) {
 				status.State = taskstate.Shutdown
 			} else if outcome != nil {
 				status = outcome(t)
+			}
+			if t.Desired == taskstate.Ready && status.GetState() > taskstate.Ready && status.GetState() != taskstate.Rejected {
+				status = &modelv1.TaskStatus{State: taskstate.Ready}
 			}
 			if status.GetState() > t.Observed {
 				acted = true
