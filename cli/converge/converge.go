@@ -65,29 +65,65 @@ func withHint(err, cause error, name string) error {
 // service that will not converge without a change. what describes them, and show is the command that shows
 // their tasks.
 func WaitAll(ctx context.Context, c *cli.Context, api *conn.Conn, what, show string, services []progress.Member) error {
-	s := api.Streams()
-	api.Background(show)
-	g := progress.Group{
+	g := NewGroup(c, api, what)
+	g.Add(services...)
+	return g.Wait(ctx, show)
+}
+
+// A Group waits for several services, also while the caller still changes others.
+type Group struct {
+	api      *conn.Conn
+	progress progress.Group
+	services []progress.Member
+}
+
+// NewGroup returns a group without services. what describes them.
+func NewGroup(c *cli.Context, api *conn.Conn, what string) *Group {
+	g := &Group{api: api}
+	g.progress = progress.Group{
 		OnProgress: func(missing string) { api.Waiting("%s to converge: %s", what, missing) },
-		Read: func(ctx context.Context) (map[string]*controlv1.WatchServiceResponse, error) {
-			states, err := readServices(ctx, api, services)
-			switch {
-			case err == nil:
-				return states, nil
-			case ctx.Err() != nil:
-				return nil, context.Cause(ctx)
-			case conn.Retryable(err), errdefs.IsNotFound(err), errdefs.IsDeadlineExceeded(err): // an election, or a service was removed between the calls
-				return nil, nil
-			}
-			return nil, err
-		},
-		Pause: api.Pause,
+		Read:       g.read,
+		Pause:      api.Pause,
 	}
 	if !c.Bool("quiet") {
-		g.Screen = &progress.Screen{W: s.Err}
-		g.Screen.Width, _ = s.Terminal()
+		g.progress.Screen = &progress.Screen{W: api.Streams().Err}
+		g.progress.Screen.Width, _ = api.Streams().Terminal()
 	}
-	failed, err := g.Wait(ctx, services)
+	return g
+}
+
+func (g *Group) read(ctx context.Context) (map[string]*controlv1.WatchServiceResponse, error) {
+	states, err := readServices(ctx, g.api, g.services)
+	switch {
+	case err == nil:
+		return states, nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case conn.Retryable(err), errdefs.IsNotFound(err), errdefs.IsDeadlineExceeded(err): // an election, or a service was removed between the calls
+		return nil, nil
+	}
+	return nil, err
+}
+
+// Add adds services to wait for.
+func (g *Group) Add(services ...progress.Member) {
+	g.services = append(g.services, services...)
+	g.progress.Add(services...)
+}
+
+// Result reports whether the service with the name has converged, or will not without a change.
+func (g *Group) Result(name string) (converged, failed bool) { return g.progress.Result(name) }
+
+// WaitUntil shows the progress until enough returns true. Its caller has more to do, so a timeout does not say that the
+// operation continues in the background.
+func (g *Group) WaitUntil(ctx context.Context, enough func() bool) error {
+	return g.progress.WaitUntil(ctx, enough)
+}
+
+// Wait does what WaitAll does, for the services of the group.
+func (g *Group) Wait(ctx context.Context, show string) error {
+	g.api.Background(show)
+	failed, err := g.progress.Wait(ctx, nil)
 	if err != nil {
 		return err
 	}

@@ -42,34 +42,60 @@ type Group struct {
 	Pause func(ctx context.Context) error
 	// OnProgress is called with what each unfinished service waits for, for the error of a timeout.
 	OnProgress func(string)
+
+	members []*groupMember
+	byName  map[string]*groupMember
 }
 
-// Wait returns after every service has converged, or will not without a change. It returns the
+// Add adds services. Those that an earlier wait has monitored keep their progress.
+func (g *Group) Add(members ...Member) {
+	if g.byName == nil {
+		g.byName = make(map[string]*groupMember)
+	}
+	for _, m := range members {
+		added := &groupMember{Member: m, view: NewView(m.Goal)}
+		g.members, g.byName[m.Name] = append(g.members, added), added
+	}
+}
+
+// Result reports whether the service with the name had converged at the last read, or will not without a change. Both
+// are false for a service that was not added.
+func (g *Group) Result(name string) (converged, failed bool) {
+	m := g.byName[name]
+	return m != nil && m.stable, m != nil && m.err != nil
+}
+
+// Wait adds members, and returns after every service has converged, or will not without a change. It returns the
 // latter. As for a single service, the tasks must stay up for the monitoring time.
 func (g *Group) Wait(ctx context.Context, members []Member) ([]Failure, error) {
-	var all []*groupMember
-	for _, m := range members {
-		all = append(all, &groupMember{Member: m, view: NewView(m.Goal)})
+	g.Add(members...)
+	if err := g.WaitUntil(ctx, func() bool { return !slices.ContainsFunc(g.members, (*groupMember).isOpen) }); err != nil {
+		return nil, err
 	}
+	return failures(g.members), nil
+}
+
+// WaitUntil reads and shows the progress until enough returns true after a read.
+func (g *Group) WaitUntil(ctx context.Context, enough func() bool) error {
 	var frame []Line
 	defer func() { g.finish(frame) }()
 	for {
 		states, err := g.Read(ctx)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		for _, m := range all {
+		for _, m := range g.members {
 			if states != nil {
 				m.update(states[m.ID], time.Now())
 			}
 		}
-		frame = groupFrame(all)
-		g.show(all, frame)
-		if !slices.ContainsFunc(all, (*groupMember).isOpen) {
-			return failures(all), nil
+		frame = groupFrame(g.members)
+		g.show(g.members, frame)
+		if enough() {
+			return nil
 		}
 		if err := g.Pause(ctx); err != nil {
-			return nil, err
+			return err
 		}
 	}
 }

@@ -53,7 +53,7 @@ func deploy(s *iostreams.Streams) *cli.Command {
 		Usage:     "create a stack from stack files, or update it",
 		ArgsUsage: "STACK",
 		Description: "Stack files have the format of docker compose. The command checks them completely before it creates the first object, " +
-			"and names each fault with its line. It then waits until all services have converged.",
+			"and names each fault with its line. It deploys the services in the order of depends_on, and waits until all have converged.",
 		Flags:  append(deployFlags(), converge.Flags()...),
 		Before: checkDeployFlags,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
@@ -68,22 +68,10 @@ func deploy(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			steps, changes := make([]step, 0, len(actions)), false
-			for _, a := range actions {
-				steps, changes = append(steps, a.step), changes || a.text != ""
-			}
-			if !changes {
+			if !slices.ContainsFunc(actions, func(a action) bool { return a.text != "" }) {
 				s.Info("stack %s: nothing has changed", d.Name)
 			}
-			api.Waiting("the swarm to accept the objects of stack %s", d.Name)
-			if err := run(ctx, api, steps); err != nil {
-				s.Info("stack %s is not deployed completely; after the cause of the error is removed, deploy it again", d.Name)
-				return err
-			}
-			if c.Bool("detach") {
-				return nil
-			}
-			return converge.WaitAll(ctx, c, api, "stack "+d.Name, "ctl stack ps "+d.Name, d.deployed)
+			return d.apply(ctx, actions)
 		}),
 	}
 }

@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -26,7 +25,7 @@ type deployment struct {
 	api    *conn.Conn
 	images *resolver.Resolver
 	have   state
-	// deployed lists the services of the stack, to wait for them.
+	// deployed lists the services that are unchanged or were just changed, until the wait for them begins.
 	deployed []progress.Member
 }
 
@@ -54,25 +53,25 @@ type action struct {
 	sign        string // "+" for a new object, "~" for a changed one, "-" for a removed one
 	object      string // "service shop_web"
 	differences []difference
+	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
+	service   string
+	dependsOn []stackspec.Dependency
 }
 
 // plan returns the actions in their order: objects come before those that refer to them, and services that are removed
-// or give up a port before those that may take it over.
+// or give up a port before those that may take it over. Each service comes after its dependencies.
 func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles())
 	if d.c.Bool("prune") {
 		actions = append(actions, d.prunedServices()...)
 	}
-	services := slices.Clone(d.Services)
-	slices.SortStableFunc(services, func(a, b stackspec.Service) int { return cmp.Compare(d.portsReleased(b), d.portsReleased(a)) })
-	for _, s := range services {
+	for _, s := range d.orderedServices() {
 		a, err := d.service(ctx, s)
 		if err != nil {
 			return nil, err
 		}
-		if a.do != nil {
-			actions = append(actions, a)
-		}
+		a.service, a.dependsOn = s.Spec.GetName(), s.DependsOn
+		actions = append(actions, a)
 	}
 	return actions, nil
 }
@@ -87,7 +86,7 @@ func (d *deployment) prunedServices() (actions []action) {
 		delete(left, name)
 	}
 	for _, name := range slices.SortedFunc(maps.Keys(left), formatter.CompareNatural) {
-		actions = append(actions, action{removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], "-", "service " + name, nil})
+		actions = append(actions, action{step: removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], sign: "-", object: "service " + name})
 	}
 	return actions
 }
@@ -95,8 +94,8 @@ func (d *deployment) prunedServices() (actions []action) {
 func (d *deployment) newNetworks() (actions []action) {
 	for _, n := range d.missingNetworks() {
 		name := n.Spec.GetName()
-		actions = append(actions, action{step{"Creating network " + name, call(d.api, controlv1.ControlClient.CreateNetwork,
-			&controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: n.Spec})}, "+", "network " + name, nil})
+		actions = append(actions, action{step: step{"Creating network " + name, call(d.api, controlv1.ControlClient.CreateNetwork,
+			&controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: n.Spec})}, sign: "+", object: "network " + name})
 	}
 	return actions
 }
@@ -108,12 +107,12 @@ func (d *deployment) newFiles() (actions []action) {
 			continue
 		}
 		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
-			actions = append(actions, action{step{"Creating secret " + name, call(d.api, controlv1.ControlClient.CreateSecret,
-				&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, "+", "secret " + name, nil})
+			actions = append(actions, action{step: step{"Creating secret " + name, call(d.api, controlv1.ControlClient.CreateSecret,
+				&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, sign: "+", object: "secret " + name})
 			continue
 		}
-		actions = append(actions, action{step{"Creating config " + name, call(d.api, controlv1.ControlClient.CreateConfig,
-			&controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, "+", "config " + name, nil})
+		actions = append(actions, action{step: step{"Creating config " + name, call(d.api, controlv1.ControlClient.CreateConfig,
+			&controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, sign: "+", object: "config " + name})
 	}
 	return actions
 }
@@ -137,7 +136,7 @@ func (d *deployment) existingFiles() (actions []action) {
 			object = "secret " + name
 			do = call(d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(), Ref: ref, Version: version, Spec: spec})
 		}
-		actions = append(actions, action{step{"Updating " + object, do}, "~", object, differences})
+		actions = append(actions, action{step: step{"Updating " + object, do}, sign: "~", object: object, differences: differences})
 	}
 	return actions
 }

@@ -29,6 +29,11 @@ type publisher struct {
 	host    bool // only on nodes with a task of the service
 }
 
+// excludes reports whether two publishers cannot have the same port.
+func (p publisher) excludes(other publisher) bool {
+	return p.service != other.service && (!p.host || !other.host)
+}
+
 // publishedPorts calls do for each published port whose number is known.
 func publishedPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate, do func(port, publisher)) {
 	for host, all := range [][]*modelv1.PublishedPort{s.GetPorts(), t.GetHostPorts()} {
@@ -44,7 +49,7 @@ func publishedPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate, do func(por
 func (s source) checkPorts(taken map[port][]publisher) {
 	for _, svc := range s.Services {
 		publishedPorts(svc.Spec, svc.Template, func(p port, by publisher) {
-			i := slices.IndexFunc(taken[p], func(other publisher) bool { return other.service != by.service && (!other.host || !by.host) })
+			i := slices.IndexFunc(taken[p], by.excludes)
 			if i >= 0 {
 				s.Faults = append(s.Faults, stackspec.Fault{Path: svc.Path.With("ports"), Text: fmt.Sprintf("port %s is already published by service %s", p, taken[p][i].service)})
 			}
@@ -108,11 +113,11 @@ func (d *deployment) replaces(v *controlv1.ServiceView) bool {
 	return d.have.services[name] != nil && (inFiles || d.c.Bool("prune") && !slices.Contains(d.Inactive, name))
 }
 
-// portsReleased returns how many of its present ports a service gives up.
-func (d *deployment) portsReleased(s stackspec.Service) int {
+// releasedPorts returns the present ports that a service gives up.
+func (d *deployment) releasedPorts(s stackspec.Service) map[port]publisher {
 	old := d.have.services[s.Spec.GetName()]
-	left := make(map[port]bool)
-	publishedPorts(old.GetService().GetSpec(), old.GetTemplate(), func(p port, _ publisher) { left[p] = true })
+	left := make(map[port]publisher)
+	publishedPorts(old.GetService().GetSpec(), old.GetTemplate(), func(p port, by publisher) { left[p] = by })
 	publishedPorts(s.Spec, s.Template, func(p port, _ publisher) { delete(left, p) })
-	return len(left)
+	return left
 }

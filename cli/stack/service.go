@@ -30,7 +30,7 @@ const (
 	resolveNever   = "never"
 )
 
-// service returns the action that creates or updates a service, or none if nothing changes.
+// service returns the action that creates or updates a service, or an empty one if nothing changes.
 func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, error) {
 	name := s.Spec.GetName()
 	old := d.have.services[name]
@@ -40,7 +40,8 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	}
 	if old == nil {
 		all := settingsOf(s.Spec).with(settingsOf(s.Template), refSettings(s.Networks))
-		return action{step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, auth) }}, "+", "service " + name, compare(nil, all)}, nil
+		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, auth) }}
+		return action{step: create, sign: "+", object: "service " + name, differences: compare(nil, all)}, nil
 	}
 	u, err := d.newUpdate(old, s)
 	if err != nil {
@@ -186,7 +187,9 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if paused {
 		u.differences = append(u.differences, difference{"~", "update", "paused", "continued"})
 	}
-	u.goal.Update = paused || u.hasPassword || !maps.Equal(before, after)
+	// An earlier deployment can have begun the update. Its old tasks do not meet a dependency.
+	awaited := old.GetService().GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && d.isAwaited(spec.GetName())
+	u.goal.Update = paused || awaited || u.hasPassword || !maps.Equal(before, after)
 	u.goal.NoRun = spec.GetSchedule() != nil
 	return u, nil
 }

@@ -16,17 +16,6 @@ type step struct {
 	do   func(context.Context) error
 }
 
-// run prints and does the steps in their order. It stops at the first error, because the later steps
-// need the objects of the earlier ones.
-func run(ctx context.Context, api *conn.Conn, steps []step) error {
-	for _, s := range steps {
-		if err := s.run(ctx, api); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // runAll prints and does all steps, also after errors, and returns these. It stops if no manager answers.
 func runAll(ctx context.Context, api *conn.Conn, steps []step) error {
 	var faults []error

@@ -2,7 +2,6 @@ package stackspec
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -25,11 +24,6 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	t.checkKeys(at.With("deploy"), d, "mode replicas labels update_config rollback_config resources restart_policy placement endpoint_mode", nil)
 	if len(s.Gpus) > 0 {
 		t.unsupported(at.With("gpus"), gpusAreDevices)
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.DependsOn)) {
-		if c := s.DependsOn[name].Condition; c != "" && c != types.ServiceConditionStarted {
-			t.warn(at.With("depends_on", name), "no effect: all services start at the same time, also with the condition %s", c)
-		}
 	}
 	if s.Image == "" {
 		t.fault(at, "the service has no image; build it, push it to a registry and add its name")
@@ -55,6 +49,7 @@ func (t *translator) service(key string, s types.ServiceConfig) Service {
 	t.setMode(at, out.Spec, s, d)
 	out.DefaultReplicas = d.Replicas == nil && s.Scale == nil
 	t.setPorts(at, out, s.Ports)
+	out.DependsOn = t.dependencies(at.With("depends_on"), s.DependsOn)
 	return out
 }
 

@@ -90,6 +90,7 @@ type Service struct {
 	Networks []*controlv1.NetworkRef
 	// DefaultReplicas reports that the files have no number of replicas. That of Spec applies only to a new service.
 	DefaultReplicas bool
+	DependsOn       []Dependency
 }
 
 // Options contains what a translation needs besides the project. Every function is required.

@@ -318,12 +318,12 @@ func TestTheNetworkBridgeIsTheIsolatedNetwork(t *testing.T) {
 	}
 }
 
-func TestConditionsOfOtherServicesHaveNoEffect(t *testing.T) {
+func TestTheRestartOfADependencyHasNoEffect(t *testing.T) {
 	t.Parallel()
 	w := translate(web(func(s *types.ServiceConfig) {
-		s.DependsOn = types.DependsOnConfig{"cache": {Condition: types.ServiceConditionStarted}, "db": {Condition: types.ServiceConditionHealthy}}
+		s.DependsOn = types.DependsOnConfig{"cache": {Condition: types.ServiceConditionHealthy}, "db": {Restart: true}}
 	})).Warnings
-	if len(w) != 1 || w[0].Path.String() != "services.web.depends_on.db" || w[0].Text != "no effect: all services start at the same time, also with the condition service_healthy" {
-		t.Errorf("warnings %v, want one about the condition of db", w)
+	if len(w) != 1 || w[0].Path.String() != "services.web.depends_on.db.restart" || w[0].Text != "no effect: a service is updated only if its own settings change" {
+		t.Errorf("warnings %v, want one about the restart with db", w)
 	}
 }
