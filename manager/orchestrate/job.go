@@ -14,7 +14,8 @@ import (
 //
 // A job has runs, and only the last one creates tasks. Each run has one slot per completion, or
 // one per node. A slot needs tasks until one of them completes. The restart policy decides about
-// the failed ones; a lost or evicted task always gets a successor.
+// the failed ones; a lost or evicted task always gets a successor. There is no handover: on a node that drains, a
+// task may finish until the deadline.
 //
 // A plan that starts a run changes only the service record, and the next plan creates the tasks.
 // The record has one version, so a run starts once, whichever manager leads.
@@ -25,11 +26,13 @@ import (
 //     know. This includes the tasks of earlier runs that are stopping.
 //   - A slot has at most one task that may run, and none after one of the run has completed.
 type jobPlanner struct {
-	planner
+	*planner
 	run *modelv1.JobRun // the last run, nil before the first one
 	// busy is the number of tasks that may run.
 	busy  int
 	slots []jobSlot
+	// overdue is true if the next scheduled time has come, and the run has only retries left. They get no successors.
+	overdue bool
 }
 
 // A jobSlot is the place of one task that must complete.
@@ -52,26 +55,27 @@ const (
 	failed                      // the restart policy allows no further task
 )
 
-func planJob(s Situation) Result {
-	p := &jobPlanner{planner: planner{Situation: s, now: s.Now.UnixNano(), svc: s.Service}}
-	p.group()
+func (p *jobPlanner) plan() {
 	started := p.followSchedule()
 	p.dropOldRuns()
-	if p.run = LastRun(p.svc); p.run != nil && !started {
-		p.collectSlots()
-		for i := range p.slots {
-			p.classifyJobSlot(&p.slots[i])
-		}
-		p.createTasks()
-		p.finishRun()
-		for i := range p.slots {
-			p.emit(p.slots[i].SlotPlan)
-		}
+	if LastRun(p.svc) == nil || started {
+		return
 	}
-	if p.svc != s.Service {
-		p.result.Service = p.svc
+	p.readRun()
+	p.createTasks()
+	p.finishRun()
+	for i := range p.slots {
+		p.emit(p.slots[i].SlotPlan)
 	}
-	return p.result
+}
+
+// readRun derives the state of the slots in the last run.
+func (p *jobPlanner) readRun() {
+	p.run, p.busy = LastRun(p.svc), 0
+	p.collectSlots()
+	for i := range p.slots {
+		p.classifyJobSlot(&p.slots[i])
+	}
 }
 
 // frozen reports whether the last run has ended and does not continue.
@@ -117,7 +121,7 @@ func (p *jobPlanner) selectJobNumbers() {
 			p.slots = append(p.slots, jobSlot{SlotPlan: SlotPlan{Slot: number}, wanted: true})
 		}
 	}
-	slices.SortFunc(p.slots, compareSlots)
+	slices.SortFunc(p.slots, compareJobSlots)
 }
 
 // selectJobNodes selects a slot on every node of the run. A node that joined after the run started
@@ -127,31 +131,31 @@ func (p *jobPlanner) selectJobNodes() {
 	seen := make(map[id.ID]bool, len(p.slots))
 	for i := range p.slots {
 		s := &p.slots[i]
-		seen[s.Node], s.wanted = true, p.inRun(s.Node)
+		seen[s.Node], s.wanted = true, p.inRun(s.Node) || s.tasks[len(s.tasks)-1].leaves()
 	}
 	for node := range p.Nodes {
 		if !seen[node] && p.inRun(node) {
 			p.slots = append(p.slots, jobSlot{SlotPlan: SlotPlan{Node: node}, wanted: true})
 		}
 	}
-	slices.SortFunc(p.slots, compareSlots)
+	slices.SortFunc(p.slots, compareJobSlots)
 }
 
 // inRun reports whether a global job runs on the node.
 func (p *jobPlanner) inRun(node id.ID) bool {
-	return p.Nodes[node].JoinedAt <= p.run.GetStartedAt() && p.keepsRevision(p.revision(), node)
+	return p.Nodes[node].JoinedAt <= p.run.GetStartedAt() && p.belongsOn(p.revision(), node)
 }
 
 // skipsNode reports whether the run does not wait for a slot without a task, because its node gets
 // no new tasks. It waits for a node whose state is unknown, and for free resources.
 func (p *jobPlanner) skipsNode(s *jobSlot) bool {
-	return p.global() && !p.isUnknown(s.Node) && !p.acceptsRevision(p.revision(), s.Node, false)
+	return p.global() && !p.isUnknown(s.Node) && p.nodeRefusal(p.revision(), s.Node, false) != ""
 }
 
 // hasLaterNode reports whether a node that joined after the start of the run can run its task.
 func (p *jobPlanner) hasLaterNode() bool {
 	for node, n := range p.Nodes {
-		if n.JoinedAt > p.run.GetStartedAt() && p.acceptsRevision(p.revision(), node, false) {
+		if n.JoinedAt > p.run.GetStartedAt() && p.nodeRefusal(p.revision(), node, false) == "" {
 			return true
 		}
 	}
@@ -171,26 +175,25 @@ func (p *jobPlanner) classifyJobSlot(s *jobSlot) {
 	needed := s.wanted && s.state != completed
 	for i := range s.tasks {
 		t := &s.tasks[i]
-		class, why := p.classifyTask(t)
-		if class > lost {
+		if t.class > lost {
 			p.busy++
 			s.state = max(s.state, active)
 		}
-		if class == live && needed && t.Run == p.run.GetNumber() {
+		if t.live() && needed && t.Run == p.run.GetNumber() {
 			needed = false
 			continue
 		}
-		if class != dead && t.Desired <= taskstate.Running {
-			s.Updates = append(s.Updates, p.shutdown(t, cmp.Or(why, p.stopReason(t))))
+		if t.class != dead && t.wanted() {
+			s.Updates = append(s.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: cmp.Or(t.stopReason, p.stopReason(t))})
 		}
 	}
 	if s.state == open && len(run) > 0 {
-		p.retry(s, run)
+		p.retry(s, &run[len(run)-1])
 	}
 }
 
 // succeeded reports whether t has completed before a manager asked it to stop.
-func succeeded(t Task) bool { return t.Observed == taskstate.Complete && endedByItself(&t) }
+func succeeded(t Task) bool { return t.Observed == taskstate.Complete && t.endedByItself() }
 
 // stopReason explains why a task on a usable node must stop.
 func (p *jobPlanner) stopReason(t *Task) string {
@@ -204,12 +207,12 @@ func (p *jobPlanner) stopReason(t *Task) string {
 }
 
 // retry decides about the next task after the last one of the run has ended without success.
-func (p *jobPlanner) retry(s *jobSlot, tasks []Task) {
-	last := &tasks[len(tasks)-1]
-	if !endedByItself(last) {
+func (p *jobPlanner) retry(s *jobSlot, last *Task) {
+	if !last.endedByItself() {
+		p.keep(last)
 		return
 	}
-	at, again := p.restartTime(&slot{tasks: tasks}, last)
+	at, again := p.restartTime(last)
 	if s.retryAt = at; !again {
 		s.state = failed
 	}
@@ -221,15 +224,33 @@ func (p *jobPlanner) createTasks() {
 	for i := range p.slots {
 		s := &p.slots[i]
 		switch {
-		case !s.wanted || s.state != open || p.skipsNode(s):
+		case !s.wanted || s.state != open || p.overdue || p.skipsNode(s):
 		case s.retryAt > p.now:
 			p.wakeAt(s.retryAt)
 		case p.global() && p.isUnknown(s.Node):
 		case limit == 0 || p.busy < limit:
-			s.Create, s.Run = p.revision(), p.run.GetNumber()
-			s.Updates = append(s.Updates, p.shutdownReplaced(&slot{tasks: s.tasksOf(s.Run)})...)
+			p.createTask(s)
 			s.state = active
 			p.busy++
+		}
+	}
+}
+
+// createTask adds a task of the run to the plan of s. Of an earlier run it remembers only the nodes that have failed.
+func (p *jobPlanner) createTask(s *jobSlot) {
+	var before slot
+	if n := len(s.tasks); n > 0 {
+		before.incumbent = &s.tasks[n-1]
+	}
+	p.create(&before, &s.SlotPlan, p.revision(), roleIncumbent)
+	s.Run = p.run.GetNumber()
+	run := s.tasksOf(s.Run)
+	if len(run) == 0 && s.Memory != nil {
+		s.Memory = &modelv1.SlotMemory{Failures: s.Memory.GetFailures()}
+	}
+	for i := range run {
+		if t := &run[i]; t.wanted() && t.ended() {
+			s.shutdown(t)
 		}
 	}
 }
@@ -252,20 +273,36 @@ func (p *jobPlanner) finishRun() {
 	case p.frozen(), ended && unfinished == 0, !ended && unfinished > 0:
 	case !ended && total == 0 && p.global():
 		if p.hasLaterNode() {
-			p.editRuns(func(s *modelv1.Service) { LastRun(s).StartedAt = p.now })
+			p.editService(func(s *modelv1.Service) { LastRun(s).StartedAt = p.now })
 		}
 	case ended:
-		p.editRuns(func(s *modelv1.Service) {
+		p.editService(func(s *modelv1.Service) {
 			LastRun(s).Revision = p.revision()
 			endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_RUNNING, "", 0)
 		})
 	case failures > 0:
-		p.editRuns(func(s *modelv1.Service) {
-			endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_FAILED, fmt.Sprintf("%d of %d tasks failed", failures, total), p.now)
-		})
+		p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_FAILED, fmt.Sprintf("%d of %d tasks failed", failures, total))
 	default:
-		p.editRuns(func(s *modelv1.Service) { endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_COMPLETED, "", p.now) })
+		p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_COMPLETED, "")
 	}
+}
+
+// maxLeftOutReasons limits the nodes that the record of a run names.
+const maxLeftOutReasons = 10
+
+// endLastRun records the end of the run, with the nodes that it has left out.
+func (p *jobPlanner) endLastRun(state modelv1.JobRunState, message string) {
+	p.editService(func(svc *modelv1.Service) {
+		run := LastRun(svc)
+		endRun(run, state, message, p.now)
+		for i := range p.slots {
+			if s := &p.slots[i]; p.Remembers && s.wanted && s.state == open && p.skipsNode(s) {
+				if run.LeftOut++; run.LeftOut <= maxLeftOutReasons {
+					run.LeftOutReasons = append(run.LeftOutReasons, p.Nodes[s.Node].Name+" "+p.nodeRefusal(p.revision(), s.Node, false))
+				}
+			}
+		}
+	})
 }
 
 // countSlots counts the slots of the run.
@@ -286,6 +323,4 @@ func (p *jobPlanner) countSlots() (total, failures, unfinished int) {
 	return total, failures, unfinished
 }
 
-func compareSlots(a, b jobSlot) int {
-	return cmp.Or(cmp.Compare(a.Slot, b.Slot), id.Compare(a.Node, b.Node))
-}
+func compareJobSlots(a, b jobSlot) int { return compareSlots(a.SlotPlan, b.SlotPlan) }

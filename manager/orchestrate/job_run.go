@@ -45,7 +45,7 @@ func LastRun(s *modelv1.Service) *modelv1.JobRun {
 }
 
 func endRun(r *modelv1.JobRun, state modelv1.JobRunState, message string, now int64) {
-	r.State, r.Message, r.EndedAt = state, message, now
+	r.State, r.Message, r.EndedAt, r.LeftOut, r.LeftOutReasons = state, message, now, 0, nil
 }
 
 // resumable reports whether an ended run continues when the service needs more completions,

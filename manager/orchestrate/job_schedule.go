@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -64,7 +62,7 @@ func (p *jobPlanner) followedUntil(clock time.Time) time.Time {
 	if until.Sub(clock) <= clockError {
 		return until
 	}
-	p.editRuns(func(s *modelv1.Service) {
+	p.editService(func(s *modelv1.Service) {
 		if s.Job == nil {
 			s.Job = &modelv1.JobStatus{}
 		}
@@ -89,12 +87,14 @@ func (p *jobPlanner) startDue(schedule *modelv1.Schedule, due, clock int64) (sta
 	switch {
 	case deadline > 0 && clock-due >= deadline:
 		p.skip(due, "its deadline had passed")
+	case running && schedule.GetOverlap() != modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_REPLACE && p.onlyRetries():
+		p.endRetries() // then it starts
 	case running && schedule.GetOverlap() == modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_QUEUE:
 		// It starts when the run in progress has ended.
 	case running && schedule.GetOverlap() != modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_REPLACE:
 		p.skip(due, fmt.Sprintf("run %d had not ended", last.GetNumber()))
 	default:
-		p.editRuns(func(s *modelv1.Service) {
+		p.editService(func(s *modelv1.Service) {
 			StartRun(s, due, p.now)
 			LastRun(s).Late = clock-due > int64(lateAfter)
 		})
@@ -103,8 +103,42 @@ func (p *jobPlanner) startDue(schedule *modelv1.Schedule, due, clock int64) (sta
 	return false
 }
 
+// onlyRetries reports whether each unfinished slot of the run has failed in it. A task of a former revision that waits for a
+// node counts as failed, because the operator has corrected the job since.
+func (p *jobPlanner) onlyRetries() (found bool) {
+	p.readRun()
+	for i := range p.slots {
+		s := &p.slots[i]
+		if !s.wanted || s.state > active || s.state == open && p.skipsNode(s) {
+			continue
+		}
+		run := s.tasksOf(p.run.GetNumber())
+		if len(run) == 0 {
+			return false
+		}
+		last := &run[len(run)-1]
+		if stale := last.live() && !last.placed() && last.Revision != p.svc.GetTarget(); !stale && p.recall(last).GetEnds() == 0 {
+			return false
+		}
+		found = true
+	}
+	return found
+}
+
+// endRetries fails the run in progress. A retry that has a node may end first.
+func (p *jobPlanner) endRetries() {
+	p.overdue = true
+	for i := range p.Tasks {
+		if p.Tasks[i].placed() {
+			return
+		}
+	}
+	total, failures, unfinished := p.countSlots()
+	p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_FAILED, fmt.Sprintf("%d of %d tasks had not completed at the next scheduled time", failures+unfinished, total))
+}
+
 func (p *jobPlanner) skip(due int64, reason string) {
-	p.editRuns(func(s *modelv1.Service) {
+	p.editService(func(s *modelv1.Service) {
 		if s.Job == nil {
 			s.Job = &modelv1.JobStatus{}
 		}
@@ -127,7 +161,7 @@ func (p *jobPlanner) enforceDeadline(deadline time.Duration, clock time.Time) {
 		p.wakeAtClock(left)
 		return
 	}
-	p.editRuns(func(s *modelv1.Service) {
+	p.editService(func(s *modelv1.Service) {
 		endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT, "it had not ended at its deadline", p.now)
 	})
 }
@@ -150,14 +184,6 @@ func (p *jobPlanner) dropOldRuns() {
 		ended--
 	}
 	if ended > keep {
-		p.editRuns(func(s *modelv1.Service) { s.Job.Runs = s.GetJob().GetRuns()[ended-keep:] })
+		p.editService(func(s *modelv1.Service) { s.Job.Runs = s.GetJob().GetRuns()[ended-keep:] })
 	}
-}
-
-// editRuns applies change to a copy of the service.
-func (p *jobPlanner) editRuns(change func(*modelv1.Service)) {
-	if p.svc == p.Service {
-		p.svc = proto.CloneOf(p.Service)
-	}
-	change(p.svc)
 }

@@ -155,3 +155,40 @@ func TestOnlyTheLastRunsAreKept(t *testing.T) {
 	}
 	j.want(t, "after five runs", "4 completed 1, 5 completed 1", 0)
 }
+
+// TestARunThatOnlyRetriesFailsAtTheNextTime: the task of the first run always fails, and the operator corrects the job.
+func TestARunThatOnlyRetriesFailsAtTheNextTime(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name    string
+		overlap modelv1.ScheduleOverlap
+		// retry is how a retry ends that runs at the next time, or 0 if the run waits for one.
+		retry taskstate.State
+		want  string
+	}{
+		{name: "it waits", overlap: modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_SKIP, want: "1 failed 0, 2 running 0"},
+		{name: "it waits under queue", overlap: modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_QUEUE, want: "1 failed 0, 2 running 0"},
+		{name: "a retry fails", overlap: modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_SKIP, retry: taskstate.Failed, want: "1 failed 0, 2 running 0"},
+		{name: "a retry completes", overlap: modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_SKIP, retry: taskstate.Complete, want: "1 completed 1"},
+	} {
+		j := newJob(1, 0, scheduled("0 * * * *", overlaps(tt.overlap)))
+		j.Now = Plan(j.Situation).Wake
+		j.settle(t)
+		next := j.Now.Add(time.Hour)
+		j.end(taskstate.Failed, anyTask)
+		Revise(j.Service, 2, j.Now.UnixNano())
+		if tt.retry != 0 {
+			j.Now = j.Now.Add(time.Minute)
+			j.settle(t)
+			j.Now = next
+			j.settle(t)
+			j.want(t, tt.name+", during the retry", "1 running 0", 1)
+			j.end(tt.retry, anyTask)
+		}
+		j.Now = next
+		j.settle(t)
+		if got := j.runs(); got != tt.want || tt.retry != taskstate.Complete && LastRun(j.Service).GetRevision() != 2 {
+			t.Errorf("%s: runs %q with %v, want %q with the correction", tt.name, got, LastRun(j.Service), tt.want)
+		}
+	}
+}

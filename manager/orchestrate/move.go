@@ -27,114 +27,90 @@ const failedMoveReason = "the move to this node has failed"
 type move struct {
 	*slot
 	to id.ID
-	// successor is a live task of the slot that is newer than the moved one and does not give way to it, or nil.
-	successor *Task
 }
 
-// advanceMoves takes the place of advanceUpdate while the service has moves. It never pauses or rolls back.
+// advanceMoves takes the place of advanceUpdate while the service has moves. It never pauses or rolls back. If a new task
+// fails after it has taken over, the old node gets the next one at once. The other tasks then stay, unless the update policy
+// tolerates the failure.
 func (p *planner) advanceMoves() {
 	moves := p.findMoves()
-	halted := p.paused() || // leaders of feature level 2 pause after a failure
-		p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE && p.tooManyFailures() != nil
-	var failed *Task
+	halted := p.paused() || p.tooManyFailures() != nil // leaders of feature level 2 pause after a failure
+	var failure *Task
 	moved, ended, last := 0, true, int64(0)
 	p.result.Nodes = make(map[uint64]id.ID, len(moves))
 	for _, m := range moves {
-		failed = cmp.Or(failed, m.failed)
-		if t := p.failedSuccessor(m); t != nil && t.Node != m.moved.Node {
-			m.failedMove = t
+		failure = cmp.Or(failure, m.failure)
+		next := m.to
+		if t := p.failedMove(m); t != nil {
+			if next = m.moved.Node; t.Node != next {
+				t.stopReason = failedMoveReason
+			}
 		}
 		if p.stays(m, halted) {
-			m.moved, m.triedAt = nil, 0
+			m.moved = nil
 			continue
 		}
-		if m.current == m.moved && m.successor != nil { // start-first
-			m.current, m.outgoing = m.successor, m.moved
-		}
-		if m.failed == nil && m.current != nil && m.current.Node == m.to {
+		if m.failure == nil && m.incumbent.live() && m.incumbent.Node == m.to {
 			moved++
 		}
-		m.mayUpdate, p.result.Nodes[m.number] = p.returns(m.slot), p.nextNode(m)
-		ended, last = ended && p.moveProgress(m.slot) == done, max(last, m.triedAt)
+		m.hasTurn, p.result.Nodes[m.number] = p.returns(m.slot), next
+		ended, last = ended && p.moveProgress(m.slot) == done, max(last, p.triedAt(m.slot))
 	}
 	if ended && !p.monitors(last) {
-		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, len(moves), failed))
-		return
+		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, p.movesMessage(moved, len(moves), failure))
 	}
-	p.selectUpdates(p.movePace)
 }
 
-// findMoves returns the moves in the wanted slots. Only the successors of moved tasks count as attempts.
+// findMoves returns the moves in the wanted slots. Only tasks that are newer than the moved one count as failures.
 func (p *planner) findMoves() (moves []move) {
 	next := make(map[id.ID]id.ID, len(p.svc.GetMoves()))
 	for _, m := range p.svc.GetMoves() {
 		task, _ := id.FromBytes(m.GetTask()) // a zero id matches no task
 		next[task], _ = id.FromBytes(m.GetNode())
 	}
-	for i := range p.slots {
-		s := &p.slots[i]
-		s.tried, s.triedAt, s.failed = nil, 0, nil
-		at := slices.IndexFunc(s.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove })
-		if at < 0 || !s.wanted {
-			continue
+	for _, s := range p.wanted {
+		at := slices.IndexFunc(s.tasks, func(t Task) bool { return !next[t.ID].IsZero() && t.Desired < taskstate.Remove && !t.held() })
+		if at >= 0 {
+			s.moved, s.failure = &s.tasks[at], p.firstFailure(s.tasks[at+1:])
+			p.keep(s.moved)
+			moves = append(moves, move{s, next[s.moved.ID]})
 		}
-		s.moved = &s.tasks[at]
-		m := move{slot: s, to: next[s.moved.ID]}
-		for j := at + 1; j < len(s.tasks); j++ {
-			p.recordAttempt(s, &s.tasks[j])
-			if class, _ := p.classifyTask(&s.tasks[j]); class == live && !p.givesWay(&s.tasks[j]) {
-				m.successor = &s.tasks[j]
-			}
-		}
-		p.keep(s.moved, s.tried, s.failed)
-		moves = append(moves, m)
 	}
 	return moves
 }
 
-// stays reports whether the planner gives up a move. It gives up none whose task it has stopped.
+// stays reports whether the planner gives up a move. It gives up none whose task it has stopped, or whose successor runs.
 func (p *planner) stays(m move, halted bool) bool {
-	if m.current != m.moved || m.successor != nil {
-		return halted && m.moved.Desired <= taskstate.Running
+	if !m.moved.live() || m.successor.placed() {
+		return halted && m.moved.wanted() && !m.successor.runs()
 	}
-	return halted || m.wasTried() || p.Accepts != nil && !p.Accepts(m.moved.Revision, m.to)
+	return halted || m.failure != nil || p.Accepts != nil && !p.Accepts(m.moved.Revision, m.to)
 }
 
-// returns reports whether the moved task of the slot, or its first successor, has just failed. The next task starts at once
-// and whatever the restart policy says, because the service had a working task before the move.
+// returns reports whether the moved task of the slot, or the first one after it, has just failed. The next task starts at
+// once and whatever the restart policy says, because the service had a working task before the move.
 func (p *planner) returns(s *slot) bool {
-	return s.moved != nil && s.current == nil && p.failedItself(s.newest) && (s.failed == nil || s.failed == s.newest)
+	return s.moved != nil && p.failed(s.incumbent) && (s.failure == nil || s.failure == s.incumbent)
 }
 
-// failedSuccessor returns the first task of m that has failed, or nil. That can have been before a pause. A task from
+// failedMove returns the first new task of m that has failed, or nil. That can have been before a pause. A task from
 // before the moved one was stopped belongs to an earlier update or move.
-func (p *planner) failedSuccessor(m move) *Task {
-	if m.failed == nil && m.newest != m.moved && p.returns(m.slot) && m.newest.CreatedAt >= m.moved.DesiredAt {
-		return m.newest
+func (p *planner) failedMove(m move) *Task {
+	if m.failure == nil && m.incumbent != m.moved && p.returns(m.slot) && m.incumbent.CreatedAt >= m.moved.DesiredAt {
+		return m.incumbent
 	}
-	return m.failed
-}
-
-// nextNode returns the node for a new task in the slot of m: the old one after a successor has failed.
-func (p *planner) nextNode(m move) id.ID {
-	if p.failedSuccessor(m) != nil {
-		return m.moved.Node
-	}
-	return m.to
+	return m.failure
 }
 
 // moveProgress returns the progress of the move in a slot. A slot without a move is in progress while it waits for a
 // running task, so that it delays the moves.
 func (p *planner) moveProgress(s *slot) progress {
-	switch {
-	case s.current != nil && s.current == s.moved:
-		return notStarted
-	case s.current != nil:
-		return p.successorProgress(s)
-	case s.newest != nil && !s.stopping && endedByItself(s.newest) && !p.returns(s):
-		if _, again := p.restartTime(s, s.newest); !again || s.failed != nil {
-			return done // the restart policy decides now
-		}
+	switch t := s.incumbent; {
+	case s.successor != nil, p.returns(s):
+	case t.live() && t == s.moved:
+		return waiting
+	case t.runs(), s.failure != nil && (t.live() || t.endedByItself()), p.exhausted(t):
+		return done
 	}
 	return inProgress
 }
@@ -142,12 +118,13 @@ func (p *planner) moveProgress(s *slot) progress {
 // movePace is moveProgress for the parallelism. A move that has failed delays the others until a task runs in its slot
 // again, or the restart policy allows none.
 func (p *planner) movePace(s *slot) progress {
-	if s.failed != nil && !s.running {
-		if _, again := p.restartTime(s, s.newest); again || s.current != nil {
-			return inProgress
-		}
+	switch {
+	case s.moved == nil:
+		return p.moveProgress(s)
+	case s.failure != nil && !s.incumbent.runs() && !p.exhausted(s.incumbent):
+		return inProgress
 	}
-	return p.moveProgress(s)
+	return p.afterPause(s, p.moveProgress(s))
 }
 
 // movesMessage returns the result of the moves. wanted counts those in slots that still exist, and failed is the first task that has
@@ -163,12 +140,4 @@ func (p *planner) movesMessage(moved, wanted int, failed *Task) string {
 		return text + ": a task does not run on its next node"
 	}
 	return text
-}
-
-// moveReason explains to users why the planner stops t. It is empty unless t moves.
-func (s *slot) moveReason(t *Task) string {
-	if t == s.moved {
-		return "moved to balance the nodes"
-	}
-	return ""
 }

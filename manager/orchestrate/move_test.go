@@ -262,6 +262,7 @@ func stepMoves(t *rapid.T, s *Situation, made *int) {
 // checkCapacity checks that the slots have as many tasks as the order and the parallelism of s allow.
 func checkCapacity(t *rapid.T, s Situation) {
 	p := planner{Situation: s, svc: s.Service}
+	startsFirst := p.successorRole() == roleOverlapping
 	runs, tasks := make(map[uint64]bool), make(map[uint64]int)
 	for _, task := range s.Tasks {
 		runs[task.Slot] = runs[task.Slot] || task.Observed == taskstate.Running && task.Desired == taskstate.Running
@@ -274,11 +275,11 @@ func checkCapacity(t *rapid.T, s Situation) {
 		if !runs[slot+1] {
 			down++
 		}
-		if tasks[slot+1] > 1 && !p.startFirst() {
+		if tasks[slot+1] > 1 && !startsFirst {
 			t.Fatalf("slot %d has two tasks under stop-first", slot+1)
 		}
 	}
-	if most := p.config().GetParallelism(); down > 0 && p.startFirst() || most > 0 && down > most {
+	if most := p.config().GetParallelism(); down > 0 && startsFirst || most > 0 && down > most {
 		t.Fatalf("%d slots have no running task, with %v", down, p.config())
 	}
 }

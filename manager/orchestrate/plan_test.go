@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -73,6 +74,8 @@ func svc(replicas uint64, change ...func(*modelv1.Service)) *modelv1.Service {
 	return s
 }
 
+func global(s *modelv1.Service) { s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}} }
+
 func restart(p *modelv1.RestartPolicy) func(*modelv1.Service) {
 	return func(s *modelv1.Service) { s.Spec.Restart = p }
 }
@@ -104,11 +107,12 @@ func show(r Result) string {
 	for _, plan := range r.Slots {
 		var parts []string
 		for _, u := range plan.Updates {
-			word := map[taskstate.State]string{taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[u.Desired]
+			word := map[taskstate.State]string{taskstate.Running: "take", taskstate.Shutdown: "stop", taskstate.Remove: "remove"}[u.Desired]
 			parts = append(parts, fmt.Sprint(word, " ", u.Task[15]))
 		}
 		if plan.Create != 0 {
-			parts = append(parts, fmt.Sprint("make r", plan.Create))
+			word := map[modelv1.TaskRole]string{roleHeld: "hold", roleOverlapping: "overlap"}[plan.Role]
+			parts = append(parts, fmt.Sprint(cmp.Or(word, "make"), " r", plan.Create))
 		}
 		at := fmt.Sprint(plan.Slot)
 		if !plan.Node.IsZero() {
@@ -213,7 +217,7 @@ func TestPlan(t *testing.T) {
 		{name: "monitored update waits for the monitoring period", svc: svc(2, updating(monitored(30))), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, wake: 10},
 		{name: "update waits for the longer of delay and monitoring period", svc: svc(2, updating(monitored(15), func(c *modelv1.UpdateConfig) { c.Delay = 20 * second })), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2"},
 		{name: "update with failure action continue does not wait for monitoring", svc: svc(2, updating(monitored(30), action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))),
-			tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2"},
+			tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: stop 2", wake: 10},
 		{name: "slot on a node with a condition is updated last", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, on(2))}, nodes: nodes(full), want: "2: stop 2"},
 		{name: "slot on a node with a condition is updated", svc: svc(2, updating()), tasks: []Task{newTask(1, 1), newTask(2, 2, revision(2), createdDuringUpdate, on(2))}, nodes: nodes(full), want: "1: stop 1"},
 		{name: "stopping task on a node with a condition does not delay other nodes", svc: svc(2, updating()), tasks: []Task{newTask(1, 1, desired(taskstate.Shutdown)), newTask(2, 2, on(2))}, nodes: nodes(full), want: "2: stop 2"},
@@ -230,7 +234,7 @@ func TestPlan(t *testing.T) {
 		{name: "after a change to stop-first, a slot with a failed attempt counts while its old task stops", svc: svc(2, updating(action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))),
 			tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(2, 2), newTask(3, 1, failedAttempt, replaced), newTask(4, 2, failedAttempt, replaced)}},
 		{name: "and while its new task starts", svc: svc(2, updating(action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))), tasks: []Task{
-			newTask(1, 1, stoppedJustNow, observed(taskstate.Shutdown)), newTask(2, 2), newTask(3, 1, failedAttempt, replaced), newTask(4, 2, failedAttempt, replaced),
+			newTask(1, 1, stoppedJustNow, observed(taskstate.Shutdown), observedAgo(0)), newTask(2, 2), newTask(3, 1, failedAttempt, replaced), newTask(4, 2, failedAttempt, replaced),
 			newTask(5, 1, revision(2), observed(taskstate.Starting), func(t *Task) { t.CreatedAt = epoch.UnixNano() })}},
 		{name: "a change to stop-first keeps the old task beside a new one that starts", svc: svc(1, updating()), tasks: []Task{newTask(1, 1), newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
 		{name: "start-first stops the old task when the new one runs", svc: svc(2, updating(startFirst)), tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
@@ -238,7 +242,7 @@ func TestPlan(t *testing.T) {
 		{name: "update completes after the monitoring period", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate)}, state: modelv1.UpdateState_UPDATE_STATE_COMPLETED},
 		{name: "update completes after surplus slots are removed", svc: svc(1, updating()), tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 2)}, want: "2: remove 2"},
 		{name: "start-first update completes after the old task is stopped", svc: svc(1, updating(startFirst)), nodes: nodes(nil, down),
-			tasks: []Task{newTask(1, 1, revision(2), createdDuringUpdate), newTask(2, 1, on(2))}, want: "1: stop 2"},
+			tasks: []Task{newTask(1, 1, on(2)), newTask(2, 1, revision(2), createdDuringUpdate)}, want: "1: stop 1"},
 		{name: "start-first update waits for another attempt after a failure", svc: svc(1, updating(startFirst, action(modelv1.FailureAction_FAILURE_ACTION_CONTINUE))), tasks: []Task{newTask(1, 1),
 			newTask(2, 1, revision(2), createdDuringUpdate, observed(taskstate.Failed), replaced),
 			newTask(3, 1, revision(2), createdDuringUpdate, observed(taskstate.Starting))}},
@@ -261,8 +265,8 @@ func TestPlan(t *testing.T) {
 			want:  "2: make r1; 3: make r2, stop 3"},
 		{name: "continued update begins where the new task failed before the pause", svc: svc(2, restart(none), updating()),
 			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Failed)), newTask(2, 2)}, want: "1: make r2, stop 1"},
-		{name: "continued update does not wait for the restart delay", svc: svc(1, updating()),
-			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Failed), observedAgo(2))}, want: "1: make r2, stop 1"},
+		{name: "continued update does not wait for the restart delay", svc: svc(1, restart(&modelv1.RestartPolicy{Delay: 100 * second}), updating()),
+			tasks: []Task{newTask(1, 1, revision(2), observed(taskstate.Failed), observedAgo(61))}, want: "1: make r2, stop 1"},
 		{name: "continued start-first update begins where the new task failed before the pause", svc: svc(2, restart(none), updating(startFirst)),
 			tasks: []Task{newTask(1, 1), newTask(2, 2), newTask(3, 1, revision(2), observed(taskstate.Failed))}, want: "1: make r2, stop 3"},
 		{name: "continued update leaves a new task that completed before the pause", svc: svc(2, restart(onFailure), updating()),
@@ -373,12 +377,18 @@ func TestGlobalServiceTriesAgainAfterAnUpdate(t *testing.T) {
 	}
 }
 
+func refusedIf(refused bool) string {
+	if refused {
+		return "has no room"
+	}
+	return ""
+}
+
 func TestGlobalServiceSkipsNodesThatRefuseItsTasks(t *testing.T) {
 	t.Parallel()
-	global := func(s *modelv1.Service) { s.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}} }
 	// Node 1 accepts no task of revision 2, and node 3 has no room for a first one.
-	refused := func(revision uint64, node id.ID, first bool) bool {
-		return revision == 2 && (node == nodeN(1) || node == nodeN(3) && first)
+	refused := func(revision uint64, node id.ID, first bool) string {
+		return refusedIf(revision == 2 && (node == nodeN(1) || node == nodeN(3) && first))
 	}
 	for _, tt := range []struct {
 		name  string
@@ -394,10 +404,12 @@ func TestGlobalServiceSkipsNodesThatRefuseItsTasks(t *testing.T) {
 			tasks: []Task{newTask(1, 0), newTask(2, 0, on(2), revision(2), createdDuringUpdate)}},
 		{name: "failed task", svc: svc(0, global, func(s *modelv1.Service) { s.Current, s.Target = 2, 2 }),
 			tasks: []Task{newTask(1, 0, revision(2), observed(taskstate.Failed)), newTask(2, 0, on(2), revision(2))}},
+		{name: "failed task of a revision that the node still accepts", svc: svc(0, global, func(s *modelv1.Service) { s.Current, s.Target = 2, 2 }), want: "node 1: make r1, stop 1",
+			tasks: []Task{newTask(1, 0, observed(taskstate.Failed)), newTask(2, 0, on(2), revision(2))}},
 		{name: "failed task on a full node", svc: svc(0, global, func(s *modelv1.Service) { s.Current, s.Target = 2, 2 }), want: "node 3: make r2, stop 3",
 			tasks: []Task{newTask(2, 0, on(2), revision(2)), newTask(3, 0, on(3), revision(2), observed(taskstate.Failed))}},
 	} {
-		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Refused: refused})
+		got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: nodes(), Now: epoch, Refusal: refused})
 		if s := show(got); sorted(s) != sorted(tt.want) || got.Service.GetUpdate().GetState() != tt.state {
 			t.Errorf("%s: plan %q, update %v; want %q, %v", tt.name, s, got.Service.GetUpdate().GetState(), tt.want, tt.state)
 		}

@@ -42,7 +42,9 @@ func drawSituation(t *rapid.T) Situation {
 	s.Spec.Exclusive = s.Spec.GetGlobal() == nil && rapid.IntRange(0, 3).Draw(t, "exclusive") == 0
 	full := nodeN(rapid.IntRange(1, 12).Draw(t, "full node"))
 	out := Situation{Service: s, Nodes: make(map[id.ID]Node), Now: epoch,
-		Refused: func(revision uint64, node id.ID, first bool) bool { return node == full && (first || revision == 3) }}
+		Refusal: func(revision uint64, node id.ID, first bool) string {
+			return refusedIf(node == full && (first || revision == 3))
+		}}
 	for n := 1; n <= 4; n++ {
 		if rapid.IntRange(0, 7).Draw(t, "absent") > 0 {
 			out.Nodes[nodeN(n)] = Node{ID: nodeN(n), Name: "dev",

@@ -1,10 +1,9 @@
 package orchestrate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -14,10 +13,10 @@ import (
 // progress.
 func (p *planner) advanceUpdate() {
 	if p.svc.GetCurrent() == 0 && p.svc.GetTarget() != 0 && p.svc.GetUpdate() == nil {
-		p.edit(func(s *modelv1.Service) { s.Current = s.GetTarget() }) // a new service
+		p.editService(func(s *modelv1.Service) { s.Current = s.GetTarget() }) // a new service
 	}
 	if p.svc.GetCurrent() != 0 && p.svc.GetTarget() != p.svc.GetCurrent() && !p.updating() && !p.paused() {
-		p.edit(func(s *modelv1.Service) {
+		p.editService(func(s *modelv1.Service) {
 			s.Update = &modelv1.UpdateStatus{
 				State: modelv1.UpdateState_UPDATE_STATE_UPDATING, StartedAt: p.now, Message: "update in progress"}
 		})
@@ -25,70 +24,67 @@ func (p *planner) advanceUpdate() {
 	if !p.updating() {
 		return
 	}
-	if task := p.tooManyFailures(); task != nil {
-		p.fail(task)
-		return
+	p.judgeUpdate()
+	if t := p.tooManyFailures(); t != nil {
+		p.fail(t)
+	} else {
+		p.complete()
 	}
-	p.complete()
 }
 
-// edit applies change to a copy of the service and classifies the slots again.
-func (p *planner) edit(change func(*modelv1.Service)) {
-	if p.svc == p.Service {
-		p.svc = proto.CloneOf(p.Service)
+// judgeUpdate finds the failures of the update, and the evidence that its revision can run.
+func (p *planner) judgeUpdate() {
+	p.proven = p.svc.GetUpdate().GetProvenAt() != 0
+	for _, s := range p.wanted {
+		s.failure = p.firstFailure(s.tasks)
+		p.proven = p.proven || p.proves(s.incumbent) || p.proves(s.attempt)
 	}
-	change(p.svc)
-	p.classify()
+	if p.proven && p.Remembers && p.svc.GetUpdate().GetProvenAt() == 0 {
+		p.editService(func(s *modelv1.Service) { s.Update.ProvenAt = p.now })
+	}
 }
 
-// tooManyFailures returns a failed task if the share of slots with a failure exceeds the
-// update's maximum failure ratio, otherwise nil.
-func (p *planner) tooManyFailures() *Task {
-	var first *Task
-	failed, total := 0, 0
-	for i := range p.slots {
-		s := &p.slots[i]
-		if !s.wanted {
-			continue
-		}
-		total++
-		if s.failed != nil {
-			failed++
-			if first == nil {
-				first = s.failed
-			}
+// proves reports whether t has the target revision, and has run for the monitoring time or completed without a failure.
+func (p *planner) proves(t *Task) bool {
+	switch monitor := p.config().GetMonitor(); {
+	case t == nil || t.Revision != p.svc.GetTarget():
+		return false
+	case t.endedByItself():
+		return !p.failed(t) || t.RanAt != 0 && t.ObservedAt-t.RanAt >= monitor
+	default:
+		return p.serves(t) && p.reached(t.RanAt+monitor)
+	}
+}
+
+// tooManyFailures returns a failed task if the share of slots with a failure exceeds what the update policy
+// tolerates, otherwise nil.
+func (p *planner) tooManyFailures() (first *Task) {
+	failed := 0
+	for _, s := range p.wanted {
+		if s.failure != nil {
+			failed, first = failed+1, cmp.Or(first, s.failure)
 		}
 	}
-	if first == nil || float64(failed)/float64(total) <= p.config().GetMaxFailureRatio() {
+	c := p.config()
+	if first == nil || c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_CONTINUE || float64(failed)/float64(len(p.wanted)) <= c.GetMaxFailureRatio() {
 		return nil
 	}
 	return first
 }
 
-// fail applies the failure action of the update after task t failed.
+// fail pauses the update or rolls it back, after task t failed. A rollback is never rolled back.
 func (p *planner) fail(t *Task) {
-	name := t.ID.String()
-	what := fmt.Sprintf("task %s %s", name, failureText(t.Observed))
-	back := rollingBack(p.svc)
-	action := p.config().GetFailureAction()
+	what := fmt.Sprintf("task %s %s", t.ID, failureText(t.Observed))
 	switch {
-	case action == modelv1.FailureAction_FAILURE_ACTION_CONTINUE:
-		p.complete()
-	case back: // a rollback is never rolled back
-		p.edit(func(s *modelv1.Service) {
-			s.Update = p.status(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, "rollback paused: "+what)
-		})
-	case action == modelv1.FailureAction_FAILURE_ACTION_ROLLBACK && p.svc.GetPrevious() != 0:
-		p.edit(func(s *modelv1.Service) { startRollback(s, p.now, "update rolled back: "+what) })
-	case action == modelv1.FailureAction_FAILURE_ACTION_ROLLBACK:
-		p.edit(func(s *modelv1.Service) {
-			s.Update = p.status(modelv1.UpdateState_UPDATE_STATE_PAUSED,
-				"update paused: "+what+", and there is no revision to roll back to")
-		})
+	case p.rollingBack():
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED, "rollback paused: "+what)
+	case p.config().GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_ROLLBACK:
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, "update paused: "+what)
+	case p.svc.GetPrevious() == 0:
+		p.setStatus(modelv1.UpdateState_UPDATE_STATE_PAUSED, "update paused: "+what+", and there is no revision to roll back to")
 	default:
-		p.edit(func(s *modelv1.Service) {
-			s.Update = p.status(modelv1.UpdateState_UPDATE_STATE_PAUSED, "update paused: "+what)
-		})
+		p.editService(func(s *modelv1.Service) { startRollback(s, p.now, "update rolled back: "+what) })
+		p.judgeUpdate()
 	}
 }
 
@@ -102,72 +98,55 @@ func failureText(s taskstate.State) string {
 	return "failed"
 }
 
-// status returns the status of the update with another state and message.
-func (p *planner) status(state modelv1.UpdateState, message string) *modelv1.UpdateStatus {
-	return &modelv1.UpdateStatus{State: state, StartedAt: p.svc.GetUpdate().GetStartedAt(), Message: message}
+func (p *planner) setStatus(state modelv1.UpdateState, message string) {
+	p.editService(func(s *modelv1.Service) { s.Update.State, s.Update.Message = state, message })
 }
 
-// complete ends the update if it has handled every slot and the monitoring period of the
-// last new task is over.
+// complete ends the update when it has handled every slot, and the monitoring time of the last new task is over. Without
+// evidence, the update lasts while a task can still give it, and then fails.
 func (p *planner) complete() {
 	var last int64
-	for i := range p.slots {
-		s := &p.slots[i]
-		if s.wanted && p.skipped(s) {
+	var failure *Task
+	for _, s := range p.wanted {
+		if failure = cmp.Or(failure, s.failure); p.skipped(s) {
 			continue
 		}
-		if s.wanted && p.progress(s) != done || p.retries(s) || p.stopsOldTask(s) {
+		if p.updateProgress(s) != done {
 			return
 		}
-		last = max(last, s.triedAt)
+		last = max(last, p.triedAt(s))
 	}
 	switch {
-	case p.monitors(last):
-	case rollingBack(p.svc):
+	case len(p.result.Slots) > 0: // surplus slots can have old tasks until their removal is committed
+	case p.monitors(last), !p.proven && slices.ContainsFunc(p.wanted, p.mayProve):
+	case !p.proven && failure != nil:
+		p.fail(failure)
+	case p.rollingBack():
 		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed")
 	default:
 		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed")
 	}
 }
 
-// monitors reports whether the monitoring period of a task that first ran at triedAt lasts, and sets the wake time. 0
+// mayProve reports whether a slot that the update has handled or skipped can still get a task of the target revision that runs.
+func (p *planner) mayProve(s *slot) bool {
+	if p.outdated(s) {
+		return p.skipped(s)
+	}
+	return s.inUse() && !p.exhausted(s.incumbent)
+}
+
+// monitors reports whether the monitoring time of a task that was tried at the given time lasts, and sets the wake time. 0
 // stands for no task.
 func (p *planner) monitors(triedAt int64) bool {
-	at := triedAt + p.config().GetMonitor()
-	if triedAt == 0 || at <= p.now {
-		return false
-	}
-	p.wakeAt(at)
-	return true
+	return triedAt != 0 && !p.reached(triedAt+p.config().GetMonitor())
 }
 
 // end ends the update, the rollback or the moves.
 func (p *planner) end(state modelv1.UpdateState, message string) {
-	u := p.status(state, message)
-	u.CompletedAt = p.now
-	p.edit(func(s *modelv1.Service) { s.Update, s.Current, s.Moves = u, s.GetTarget(), nil })
-}
-
-// stopsOldTask reports whether the slot has a task of another revision that should run until this
-// plan or a later one stops it. If the update were complete before that is committed, the task
-// could become the current one of its slot again and stay.
-func (p *planner) stopsOldTask(s *slot) bool {
-	return slices.ContainsFunc(s.tasks, func(t Task) bool {
-		return t.Desired <= taskstate.Running && !taskstate.Terminal(t.Observed) && !p.hasTargetRevision(&t) &&
-			(s.current == nil || t.ID != s.current.ID)
-	})
-}
-
-// retries reports whether a start-first update will make another attempt in a slot whose
-// old task still runs.
-func (p *planner) retries(s *slot) bool {
-	if s.current == nil || p.hasTargetRevision(s.current) {
-		return false
+	p.setStatus(state, message)
+	p.editService(func(s *modelv1.Service) { s.Update.CompletedAt, s.Current, s.Moves = p.now, s.GetTarget(), nil })
+	for _, s := range p.wanted {
+		s.moved, s.failure = nil, nil
 	}
-	t := s.newest
-	if !p.hasTargetRevision(t) || !endedByItself(t) || t.Desired > taskstate.Running {
-		return true
-	}
-	_, again := p.restartTime(s, t)
-	return again
 }

@@ -25,8 +25,7 @@ import (
 
 const (
 	// DefaultHistory is the number of tasks kept per slot if the cluster has no setting. With a lower setting,
-	// a slot still keeps so many while their failures count against a node: a service with one task would
-	// otherwise never leave a node on which its tasks fail.
+	// a slot still keeps so many while their failures are recent, so that users see why a service fails.
 	DefaultHistory = 5
 	// OrphanAfter is the time for which a node must be lost before its tasks become
 	// Orphaned, and before another task can get their addresses.
@@ -53,8 +52,8 @@ type Task struct {
 	// MayRun is true if the task belongs to an exclusive service and its container may still run. No other task
 	// can have its slot until then, so its record stays.
 	MayRun bool
-	// CountsUntil is the log time in Unix nanoseconds until which the failure of the task counts against its
-	// node. It is 0 if the task has not failed.
+	// CountsUntil is the log time in Unix nanoseconds until which the failure of the task is a recent
+	// one. It is 0 if the task has not failed.
 	CountsUntil int64
 }
 
@@ -86,8 +85,8 @@ type Input struct {
 	// History is the cluster setting for the number of tasks kept per slot and run. Zero means
 	// DefaultHistory; a negative value keeps all.
 	History int64
-	// MaxAttempts is the limit of the restart policy. The history is never too short to
-	// count the attempts.
+	// MaxAttempts is the limit of the restart policy, if the service has tasks without a memory. The history is then
+	// never too short to count the attempts.
 	MaxAttempts uint64
 	// Now is log time or later.
 	Now time.Time

@@ -441,7 +441,9 @@ func TestStopFirstFreesAnUpdateOrAMoveThatWaitsForAnAddress(t *testing.T) {
 				begin(tc)
 				f.settleFor(time.Minute)
 				tc.wantTasks(1, "waiting", tc.tasks(1, func(t *store.Task) bool { return t.Node.IsZero() }))
-				tc.edit(1, nil, func(s *modelv1.Service) { s.Spec.Update.Order = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST })
+				tc.edit(1, nil, func(s *modelv1.Service) {
+					s.Spec.Update.Order, s.Spec.Update.NoPrepare = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST, true
+				})
 				f.settleFor(10 * store.AddressQuarantine) // each new task waits for the address of the old one
 				tc.wantTasks(5, "running", tc.tasks(1, running))
 				if u := tc.store.Snapshot().Service(serviceID(1)).GetUpdate(); u.GetMessage() != message {

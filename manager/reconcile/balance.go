@@ -32,6 +32,8 @@ func (p *Preview) Balance(services []id.ID) (moves []TaskMove, skipped map[id.ID
 			skipped[x] = reason
 			continue
 		}
+		sp := p.round.plannerOf(x)
+		sp.plan(sp.situation(&outcome{})) // finds the nodes on which its tasks fail
 		groups[x] = p.round.group(revision{x, svc.GetTarget()})
 	}
 	planned := make(map[serviceOnNode][]id.ID)
@@ -86,6 +88,11 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 		return "it has data in a volume of its node"
 	case running < svc.GetSpec().GetReplicated().GetReplicas():
 		return "not all of its tasks run" // the update would wait for them
+	}
+	for t := range r.snap.TasksByService(service) {
+		if t.HoldsReplica() && (t.Held() || r.mustLeave(t)) {
+			return "one of its tasks is leaving its node"
+		}
 	}
 	return ""
 }

@@ -121,14 +121,14 @@ func TestTasksStayIfTheirNextNodeIsLostAgain(t *testing.T) {
 		if n := tc.balance(1); n != 2 {
 			t.Fatalf("%d moves, want 2", n)
 		}
-		synctest.Wait() // the first task is to stop
+		synctest.Wait() // the first task has a successor
 		f.up[2] = false
 		tc.setNodeState(2, modelv1.NodeState_NODE_STATE_DOWN)
 		f.settleFor(30 * time.Second)
 		kept := tc.tasks(1, func(t *store.Task) bool {
 			return running(t) && slices.ContainsFunc(before, func(o *store.Task) bool { return o.ID == t.ID })
 		})
-		tc.wantTasks(5, "not restarted", kept)
+		tc.wantTasks(6, "not restarted", kept)
 		tc.wantTasks(6, "running", tc.tasks(1, running))
 		if s := tc.store.Snapshot().Service(serviceID(1)).GetUpdate(); s.GetState() != modelv1.UpdateState_UPDATE_STATE_COMPLETED || s.GetMessage() != "0 of 2 tasks moved: a task does not run on its next node" {
 			t.Errorf("update %v, want that no task has moved", s)

@@ -140,7 +140,7 @@ func (tc *testCluster) node(n int, change func(*modelv1.Node)) {
 	node := &modelv1.Node{
 		Id: nodeID(n).Bytes(), Membership: modelv1.Membership_MEMBERSHIP_ACCEPTED, Role: modelv1.Role_ROLE_WORKER,
 		Spec:        &modelv1.NodeSpec{Availability: modelv1.Availability_AVAILABILITY_ACTIVE},
-		Description: &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), WireguardKey: []byte("key")},
+		Description: &modelv1.NodeDescription{Hostname: fmt.Sprintf("dev%02d", n), WireguardKey: []byte("key"), FeatureLevel: version.FeatureLevel},
 		Status:      &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY},
 	}
 	if old := tc.store.Snapshot().Node(nodeID(n)); old != nil {
@@ -213,7 +213,7 @@ func (tc *testCluster) scale(n int, replicas uint64) {
 func (tc *testCluster) report(t *store.Task, state taskstate.State) {
 	tc.write(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
 		Task: t.ID.Bytes(), Node: t.Node.Bytes(), Status: &modelv1.TaskStatus{State: state}}}})
-	if len(t.Volumes) > 0 && state >= taskstate.Ready {
+	if len(t.Volumes) > 0 && state >= taskstate.Ready && !t.Held() {
 		tc.reportVolumes(t)
 	}
 }
@@ -245,6 +245,8 @@ type fakeAgents struct {
 	up   map[int]bool
 	// crash, if set, reports whether a task fails.
 	crash func(*store.Task) bool
+	// reject, if set, reports whether the node of a task cannot prepare it.
+	reject func(*store.Task) bool
 	// complete, if set, reports whether a running task ends with exit code 0.
 	complete func(*store.Task) bool
 }
@@ -288,6 +290,10 @@ func (f *fakeAgents) next(t *store.Task) (taskstate.State, bool) {
 		return taskstate.Shutdown, true
 	case t.Observed < taskstate.Preparing:
 		return taskstate.Preparing, true
+	case f.reject != nil && t.Observed == taskstate.Preparing && f.reject(t):
+		return taskstate.Rejected, true
+	case t.Held():
+		return taskstate.Ready, t.Observed < taskstate.Ready
 	case f.crash != nil && f.crash(t):
 		return taskstate.Failed, true
 	case t.Observed < taskstate.Running:

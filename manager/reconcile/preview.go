@@ -22,6 +22,8 @@ type Preview struct {
 	round *round
 	// refusals contains the results of Refusals.
 	refusals map[refusalKey]refusalList
+	// pastDeadlines is the result of nodesWithoutDeadlines.
+	pastDeadlines map[id.ID]orchestrate.Node
 }
 
 // A refusalList contains the nodes that get no task. all is true if there is no other node for it.
@@ -40,7 +42,7 @@ type refusalKey struct {
 func NewPreview(snap *store.Snapshot) *Preview {
 	w := &watcher{now: snap.Now(), dirty: make(map[id.ID]struct{}), lastAddresses: make(map[id.ID]netip.Addr)}
 	w.reset(snap)
-	return &Preview{newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), make(map[refusalKey]refusalList)}
+	return &Preview{round: newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), refusals: make(map[refusalKey]refusalList)}
 }
 
 // A Refusal is the reason why a node gets no task.
@@ -62,11 +64,8 @@ type Refusal struct {
 // global service. If the task has data on a node, it leaves out the others. all is true if there is no other
 // node for the task. Otherwise the task waits for something else.
 func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refusal, all bool) {
-	sp := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
-	key := refusalKey{revision: revision{service, number}}
-	if sp.hasPinnedVolumes(number, slot) {
-		key.slot = slot
-	}
+	sp := p.round.plannerOf(service)
+	key := sp.refusalKey(number, slot)
 	list, known := p.refusals[key]
 	if !known {
 		list = sp.refusals(number, slot)
@@ -75,10 +74,19 @@ func (p *Preview) Refusals(service id.ID, number, slot uint64) (refusals []Refus
 	return list.nodes, list.all
 }
 
-func (sp *servicePlanner) refusals(number, slot uint64) refusalList {
-	g, candidates := *sp.group(revision{sp.id, number}), sortedIDs(sp.nodes)
+func (sp *servicePlanner) refusalKey(number, slot uint64) refusalKey {
+	key := refusalKey{revision: revision{sp.id, number}}
 	if sp.hasPinnedVolumes(number, slot) {
-		sp.tasks = slices.Collect(sp.snap.TasksByService(sp.id))
+		key.slot = slot
+	}
+	return key
+}
+
+// requirements returns those of a new task of a revision in the slot, and the nodes that its data allows, by id.
+func (sp *servicePlanner) requirements(number, slot uint64) (_ *schedule.Group, candidates []id.ID) {
+	g := *sp.group(revision{sp.id, number})
+	if sp.hasPinnedVolumes(number, slot) {
+		sp.readTasks()
 		if volumes, err := sp.pinnedVolumes(number, slot); err == nil { // the reason of the task has the error
 			sp.locateData(volumes)
 			g.Volumes = volumes
@@ -86,12 +94,17 @@ func (sp *servicePlanner) refusals(number, slot uint64) refusalList {
 	}
 	for _, v := range g.Volumes {
 		if sp.nodes[v.Node] != nil {
-			candidates = []id.ID{v.Node}
+			return &g, []id.ID{v.Node}
 		}
 	}
+	return &g, sortedIDs(sp.nodes)
+}
+
+func (sp *servicePlanner) refusals(number, slot uint64) refusalList {
+	g, candidates := sp.requirements(number, slot)
 	list := refusalList{}
 	for _, node := range candidates {
-		if r := sp.refusalOf(&g, node); r.Reason != "" {
+		if r := sp.refusalOf(g, node); r.Reason != "" {
 			list.nodes = append(list.nodes, r)
 		}
 	}
@@ -116,30 +129,12 @@ func (sp *servicePlanner) refusalOf(g *schedule.Group, node id.ID) Refusal {
 // NextStep returns when the plan of a service changes without an event, for example because the delay of
 // its update is over. It is zero if only an event changes the plan.
 func (p *Preview) NextStep(service id.ID) time.Time {
-	sp := servicePlanner{round: p.round, service: p.round.snap.Service(service), id: service}
-	sp.tasks = slices.Collect(p.round.snap.TasksByService(service))
-	return orchestrate.Plan(sp.situation(&outcome{})).Wake
-}
-
-// slotTasks returns the tasks in the slot of t, ended ones too, oldest first.
-func slotTasks(snap *store.Snapshot, t *store.Task) (tasks []*store.Task) {
-	if t.Slot != 0 {
-		return slices.Collect(snap.TasksBySlot(t.Service, t.Slot))
-	}
-	for o := range snap.TasksByNode(t.Node) { // a global service can have many more tasks than a node
-		if o.Service == t.Service {
-			tasks = append(tasks, o)
-		}
-	}
-	slices.SortFunc(tasks, func(a, b *store.Task) int {
-		return cmp.Or(cmp.Compare(a.CreatedIndex, b.CreatedIndex), id.Compare(a.ID, b.ID))
-	})
-	return tasks
+	return orchestrate.Plan(p.round.plannerOf(service).situation(&outcome{})).Wake
 }
 
 // Predecessor returns the task before t in its slot, or nil.
 func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
-	for _, o := range slotTasks(p.round.snap, t) {
+	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
 		if o == t {
 			return before
 		}
@@ -148,11 +143,10 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 	return nil
 }
 
-// Failures returns how many tasks in the slot of t have failed recently, and the last of them. These are the
-// failures that count against a node.
+// Failures returns how many tasks in the slot of t have failed recently, and the last of them.
 func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
-	since := p.round.now.Add(-failureWindow).UnixNano()
-	for _, o := range slotTasks(p.round.snap, t) {
+	since := p.round.now.Add(-orchestrate.FailureWindow).UnixNano()
+	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
 		if o.ObservedAt > since && failedItself(o) {
 			count, last = count+1, o
 		}
@@ -163,21 +157,12 @@ func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
 // Restart returns when the slot of a task that has ended by itself gets its next task. again is false if
 // the restart policy allows none.
 func (p *Preview) Restart(t *store.Task) (at time.Time, again bool) {
-	var slot []orchestrate.Task
-	for _, o := range slotTasks(p.round.snap, t) {
-		if o.Run == t.Run {
-			slot = append(slot, p.round.planTask(o))
-		}
-		if o == t {
-			break
-		}
-	}
-	return orchestrate.RestartTime(p.round.snap.Service(t.Service), slot)
+	return p.round.restartTime(t)
 }
 
 // IsNewest reports whether the slot of t has no later task.
 func IsNewest(snap *store.Snapshot, t *store.Task) bool {
-	tasks := slotTasks(snap, t)
+	tasks := slotTasks(snap, t.Service, slotOf(t))
 	return len(tasks) > 0 && tasks[len(tasks)-1] == t
 }
 
@@ -195,13 +180,14 @@ type Step struct {
 	Reason string
 }
 
-// Steps returns the tasks of a service that the next round would start and stop. The tasks that it places take room from
-// those of later calls.
+// Steps returns the tasks of a service that the next round would start and stop, if it did not wait for successors. The
+// tasks that it places take room from those of later calls.
 func (p *Preview) Steps(service id.ID) (steps []Step) {
-	svc := p.round.snap.Service(service)
-	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
-	sp := servicePlanner{round: p.round, service: svc, id: service, changed: make(map[id.ID]bool), tasks: slices.Collect(p.round.snap.TasksByService(service))}
-	slots := orchestrate.Plan(sp.situation(&o)).Slots
+	sp := p.round.plannerOf(service)
+	o := outcome{global: orchestrate.HasNodeSlots(sp.service.GetSpec())}
+	s := sp.situation(&o)
+	s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
+	slots := sp.plan(s).Slots
 	if !o.global {
 		sp.addSuccessorsOfDrained(slots)
 	}
@@ -217,13 +203,25 @@ func (p *Preview) Steps(service id.ID) (steps []Step) {
 	return steps
 }
 
+// nodesWithoutDeadlines returns the nodes as if each LeaveBy had passed.
+func (p *Preview) nodesWithoutDeadlines() map[id.ID]orchestrate.Node {
+	if p.pastDeadlines == nil {
+		p.pastDeadlines = make(map[id.ID]orchestrate.Node, len(p.round.planNodes))
+		for node, n := range p.round.planNodes {
+			n.LeaveBy = 0
+			p.pastDeadlines[node] = n
+		}
+	}
+	return p.pastDeadlines
+}
+
 // addSuccessorsOfDrained adds the tasks that a later round creates, when those on drained nodes have ended. They can be
 // placed now, because the room that those leave is of no use to them.
 func (sp *servicePlanner) addSuccessorsOfDrained(slots []orchestrate.SlotPlan) {
 	for i, plan := range slots {
 		for _, u := range plan.Updates {
 			t := sp.snap.Task(u.Task)
-			if plan.Create == 0 && u.Desired == taskstate.Shutdown && t.HoldsReplica() && sp.planNodes[t.Node].Availability == modelv1.Availability_AVAILABILITY_DRAIN {
+			if plan.Create == 0 && u.Desired == taskstate.Shutdown && t.HoldsReplica() && !t.Held() && sp.planNodes[t.Node].Availability == modelv1.Availability_AVAILABILITY_DRAIN {
 				slots[i].Create, slots[i].Run = t.Revision, t.Run
 			}
 		}
@@ -241,7 +239,7 @@ func (sp *servicePlanner) stepOf(page *logv1.ServicePlan, plan *logv1.SlotPlan) 
 		switch t := sp.snap.Task(id.ID(u.GetTask())); {
 		case u.GetNode() != 0:
 			start(t.Slot, u.GetNode(), "")
-		case u.GetDesired() > taskstate.Running && t.HoldsReplica() && !t.Node.IsZero():
+		case u.GetDesired() > taskstate.Running && t.HoldsReplica() && !t.Held() && !t.Node.IsZero():
 			step.Slot, step.Stopped, step.Desired = t.Slot, t, u.GetDesired()
 		}
 	}

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"log/slog"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/schedule"
@@ -27,6 +27,11 @@ type round struct {
 	reapNodes map[id.ID]reap.Node
 	groups    map[revision]*schedule.Group
 	board     *schedule.Board // created on first use
+	// prospects and leavingNodes contain the results of prospect and leaving.
+	prospects    map[departure]orchestrate.Prospect
+	leavingNodes map[id.ID]orchestrate.Prospect
+	// hasOldAgents is true if a node that is not Down is below feature level 4.
+	hasOldAgents bool
 	// networks contains the free addresses of the networks that the round has used.
 	networks map[id.ID]*networkAddresses
 	// newVolumes contains the volumes that the round pins, by name.
@@ -60,7 +65,8 @@ type outcome struct {
 
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
-		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits}
+		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
+		prospects: make(map[departure]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect)}
 	if len(w.dirty) == 0 {
 		return r
 	}
@@ -68,6 +74,7 @@ func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r.reapNodes = make(map[id.ID]reap.Node, len(w.nodes))
 	for node, f := range w.nodes {
 		r.reapNodes[node] = f.reap
+		r.hasOldAgents = r.hasOldAgents || f.place.FeatureLevel < featurelevel.Fourth && !f.reap.Down && !f.pending
 		if !f.pending { // else a global job would wait for it
 			r.planNodes[node] = f.plan
 		}
@@ -110,18 +117,16 @@ func (r *round) service(service id.ID) outcome {
 		return outcome{}
 	}
 	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
-	sp := servicePlanner{round: r, service: svc, id: service, changed: make(map[id.ID]bool)}
+	sp := r.plannerOf(service)
 	sp.pages.service, sp.pages.version = service, svc.GetMeta().GetVersion()
-	sp.tasks = slices.Collect(r.snap.TasksByService(service))
-	plan := orchestrate.Plan(sp.situation(&o))
+	plan := sp.plan(sp.situation(&o))
 	if !plan.Wake.IsZero() {
 		o.wakeAt(plan.Wake)
 	}
 	// The virtual addresses come first: without them, clients do not reach the tasks.
-	changed := sp.recordRefusal(sp.planVirtualAddresses(cmp.Or(plan.Service, svc), &o), o.refusals)
-	sp.named = plan.Nodes
+	changed := sp.planVirtualAddresses(cmp.Or(plan.Service, svc), &o)
 	sp.planTasks(plan.Slots, &o)
-	if changed = sp.recordMissingVolume(changed); changed != svc {
+	if changed = sp.recordMissingVolume(sp.recordRefusal(changed, o.refusals)); changed != svc {
 		sp.updateService(changed)
 	}
 	sp.reap(&o, plan.Needed)
@@ -129,41 +134,6 @@ func (r *round) service(service id.ID) outcome {
 		r.plans.addPlanned(service, store.PlannedUnit{Moves: plan})
 	}
 	return o
-}
-
-// situation returns the input for the plan of the service.
-func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
-	tasks := make([]orchestrate.Task, 0, len(sp.tasks))
-	for _, t := range sp.tasks {
-		tasks = append(tasks, sp.planTask(t))
-	}
-	return orchestrate.Situation{
-		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
-		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
-		ExcludesAnew:       sp.excludesAnew,
-		Refused:            func(number uint64, node id.ID, first bool) bool { return sp.refused(number, node, first, o) },
-		Accepts:            sp.accepts,
-	}
-}
-
-// planTask returns the fields of t that planning needs.
-func (r *round) planTask(t *store.Task) orchestrate.Task {
-	return orchestrate.Task{
-		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
-		Desired: t.Desired, Observed: t.Observed,
-		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt,
-		HostLost: r.hostLost(t), MayRun: r.snap.MayRun(t), Reason: t.Reason,
-	}
-}
-
-// hostLost reports whether a task ended because its host rebooted. That is so if the task
-// is older than the reboot, its end was reported after the reboot, and its exit code is
-// unknown. The result is also true for a task that started only after the reboot and
-// whose exit the agent missed. This is harmless: its successor is newer than the reboot.
-func (r *round) hostLost(t *store.Task) bool {
-	f := r.nodes[t.Node]
-	return f != nil && t.Observed == modelv1.TaskState_TASK_STATE_FAILED && t.Status().ExitCode == nil &&
-		t.CreatedAt < f.rebooted && t.ObservedAt >= f.rebooted
 }
 
 // evictingConstraint returns the constraint of the revision for which its tasks must leave the node, or "".
@@ -177,12 +147,6 @@ func (r *round) evictingConstraint(rev revision, node id.ID) string {
 		return ""
 	}
 	return g.EvictingConstraint(&f.place)
-}
-
-// excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
-func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
-	f := sp.nodes[node]
-	return f != nil && sp.group(revision{sp.id, sp.service.GetTarget()}).ExcludesAnew(sp.group(revision{sp.id, number}), &f.place)
 }
 
 // group returns the requirements of the tasks of a revision.
@@ -203,59 +167,15 @@ func (r *round) group(rev revision) *schedule.Group {
 	return &g
 }
 
-// failureWindow is the time for which a failure counts against a node.
-const failureWindow = 5 * time.Minute
-
-// A replica identifies a slot on a node. During a start-first update, the slot can have
-// two tasks there. They count as one replica against the limit per node.
-type replica struct {
-	service id.ID
-	slot    uint64
-	node    id.ID
-}
-
 // failedItself reports whether t has failed before a manager asked it to stop.
 func failedItself(t *store.Task) bool {
 	return (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) && (t.Desired <= taskstate.Running || t.ObservedAt <= t.DesiredAt)
 }
 
-// countsUntil returns the log time in Unix nanoseconds until which the failure of t counts against its node, or 0 if t has
-// not failed.
+// countsUntil returns the log time in Unix nanoseconds until which the failure of t is a recent one, or 0 if t has not failed.
 func countsUntil(t *store.Task) int64 {
 	if !failedItself(t) {
 		return 0
 	}
-	return t.ObservedAt + int64(failureWindow)
-}
-
-// scheduler returns the scheduler's board with all current tasks. It creates the board on
-// first use.
-func (r *round) scheduler() *schedule.Board {
-	if r.board != nil {
-		return r.board
-	}
-	nodes := make([]schedule.Node, 0, len(r.nodes))
-	for _, f := range r.nodes {
-		nodes = append(nodes, f.place)
-	}
-	r.board = schedule.NewBoard(nodes)
-	since := r.now.Add(-failureWindow).UnixNano()
-	limited := make(map[replica]bool)
-	for t := range r.snap.Tasks() {
-		switch {
-		case t.Node.IsZero():
-		case !t.Terminal():
-			g := r.group(revision{t.Service, t.Revision})
-			wanted := t.Desired <= taskstate.Running
-			if wanted && g.MaxPerNode > 0 {
-				at := replica{t.Service, t.Slot, t.Node}
-				wanted = !limited[at]
-				limited[at] = true
-			}
-			r.board.AddTask(t.Node, t.Service, g.Reserve, wanted)
-		case t.ObservedAt > since && failedItself(t):
-			r.board.RecordFailure(t.Node, t.Service)
-		}
-	}
-	return r.board
+	return t.ObservedAt + int64(orchestrate.FailureWindow)
 }

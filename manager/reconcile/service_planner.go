@@ -42,12 +42,6 @@ type servicePlanner struct {
 	missesVolume bool
 }
 
-// A slotKey identifies a slot of a service: by number, or by node in a global service.
-type slotKey struct {
-	slot uint64
-	node id.ID
-}
-
 // overlappingTasks returns the tasks that should run in the slot until the new task of plan runs. It
 // leaves out the tasks that plan itself stops.
 func (sp *servicePlanner) overlappingTasks(plan orchestrate.SlotPlan) (tasks [][]byte) {
@@ -68,11 +62,7 @@ func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
 		sp.running = make(map[slotKey][]*store.Task)
 		for _, t := range sp.tasks {
 			if t.HoldsReplica() {
-				key := slotKey{slot: t.Slot}
-				if t.Slot == 0 {
-					key.node = t.Node
-				}
-				sp.running[key] = append(sp.running[key], t)
+				sp.running[slotOf(t)] = append(sp.running[slotOf(t)], t)
 			}
 		}
 	}
@@ -82,7 +72,7 @@ func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
 // placeWithPredecessor places a task on the node of the task that it replaces, if the old task
 // stays until the new one runs. Both count as one replica there.
 func (sp *servicePlanner) placeWithPredecessor(r placementRequest, g *schedule.Group) (id.ID, bool) {
-	if g.MaxPerNode == 0 {
+	if g.MaxPerNode == 0 || r.held {
 		return id.ID{}, false // without a limit per node, Place has already tried this node
 	}
 	for _, t := range sp.inSlot(slotKey{slot: r.slot}) {
@@ -98,6 +88,7 @@ type placementRequest struct {
 	index int // index of the slot plan that creates the task; -1 for an existing task
 	task  *store.Task
 	slot  uint64
+	held  bool
 }
 
 // A placement is the node of a task with its address in each network, or the reason why the
@@ -145,7 +136,7 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 	if o.global {
 		for i, plan := range moves {
 			if plan.Create != 0 {
-				places[i] = sp.placeOn(plan, o)
+				places[i] = sp.placeOnOwnNode(plan, o)
 			}
 		}
 		return places
@@ -153,12 +144,12 @@ func (sp *servicePlanner) place(moves []orchestrate.SlotPlan, o *outcome) []plac
 	requests := make(map[uint64][]placementRequest) // by revision
 	for _, t := range sp.tasks {
 		if t.Node.IsZero() && t.Desired <= taskstate.Running && !t.Terminal() && !sp.changed[t.ID] {
-			requests[t.Revision] = append(requests[t.Revision], placementRequest{index: -1, task: t, slot: t.Slot})
+			requests[t.Revision] = append(requests[t.Revision], placementRequest{index: -1, task: t, slot: t.Slot, held: t.Held()})
 		}
 	}
 	for i, plan := range moves {
 		if plan.Create != 0 {
-			requests[plan.Create] = append(requests[plan.Create], placementRequest{index: i, slot: plan.Slot})
+			requests[plan.Create] = append(requests[plan.Create], placementRequest{index: i, slot: plan.Slot, held: isHeld(plan)})
 		}
 	}
 	for number := range requests {
@@ -191,7 +182,7 @@ func (sp *servicePlanner) placeRevision(number uint64, requests []placementReque
 	var at []int // index in requests for each of rest
 	for i, r := range requests {
 		if node, named := sp.named[r.slot]; named && sp.accepts(number, node) {
-			places[i] = sp.placeOn(orchestrate.SlotPlan{Create: number, Node: node}, o)
+			places[i] = sp.placeOn(number, node, sp.predecessorOf(g, r), o)
 		} else {
 			rest, at = append(rest, r), append(at, i)
 		}
@@ -208,9 +199,41 @@ func (sp *servicePlanner) accepts(number uint64, node id.ID) bool {
 	return reason == ""
 }
 
-// placeGroup places tasks of one revision with the requirements of g. It places only as many as can
-// have an address in each network of the revision.
+func isHeld(plan orchestrate.SlotPlan) bool { return plan.Role == modelv1.TaskRole_TASK_ROLE_HELD }
+
+// predecessorOf returns the task in whose room the task of r is placed, or nil.
+func (sp *servicePlanner) predecessorOf(g *schedule.Group, r placementRequest) *schedule.Predecessor {
+	if !r.held && len(g.Volumes) == 0 {
+		return nil
+	}
+	return sp.predecessor(sp.id, slotKey{slot: r.slot}, r.held)
+}
+
+// placeGroup places tasks of one revision with the requirements of g, as if their predecessors had ended. That takes one
+// pass over the nodes for each task, but only if the tasks need room.
 func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
+	olds, together := make([]*schedule.Predecessor, len(requests)), true
+	for i, r := range requests {
+		olds[i] = sp.predecessorOf(g, r)
+		sp.vacate(g, olds[i])
+		together = together && (olds[i] == nil || !g.NeedsRoom())
+	}
+	if together {
+		return sp.placeTogether(g, number, requests, o)
+	}
+	places := make([]placement, len(requests))
+	for i := range requests {
+		sp.inPlaceOf(g, olds[i], func() id.ID {
+			places[i] = sp.placeTogether(g, number, requests[i:i+1], o)[0]
+			return places[i].node
+		})
+	}
+	return places
+}
+
+// placeTogether places tasks of one revision with the requirements of g. It places only as many as can
+// have an address in each network of the revision.
+func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
 	left, shortage := sp.attachable(networks, len(requests), o)
 	out := sp.scheduler().Place(g, left)
@@ -250,62 +273,24 @@ func (o *outcome) wakeAt(t time.Time) {
 	}
 }
 
-// refused reports whether a global service starts no new task of a revision on a node, and records
-// the reason. For the first task on a node, free resources and addresses count too.
-func (sp *servicePlanner) refused(number uint64, node id.ID, first bool, o *outcome) bool {
-	g, f := sp.group(revision{sp.id, number}), sp.nodes[node]
-	reason, lacksResources := "", false
-	if first {
-		reason, lacksResources = sp.scheduler().Refusal(g, node)
-	} else if f != nil {
-		reason = g.Refusal(&f.place)
-	}
-	if reason == "" && first {
-		_, reason = sp.attachable(sp.templateNetworks(number), 1, o)
-	}
-	if reason == "" {
-		return false
-	}
-	o.unplaced, o.lacksResources = true, o.lacksResources || lacksResources
-	if o.refusals == nil {
-		o.refusals = make(map[id.ID]string)
-	}
-	o.refusals[node] = reason
-	return true
-}
-
-// recordRefusal returns svc with the reason of the first node that gets no new task, or svc itself if that is
-// unchanged. A replicated service needs none: its tasks without a node have a reason of their own.
-func (sp *servicePlanner) recordRefusal(svc *modelv1.Service, refusals map[id.ID]string) *modelv1.Service {
-	text := ""
-	if nodes := sortedIDs(refusals); len(nodes) > 0 {
-		text = sp.nodes[nodes[0]].plan.Name
-		if len(nodes) > 1 {
-			text += " and other nodes get no new task: " + refusals[nodes[0]]
-		} else {
-			text += " gets no new task: " + refusals[nodes[0]]
-		}
-	}
-	if svc.GetRefusal() == text || sp.snap.FeatureLevel() < featurelevel.Second {
-		return svc
-	}
-	svc = proto.CloneOf(svc)
-	svc.Refusal = text
-	return svc
-}
-
-// placeOn places the new task of plan on its node.
-func (sp *servicePlanner) placeOn(plan orchestrate.SlotPlan, o *outcome) placement {
-	networks := sp.templateNetworks(plan.Create)
+// placeOn places a new task of a revision on a node, in the room of old unless that is nil.
+func (sp *servicePlanner) placeOn(number uint64, node id.ID, old *schedule.Predecessor, o *outcome) placement {
+	g, networks := sp.group(revision{sp.id, number}), sp.templateNetworks(number)
 	if n, shortage := sp.attachable(networks, 1, o); n == 0 {
 		return placement{reason: shortage}
 	}
-	out := sp.scheduler().PlaceOn(sp.group(revision{sp.id, plan.Create}), plan.Node)
-	o.addRefusal(out)
-	if len(out.Nodes) == 0 {
-		return placement{reason: out.Reason}
-	}
-	return placement{node: out.Nodes[0], attachments: sp.attach(networks)}
+	var p placement
+	sp.vacate(g, old)
+	sp.inPlaceOf(g, old, func() id.ID {
+		out := sp.scheduler().PlaceOn(g, node)
+		if o.addRefusal(out); len(out.Nodes) == 0 {
+			p.reason = out.Reason
+		} else {
+			p.node, p.attachments = node, sp.attach(networks)
+		}
+		return p.node
+	})
+	return p
 }
 
 // updatePending adds a slot plan for a task that had no node. It contains the new node, or the
@@ -333,7 +318,7 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	out := &logv1.SlotPlan{}
 	for _, update := range plan.Updates {
 		t := sp.snap.Task(update.Task)
-		u := &logv1.TaskUpdate{Task: update.Task.Bytes(), Version: t.DecidedIndex, Desired: update.Desired}
+		u := &logv1.TaskUpdate{Task: update.Task.Bytes(), Version: t.DecidedIndex, Desired: update.Desired, TakesOver: update.Desired == taskstate.Running}
 		if update.Reason != "" {
 			u.Reason = &update.Reason
 		} else if t.Reason != "" && t.Node.IsZero() {
@@ -344,7 +329,7 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	// A global service creates a task only if its node accepts the task.
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
-			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason}
+			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason, Role: plan.Role, Memory: plan.Memory}
 		if sp.snap.FeatureLevel() >= featurelevel.Second {
 			out.Create.MayRunWith = sp.overlappingTasks(plan)
 		}
@@ -407,10 +392,9 @@ func (sp *servicePlanner) reap(o *outcome, needed []id.ID) {
 func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 	in := reap.Input{
 		Nodes: sp.reapNodes, Global: global, Removing: sp.service.GetRemoving(),
-		Kept:        []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget()},
-		History:     sp.snap.Cluster().GetSpec().GetTaskHistory(),
-		MaxAttempts: sp.service.GetSpec().GetRestart().GetMaxAttempts(),
-		Now:         sp.now,
+		Kept:    []uint64{sp.service.GetCurrent(), sp.service.GetPrevious(), sp.service.GetTarget()},
+		History: sp.snap.Cluster().GetSpec().GetTaskHistory(),
+		Now:     sp.now,
 	}
 	for _, run := range sp.service.GetJob().GetRuns() {
 		in.Runs = append(in.Runs, run.GetNumber())
@@ -427,6 +411,9 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 		keep[x] = true
 	}
 	for _, t := range sp.tasks {
+		if t.Role == modelv1.TaskRole_TASK_ROLE_UNSPECIFIED {
+			in.MaxAttempts = sp.service.GetSpec().GetRestart().GetMaxAttempts()
+		}
 		in.Tasks = append(in.Tasks, reap.Task{
 			ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 			Desired: t.Desired, Observed: t.Observed, KeepsData: sp.mayHaveData(t), HasAddress: len(t.Attachments) > 0, Needed: keep[t.ID],

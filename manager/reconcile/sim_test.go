@@ -67,6 +67,7 @@ func simulate(t *testing.T, seed uint64) {
 	}
 	s.createPinned(simPinnedService, simPinnedReplicas, "db-{{.Task.Slot}}")
 	s.before = s.injectFault
+	s.fleet.reject = func(t *store.Task) bool { return !s.noFaults && t.CreatedIndex%7 == 0 }
 	s.stop = s.start()
 	for range 300 {
 		switch draw := s.draw(); draw {
@@ -185,7 +186,9 @@ func (s *sim) randomChange() {
 		s.setNodeState(n, modelv1.NodeState_NODE_STATE_READY)
 	case 4:
 		a := modelv1.Availability(1 + s.rng.IntN(3))
-		s.node(n, func(n *modelv1.Node) { n.Spec.Availability = a })
+		s.node(n, func(n *modelv1.Node) {
+			n.Spec.Availability, n.LeaveBy = a, time.Now().Add(time.Duration(s.rng.IntN(3))*time.Minute).UnixNano()
+		})
 	case 5:
 		s.scale(s.rng.IntN(simServices), uint64(s.rng.IntN(8)))
 	case 6:
@@ -224,6 +227,9 @@ func (s *sim) check() {
 	may := make(map[place]*store.Task) // the task of the slot that may be running on a usable node
 	ports := make(map[id.ID]*store.Task)
 	for t := range snap.Tasks() {
+		if t.Held() { // it has never started
+			continue
+		}
 		if !t.Terminal() && !t.Node.IsZero() && len(snap.Revision(t.Service, t.Revision).GetTemplate().GetHostPorts()) > 0 {
 			if other := ports[t.Node]; other != nil {
 				s.t.Fatalf("two tasks of a node have the same port: %+v and %+v", t, other)

@@ -105,7 +105,7 @@ func (sp *servicePlanner) stoppingUser(volumes []schedule.Volume) (volume string
 			continue // the scheduler gives the reason
 		}
 		for t := range sp.snap.TasksByNode(v.Node) {
-			if t.Desired > taskstate.Running && !t.Terminal() && sp.usesVolume(t, v) {
+			if t.Desired > taskstate.Running && !t.Terminal() && !t.Held() && sp.usesVolume(t, v) {
 				return v.Name, t
 			}
 		}

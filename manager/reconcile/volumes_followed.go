@@ -159,7 +159,7 @@ func (f *Follower) useOf(v *modelv1.Volume) volumeUse {
 // count, and neither does one that has ended without a container. One whose node was removed counts only for the
 // pinned volume, which is still there.
 func (f *Follower) addUser(t *store.Task) {
-	if t.Desired == taskstate.Remove || t.Node.IsZero() || t.Terminal() && !mayHaveUsed(t) {
+	if t.Desired == taskstate.Remove || t.Node.IsZero() || t.Held() || t.Terminal() && !mayHaveUsed(t) {
 		return
 	}
 	for _, m := range f.mounts(t.Revision) {

@@ -202,6 +202,9 @@ func (s *sim) checkPinned() {
 			if string(v.GetNode()) != string(t.Node[:]) {
 				s.t.Fatalf("a task is on node %s and its volume %v is not: %+v", t.Node, v, t)
 			}
+			if t.Held() {
+				continue
+			}
 			if other := users[v.GetName()]; other != nil {
 				s.t.Fatalf("two tasks use volume %s: %+v and %+v", v.GetName(), t, other)
 			}

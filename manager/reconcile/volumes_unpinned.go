@@ -86,7 +86,7 @@ func (sp *servicePlanner) dataLocators() map[id.ID]bool {
 // mayHaveUsed reports whether a container of t may have written to its volumes. After a power failure, a
 // stopped task has no exit code, like one that was stopped before it had a container.
 func mayHaveUsed(t *store.Task) bool {
-	return t.HadContainer() || t.Observed == taskstate.Shutdown || t.Observed == taskstate.Orphaned
+	return t.HadContainer() || !t.Held() && (t.Observed == taskstate.Shutdown || t.Observed == taskstate.Orphaned)
 }
 
 // compareUsers sorts tasks by age, after those that may not have had a container.

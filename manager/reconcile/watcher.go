@@ -33,6 +33,8 @@ type watcher struct {
 	// globals contains the global services, with the reasons of the nodes that get no new task.
 	globals map[id.ID]map[id.ID]string
 	nodes   map[id.ID]*nodeFacts
+	// emptier contains the nodes with a deadline on which a task has just ended. Other tasks there can wait for that.
+	emptier map[id.ID]struct{}
 	// lastAddresses contains the address that was planned last in each network. The next one
 	// follows it, so an address is reused as late as possible.
 	lastAddresses map[id.ID]netip.Addr
@@ -80,6 +82,9 @@ func nodeFactsOf(n *modelv1.Node) *nodeFacts {
 	}
 	f.plan = orchestrate.Node{ID: f.place.ID, Name: name, State: f.place.State, Availability: f.place.Availability,
 		JoinedAt: n.GetMeta().GetCreatedAt()}
+	if !f.place.Stopping { // else its tasks do not serve much longer
+		f.plan.LeaveBy = n.GetLeaveBy()
+	}
 	if (f.place.Stopping || f.place.Cloned) && f.plan.Availability != modelv1.Availability_AVAILABILITY_DRAIN {
 		// A host that shuts down keeps the tasks that it is still stopping. A cloned node
 		// gets no new tasks, because it is unknown which of the two machines would run
@@ -109,7 +114,7 @@ func newWatcher(s *store.Store) *watcher {
 		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask},
 			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume}),
 		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time),
-		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string),
+		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string), emptier: make(map[id.ID]struct{}),
 	}
 	w.reset(s.Snapshot())
 	return w
@@ -150,6 +155,10 @@ func (w *watcher) update() *store.Snapshot {
 	for _, c := range changes {
 		w.apply(snap, c)
 	}
+	for node := range w.emptier {
+		w.markServicesOn(snap, node)
+	}
+	clear(w.emptier)
 	for service, at := range w.wakes {
 		if !at.After(w.now) {
 			delete(w.wakes, service)
@@ -167,6 +176,9 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 		w.mark(c.Service)
 		if t := snap.Task(c.ID()); t == nil || t.Terminal() {
 			w.markWaitingForResources()
+			if f := w.nodes[c.Node]; f != nil && f.plan.LeaveBy > w.now.UnixNano() {
+				w.emptier[c.Node] = struct{}{}
+			}
 		}
 	case store.KindNode:
 		w.applyNode(snap, c.ID())
@@ -224,14 +236,18 @@ func (w *watcher) applyNode(snap *store.Snapshot, node id.ID) {
 	if f != nil && old != nil && reflect.DeepEqual(f, old) {
 		return
 	}
-	for t := range snap.TasksByNode(node) {
-		w.mark(t.Service)
-	}
+	w.markServicesOn(snap, node)
 	for service := range w.unplaced {
 		w.mark(service)
 	}
 	for service := range w.globals {
 		w.mark(service)
+	}
+}
+
+func (w *watcher) markServicesOn(snap *store.Snapshot, node id.ID) {
+	for t := range snap.TasksByNode(node) {
+		w.mark(t.Service)
 	}
 }
 

@@ -73,7 +73,7 @@ func (b *Board) balanceGroup(g *Group) []Move {
 			root.count(g, l, 0)
 			continue
 		}
-		l.kept, l.closed = l.byService[g.Service], l.failures[g.Service] >= failureLimit
+		l.kept, l.closed = l.byService[g.Service], g.LastChoices[l.ID] != 0
 		l.tasks -= l.kept
 		delete(l.byService, g.Service)
 		had[l] = l.kept
@@ -229,5 +229,5 @@ func (l *nodeLoad) isMuchFuller(o *nodeLoad) bool {
 func (g *Group) mayChange(from, to *nodeLoad) bool {
 	return from.byService[g.Service]-to.byService[g.Service] == 1 &&
 		!slices.ContainsFunc(g.Spread, func(p Spread) bool { return p.value(&from.Node) != p.value(&to.Node) }) &&
-		!to.isLastChoice(g.Service) && from.accepts(g, fixedFilters) && to.accepts(g, filters)
+		to.failedAt(g) == 0 && from.accepts(g, fixedFilters) && to.accepts(g, filters)
 }

@@ -48,7 +48,12 @@ func randomDistribution(r *rand.Rand) distribution {
 }
 
 func (d distribution) group() *Group {
-	g := &Group{Service: web, Reserve: Resources{MemoryBytes: 1}, MaxPerNode: uint64(d.maxPerNode)}
+	g := &Group{Service: web, Reserve: Resources{MemoryBytes: 1}, MaxPerNode: uint64(d.maxPerNode), LastChoices: make(map[id.ID]int64)}
+	for i, failing := range d.failing {
+		if failing {
+			g.LastChoices[nodeN(i+1)] = 1
+		}
+	}
 	for _, key := range []string{"node.labels.zone", "node.labels.rack"}[:d.levels] {
 		p, err := ParseSpread(key)
 		if err != nil {
@@ -72,11 +77,6 @@ func (d distribution) board(tasks []int) *Board {
 	for i, n := range tasks {
 		for range n {
 			b.AddTask(nodeN(i+1), web, Resources{MemoryBytes: 1}, true)
-		}
-		for range failureLimit {
-			if d.failing[i] {
-				b.RecordFailure(nodeN(i+1), web)
-			}
 		}
 	}
 	return b
@@ -217,23 +217,14 @@ func TestBalanceOfOneService(t *testing.T) {
 		nodes  []Node
 		have   []int // tasks of each node
 		change func(*Board)
+		failed map[id.ID]int64
 		want   string // "from>to", with the numbers of the nodes
 	}{
 		{name: "a host has returned", nodes: []Node{ready(1, nil), ready(2, nil), ready(3, nil)}, have: []int{2, 1, 0}, want: "1>3"},
 		{name: "a difference of one stays", nodes: []Node{ready(1, nil), ready(2, nil)}, have: []int{2, 1}},
 		{name: "a paused node keeps its tasks and gets none", nodes: []Node{ready(1, paused), ready(2, paused), ready(3, nil), ready(4, nil)}, have: []int{5, 0, 3, 1}, want: "3>4"},
-		{name: "tasks failed on the empty node", nodes: []Node{ready(1, nil), ready(2, nil)}, have: []int{3, 0},
-			change: func(b *Board) {
-				for range failureLimit {
-					b.RecordFailure(nodeN(2), web)
-				}
-			}},
-		{name: "a node where tasks failed keeps the others", nodes: []Node{ready(1, nil), ready(2, nil)}, have: []int{1, 1},
-			change: func(b *Board) {
-				for range failureLimit {
-					b.RecordFailure(nodeN(2), web)
-				}
-			}},
+		{name: "tasks failed on the empty node", nodes: []Node{ready(1, nil), ready(2, nil)}, have: []int{3, 0}, failed: map[id.ID]int64{nodeN(2): 1}},
+		{name: "a node where tasks failed keeps the others", nodes: []Node{ready(1, nil), ready(2, nil)}, have: []int{1, 1}, failed: map[id.ID]int64{nodeN(2): 1}},
 		{name: "among equal nodes, the one with fewer tasks", nodes: []Node{ready(1, nil), ready(2, nil), ready(3, nil)}, have: []int{2, 0, 0}, want: "1>3",
 			change: func(b *Board) { b.AddTask(nodeN(2), db, Resources{}, true) }},
 	} {
@@ -249,7 +240,7 @@ func TestBalanceOfOneService(t *testing.T) {
 				tt.change(b)
 			}
 			got := ""
-			for _, m := range b.balanceGroup(&Group{Service: web}) {
+			for _, m := range b.balanceGroup(&Group{Service: web, LastChoices: tt.failed}) {
 				got += fmt.Sprintf("%d>%d", m.From[15], m.To[15])
 			}
 			if got != tt.want {

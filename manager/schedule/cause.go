@@ -27,6 +27,7 @@ const (
 	NoIPv4
 	Unreadable
 	ViolatedConstraint
+	OtherPlatform
 	NoDevice
 	OtherVolume
 	LacksCPU
@@ -37,7 +38,7 @@ const (
 )
 
 // Cause returns the reason that an operator must correct first for node to get a task of the group, and its text. If there
-// are several, it can differ from that of Refusal: a constraint or a device comes first, because the task is not meant for
+// are several, it can differ from that of Refusal: a constraint, a platform or a device comes first, because the task is not meant for
 // such a node, and the availability last, because it helps only if nothing else is wrong.
 func (b *Board) Cause(g *Group, node id.ID) (cause Cause, reason string) {
 	l := b.byID[node]
@@ -52,7 +53,7 @@ func (b *Board) Cause(g *Group, node id.ID) (cause Cause, reason string) {
 
 // filtersByCause contains all filters in the order of Cause.
 var filtersByCause = slices.SortedStableFunc(slices.Values(filters), func(a, b *filter) int {
-	order := map[Cause]int{ViolatedConstraint: -1, NoDevice: -1, Paused: 1, Drained: 1}
+	order := map[Cause]int{ViolatedConstraint: -1, OtherPlatform: -1, NoDevice: -1, Paused: 1, Drained: 1}
 	return order[a.cause] - order[b.cause]
 })
 

@@ -114,6 +114,7 @@ var filters = []*filter{
 			})
 		},
 	},
+	platformFilter,
 	deviceFilter,
 	volumeFilter,
 	{
@@ -166,7 +167,7 @@ func (l *nodeLoad) usedPort(g *Group) string {
 var replicaLimit = &filter{
 	cause: ReplicaLimit,
 	refuses: func(s *nodeLoad, g *Group) bool {
-		return g.MaxPerNode > 0 && uint64(s.byService[g.Service]) >= g.MaxPerNode
+		return g.MaxPerNode > 0 && uint64(s.byService[g.Service]+s.vacating[g.Service]) >= g.MaxPerNode
 	},
 	reserve: func(*Resources, Resources) {}, // nodeLoad.byService has the replicas
 	words: func(g *Group, refused []*nodeLoad) string {

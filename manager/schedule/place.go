@@ -25,25 +25,36 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	if n <= 0 {
 		return Outcome{}
 	}
+	placed := b.placeAmong(g, make([]id.ID, 0, n), false)
+	if len(placed) < n && len(g.LastChoices) > 0 {
+		placed = b.placeAmong(g, placed, true)
+	}
+	out := Outcome{}
+	if len(placed) < n {
+		out = explain(g, b.nodes)
+	}
+	out.Nodes = placed
+	return out
+}
+
+// placeAmong fills placed up to its capacity, with the last choices of the group or with the other nodes.
+func (b *Board) placeAmong(g *Group, placed []id.ID, lastChoices bool) []id.ID {
 	root := &branch{}
 	for _, l := range b.nodes {
 		root.count(g, l, 0)
-		if l.accepts(g, filters) {
+		if (l.failedAt(g) != 0) == lastChoices && l.accepts(g, filters) {
 			root.addNode(g, l, 0)
 		}
 	}
 	root.init(g)
-	placed := make([]id.ID, 0, n)
-	for len(placed) < n {
+	for len(placed) < cap(placed) {
 		l := root.place(g)
 		if l == nil {
-			out := explain(g, b.nodes)
-			out.Nodes = placed
-			return out
+			break
 		}
 		placed = append(placed, l.ID)
 	}
-	return Outcome{Nodes: placed}
+	return placed
 }
 
 // PlaceOn places one task of the group on node. If node refuses the task, the outcome
@@ -111,10 +122,12 @@ type branch struct {
 	// refuse more.
 	tasks    int
 	children []*branch
-	service  id.ID
+	group    *Group
 	nodes    []*nodeLoad
 	// keeps is true if a node of the branch had tasks to keep when it was added.
 	keeps bool
+	// failedAt is the oldest failure among the last choices of the branch, or 0.
+	failedAt int64
 }
 
 // count adds the service's tasks on l to the branches that l belongs to.
@@ -128,6 +141,9 @@ func (b *branch) count(g *Group, l *nodeLoad, level int) {
 // addNode adds l to its leaf.
 func (b *branch) addNode(g *Group, l *nodeLoad, level int) {
 	b.keeps = b.keeps || l.kept > 0
+	if at := l.failedAt(g); at != 0 && !l.closed {
+		b.failedAt = min(cmp.Or(b.failedAt, at), at)
+	}
 	if level == len(g.Spread) {
 		b.nodes = append(b.nodes, l)
 		return
@@ -147,7 +163,7 @@ func (b *branch) child(value string) *branch {
 
 // init builds the heaps of the leaves.
 func (b *branch) init(g *Group) {
-	b.service = g.Service
+	b.group = g
 	heap.Init(b)
 	for _, c := range b.children {
 		c.init(g)
@@ -181,12 +197,13 @@ func (b *branch) place(g *Group) *nodeLoad {
 }
 
 // leastLoaded returns the index of the child with the fewest tasks of the service. Among
-// equals it is the first one that keeps its next task, or else the first by value.
+// equals it is the one with the oldest failure, the first one that keeps its next task, or else the first by value.
 func (b *branch) leastLoaded(g *Group) int {
 	best := 0
 	for i, c := range b.children {
 		first := b.children[best]
-		if c.tasks < first.tasks || c.tasks == first.tasks && c.keepsNext(g) && !first.keepsNext(g) {
+		order := cmp.Or(cmp.Compare(c.tasks, first.tasks), cmp.Compare(c.failedAt, first.failedAt))
+		if order < 0 || order == 0 && c.keepsNext(g) && !first.keepsNext(g) {
 			best = i
 		}
 	}
@@ -216,7 +233,7 @@ func (b *branch) removeFull(g *Group) bool {
 // branch implements heap.Interface for its nodes.
 
 func (b *branch) Len() int           { return len(b.nodes) }
-func (b *branch) Less(i, j int) bool { return b.nodes[i].compare(b.nodes[j], b.service) < 0 }
+func (b *branch) Less(i, j int) bool { return b.nodes[i].compare(b.nodes[j], b.group) < 0 }
 func (b *branch) Swap(i, j int)      { b.nodes[i], b.nodes[j] = b.nodes[j], b.nodes[i] }
 func (b *branch) Push(s any)         { b.nodes = append(b.nodes, s.(*nodeLoad)) }
 func (b *branch) Pop() any {

@@ -115,13 +115,6 @@ func TestPlace(t *testing.T) {
 		{name: "replicas per node", n: 3, want: []int{1, 2}, tight: true, reason: "no suitable node among 2 (2 have the maximum of 1 replica)",
 			nodes:    []Node{ready(1, nil), ready(2, nil)},
 			template: &modelv1.TaskTemplate{Placement: &modelv1.Placement{MaxReplicasPerNode: 1}}},
-		{name: "a node with many failures is the last choice", n: 1, want: []int{2}, nodes: []Node{ready(1, nil), ready(2, nil)},
-			put: func(b *Board) {
-				for range failureLimit {
-					b.RecordFailure(nodeN(1), web)
-				}
-				b.AddTask(nodeN(2), web, Resources{}, true)
-			}},
 		{name: "empty cluster", n: 1, reason: "no suitable node: the cluster has no nodes"},
 		{name: "a node with a condition gets no task", n: 2, want: []int{4, 4},
 			nodes: []Node{ready(1, disk), ready(2, disk), ready(3, runtime), ready(4, nil)}},

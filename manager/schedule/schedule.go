@@ -6,7 +6,8 @@
 // give equal placements.
 //
 // Filters first exclude nodes by state, availability, conditions, feature level, networks,
-// constraints, devices, pinned volumes, reservations, ports and replicas per node. The scheduler then prefers the branch
+// constraints, platforms, devices, pinned volumes, reservations, ports and replicas per node. Nodes on which the tasks
+// fail come last. The scheduler then prefers the branch
 // of the spread preferences with the fewest tasks, then the node with the fewest tasks of
 // the service, then the fewest tasks in total, then the smallest id. It considers
 // reservations, not the actual use of resources.
@@ -172,6 +173,8 @@ type Group struct {
 	// Devices are the devices that a node must offer.
 	Devices     []string
 	Constraints []Constraint
+	// Platforms are those of the image. Empty allows any node.
+	Platforms []string
 	// MaxPerNode is the maximum number of tasks of the service per node. Zero means no
 	// limit.
 	MaxPerNode uint64
@@ -179,6 +182,9 @@ type Group struct {
 	// Volumes are the pinned volumes of the tasks. They can differ between the tasks of a revision, so
 	// GroupOf leaves the field empty.
 	Volumes []Volume
+	// LastChoices are the nodes that get a task only if no other one does, each with the time of the last failure there.
+	// GroupOf leaves the field empty.
+	LastChoices map[id.ID]int64
 }
 
 // GroupOf returns the group for the tasks of revision r. It returns an error for an
@@ -191,6 +197,7 @@ func GroupOf(service id.ID, r *modelv1.Revision) (Group, error) {
 		Networks:     len(t.GetNetworks()) > 0,
 		Reserve:      ResourcesOf(t.GetReservations()),
 		MaxPerNode:   t.GetPlacement().GetMaxReplicasPerNode(),
+		Platforms:    t.GetPlacement().GetPlatforms(),
 	}
 	for _, p := range t.GetHostPorts() {
 		g.Reserve.Ports = append(g.Reserve.Ports, PortOf(p))
@@ -242,6 +249,14 @@ func (g *Group) firstConstraint(want func(Constraint) bool) string {
 	return ""
 }
 
+// Zones returns the values of n for the spread preferences of the group.
+func (g *Group) Zones(n *Node) (values []string) {
+	for _, p := range g.Spread {
+		values = append(values, p.value(n))
+	}
+	return values
+}
+
 // Refusal returns why n gets no task of the group, for example "has a full disk", or "" if it
 // may get one. It does not consider the tasks on the node.
 func (g *Group) Refusal(n *Node) string {
@@ -263,8 +278,8 @@ type nodeLoad struct {
 	tasks int
 	// byService counts, by service, the tasks on this node that should run.
 	byService map[id.ID]int
-	// failures counts, by service, the recent failures on this node.
-	failures map[id.ID]int
+	// vacating counts, by service, the tasks on this node that should run and have a successor on another one.
+	vacating map[id.ID]int
 	// kept counts the tasks of a service that this node has and that balanceGroup has not placed yet.
 	kept int
 	// gained is by how many tasks of a service the node has more since Balance began, less than 0 if fewer.
@@ -301,38 +316,24 @@ func (b *Board) AddTask(node, service id.ID, reserve Resources, wanted bool) {
 	}
 }
 
-// RecordFailure records a recent failure of a task of service on node. The scheduler chooses a
-// node with failureLimit failures only if no other node fits. Otherwise a broken node,
-// which always has the fewest tasks, would get all tasks of the service.
-func (b *Board) RecordFailure(node, service id.ID) {
-	l := b.byID[node]
-	if l == nil {
-		return
+// compare compares l and o for one more task of the group. The better node sorts first.
+func (l *nodeLoad) compare(o *nodeLoad, g *Group) int {
+	c := cmp.Compare(l.byService[g.Service], o.byService[g.Service])
+	if len(g.LastChoices) > 0 {
+		c = cmp.Or(boolCompare(l.failedAt(g) != 0, o.failedAt(g) != 0), c, cmp.Compare(l.failedAt(g), o.failedAt(g)))
 	}
-	if l.failures == nil {
-		l.failures = make(map[id.ID]int)
-	}
-	l.failures[service]++
-}
-
-// failureLimit is the number of recent failures after which a node is the last choice.
-const failureLimit = 5
-
-// compare compares l and o for one more task of service. The better node sorts first.
-func (l *nodeLoad) compare(o *nodeLoad, service id.ID) int {
-	if c := cmp.Or(
-		boolCompare(l.isLastChoice(service), o.isLastChoice(service)),
-		cmp.Compare(l.byService[service], o.byService[service]),
-		boolCompare(l.kept == 0, o.kept == 0),
-		cmp.Compare(l.tasks, o.tasks)); c != 0 {
+	if c = cmp.Or(c, boolCompare(l.kept == 0, o.kept == 0), cmp.Compare(l.tasks, o.tasks)); c != 0 {
 		return c
 	}
 	return id.Compare(l.ID, o.ID)
 }
 
-// isLastChoice reports whether tasks of the service have failed too often on l for a new one.
-func (l *nodeLoad) isLastChoice(service id.ID) bool {
-	return l.kept == 0 && l.failures[service] >= failureLimit
+// failedAt returns the time of the last failure if l is a last choice for a new task of the group, otherwise 0.
+func (l *nodeLoad) failedAt(g *Group) int64 {
+	if l.kept > 0 {
+		return 0
+	}
+	return g.LastChoices[l.ID]
 }
 
 func boolCompare(a, b bool) int {

@@ -1,0 +1,64 @@
+package orchestrate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/skep-project/skep/internal/id"
+)
+
+// selectNodeSlots selects a slot on every node that accepts new tasks of a global service, and
+// keeps the slots on nodes that may keep their tasks.
+func (p *planner) selectNodeSlots() {
+	seen := make(map[id.ID]bool, len(p.slots))
+	for i := range p.slots {
+		s := &p.slots[i]
+		seen[s.node] = true
+		s.wanted = !p.skipped(s) || s.inUse() && p.keepsSlot(s)
+	}
+	for node := range p.Nodes {
+		if !seen[node] && p.nodeRefusal(p.svc.GetTarget(), node, true) == "" {
+			p.slots = append(p.slots, slot{node: node, wanted: true})
+		}
+	}
+	slices.SortFunc(p.slots, func(a, b slot) int { return id.Compare(a.node, b.node) })
+}
+
+// skipped reports whether an update leaves the slot out for now, because its node gets no task of the target revision.
+func (p *planner) skipped(s *slot) bool { return p.refuses(s, p.svc.GetTarget()) }
+
+// refuses reports whether the slot belongs to a node that gets no new task of the revision.
+func (p *planner) refuses(s *slot, revision uint64) bool {
+	return p.global() && p.nodeRefusal(revision, s.node, len(s.tasks) == 0) != ""
+}
+
+// nodeRefusal returns why a node gets no new task of a global service or job, for example "is down", or "". first is
+// true if it would be the first one there.
+func (p *planner) nodeRefusal(revision uint64, node id.ID, first bool) string {
+	switch n := p.Nodes[node]; {
+	case !p.belongsOn(revision, node):
+		return "is drained or does not satisfy the constraints"
+	case n.down():
+		return "is down"
+	case !n.ready():
+		return "is not connected"
+	case n.paused():
+		return "is paused"
+	case n.Condition != "" || p.Refusal == nil:
+		return n.Condition
+	}
+	return p.Refusal(revision, node, first)
+}
+
+// keepsSlot reports whether a global service keeps a slot that is in use.
+func (p *planner) keepsSlot(s *slot) bool {
+	revision := cmp.Or(s.incumbent, s.successor, s.attempt).Revision
+	excluded := revision != p.svc.GetTarget() && p.ExcludesAnew != nil && p.ExcludesAnew(revision, s.node)
+	return !excluded && p.belongsOn(p.svc.GetTarget(), s.node) || s.incumbent.leaves()
+}
+
+// belongsOn reports whether the node is meant to have a task of the revision.
+func (p *planner) belongsOn(revision uint64, node id.ID) bool {
+	n, member := p.Nodes[node]
+	return member && !n.drained() && (p.ViolatedConstraint == nil || p.ViolatedConstraint(revision, node) == "")
+}

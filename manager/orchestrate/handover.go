@@ -1,0 +1,154 @@
+package orchestrate
+
+import (
+	"cmp"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// planSlot adds the changes that a wanted slot needs now to the answer.
+func (p *planner) planSlot(s *slot) {
+	plan := &SlotPlan{Slot: s.number, Node: s.node}
+	switch {
+	case s.successor != nil:
+		p.handOver(s, plan)
+	case s.hasTurn:
+		p.beginHandover(s, plan)
+	case !s.incumbent.live():
+		p.restart(s, plan)
+	}
+	for i := range s.tasks {
+		if t := &s.tasks[i]; t.wanted() && !p.stillNeeded(s, t) {
+			plan.shutdown(t)
+		}
+	}
+	p.emit(*plan)
+}
+
+// beginHandover uses the turn of a slot without a successor.
+func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
+	old, role := s.incumbent, p.successorRole()
+	if t := s.attempt; t != nil && t.held() && t.wanted() && t.class != dead && !t.Node.IsZero() {
+		return // this plan shuts it down, and the next one can use its room
+	}
+	if role != roleIncumbent && (old.placed() || !old.live() && p.outdated(s)) { // a task without a node has nothing to lose
+		p.create(s, plan, p.successorRevision(s), role)
+		return
+	}
+	if old.live() && (!p.drains || p.prospect(old) == HasNode) {
+		p.stopIncumbent(s)
+	}
+	if !old.live() && !s.stopping {
+		p.create(s, plan, p.successorRevision(s), roleIncumbent)
+	}
+}
+
+// handOver takes the next step in a slot with a successor: it stops the incumbent, or lets the successor take over.
+func (p *planner) handOver(s *slot, plan *SlotPlan) {
+	old, next := s.incumbent, s.successor
+	mustWait := func() bool { return next.held() && s.stopping }
+	if old.live() && !mustWait() && p.prepared(next) {
+		p.stopIncumbent(s)
+	}
+	switch {
+	case old.live(), mustWait(), next.inferred:
+	case p.prepared(next) || next.Revision == p.restartRevision(s):
+		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running})
+		s.incumbent, s.successor = next, nil
+	case !next.placed(): // it may never get a node
+		p.restart(s, plan)
+	}
+}
+
+// prepared reports whether the incumbent can stop for the successor t.
+func (p *planner) prepared(t *Task) bool {
+	return p.serves(t) || t.held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
+}
+
+// stopIncumbent evicts the live incumbent of s, unless it is the last of several that a drain must leave serving.
+func (p *planner) stopIncumbent(s *slot) {
+	old := s.incumbent
+	if p.serves(old) && !s.successor.runs() {
+		if old.leaves() && p.serving == 1 && len(p.wanted) > 1 {
+			return
+		}
+		p.serving--
+	}
+	if old == s.moved {
+		old.stopReason = cmp.Or(old.stopReason, "moved to balance the nodes")
+	}
+	old.class, s.stopping = evicted, s.stopping || !old.Node.IsZero()
+}
+
+// successorRole returns the role of a new task in a handover. It is roleIncumbent if the old task stops first.
+func (p *planner) successorRole() modelv1.TaskRole {
+	switch c := p.config(); {
+	case c.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && !p.Service.GetSpec().GetExclusive():
+		return roleOverlapping
+	case p.Holds && !c.GetNoPrepare():
+		return roleHeld
+	}
+	return roleIncumbent
+}
+
+// successorRevision returns the revision of a new task in a handover. A drain changes no revision that a restart would keep.
+func (p *planner) successorRevision(s *slot) uint64 {
+	if p.drains || p.paused() {
+		return p.restartRevision(s)
+	}
+	return p.svc.GetTarget()
+}
+
+// needsSuccessor reports whether the successor of s is still the one that the slot needs.
+func (p *planner) needsSuccessor(s *slot) bool {
+	old, next := s.incumbent, s.successor
+	switch {
+	case !next.placed():
+		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole()
+	case old.live() && next.held() && (p.successorRole() != roleHeld || p.skipped(s) || p.Nodes[next.Node].paused()):
+		return false
+	case next.Revision == p.svc.GetTarget() && p.outdated(s):
+		return true
+	case next.Revision != p.restartRevision(s) && (old == nil || next.Revision != old.Revision):
+		return false
+	}
+	return !old.live() || old.leaves() || old == s.moved || next.runs()
+}
+
+// abandonSuccessor evicts the successor of s.
+func (s *slot) abandonSuccessor() {
+	next := s.successor
+	s.stopping = s.stopping || next.placed() && !next.held()
+	next.class, s.attempt, s.successor = evicted, next, nil
+}
+
+// stillNeeded reports whether the wanted task t stays so. A task that ended by itself does until its slot gets the next one.
+func (p *planner) stillNeeded(s *slot, t *Task) bool {
+	switch t {
+	case s.incumbent, s.successor:
+		return t.class == live || t.class == dead
+	case s.attempt:
+		retried := p.due(s) && t.Revision == p.successorRevision(s) || p.outdated(s) && t.Revision == p.svc.GetTarget()
+		return retried && t.class == dead && t.endedByItself() && s.successor == nil
+	}
+	return false
+}
+
+// create adds a new task to the plan of s. It replaces the task before it in the same role.
+func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
+	if plan.Create = revision; p.Remembers {
+		plan.Role, plan.Memory = role, p.memoryFor(s, revision)
+	}
+	before := s.attempt
+	if role == roleIncumbent {
+		before = s.incumbent
+	}
+	if before != nil {
+		before.class = evicted
+	}
+}
+
+func (plan *SlotPlan) shutdown(t *Task) {
+	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.stopReason})
+}

@@ -1,0 +1,85 @@
+package orchestrate
+
+import (
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A Situation is the complete input of Plan. Its functions must be pure.
+type Situation struct {
+	Service *modelv1.Service
+	// Tasks are all tasks of the service, in any order. Plan sorts and annotates them in place.
+	Tasks []Task
+	// Nodes are all members of the cluster.
+	Nodes map[id.ID]Node
+	// ViolatedConstraint returns why a task of the revision must not be on the node, or "" if it may
+	// be. Nil allows every task on every node.
+	ViolatedConstraint func(revision uint64, node id.ID) string
+	// ExcludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from
+	// the node. Plan calls it only for a global service. Nil excludes no node.
+	ExcludesAnew func(revision uint64, node id.ID) bool
+	// Refusal returns why the node gets no new task of the revision now, although it keeps the tasks that it has, or "".
+	// first is true if the service has never had a task there; a later task can use the room of its predecessor. Plan
+	// calls it only for a global service, because package schedule chooses the nodes of the others. Nil refuses nothing.
+	Refusal func(revision uint64, node id.ID, first bool) string
+	// Accepts reports whether the node accepts a new task of the revision now. Plan calls it only for the
+	// next node of a task that moves. Nil accepts every task.
+	Accepts func(revision uint64, node id.ID) bool
+	// Prospect returns whether a task that must leave its node finds another one. Nil means that each does.
+	Prospect func(task id.ID) Prospect
+	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
+	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.
+	Leaving func(node id.ID) Prospect
+	// Zones returns the values of the node for the spread preferences of the target revision. Nil means that it has none.
+	Zones func(node id.ID) []string
+	// PinsAnew reports whether the target revision pins a volume that the given one does not. Nil means that it pins none.
+	PinsAnew func(revision uint64) bool
+	// SlotsHaveData is true if each slot has a volume of its own.
+	SlotsHaveData bool
+	// Remembers is true if the store keeps the fields of feature level 4, such as the role and the memory of a task.
+	Remembers bool
+	// Holds is true if the nodes can hold a successor. Otherwise stop-first stops a task before its successor exists.
+	Holds bool
+	// KeptRuns is the cluster setting for the number of ended runs of a job that are kept.
+	// Zero means the default; a negative value keeps as many as possible.
+	KeptRuns int
+	// Now is log time or later.
+	Now time.Time
+	// Clock is the leader's clock, which schedules follow. Log time can be days ahead of it after a wrong clock
+	// was set right. Zero means Now.
+	Clock time.Time
+}
+
+// A Node is the state of one member of the cluster.
+type Node struct {
+	ID           id.ID
+	Name         string
+	State        modelv1.NodeState
+	Availability modelv1.Availability
+	// Condition describes why the node gets no new tasks, for example "has a full disk".
+	// Empty means that it has no condition.
+	Condition string
+	// JoinedAt is the log time at which the node joined, in Unix nanoseconds.
+	JoinedAt int64
+	// LeaveBy is the log time until which a running task that must leave the node waits for its successor. The largest
+	// value means for ever.
+	LeaveBy int64
+}
+
+func (n Node) ready() bool   { return n.State == modelv1.NodeState_NODE_STATE_READY }
+func (n Node) down() bool    { return n.State == modelv1.NodeState_NODE_STATE_DOWN }
+func (n Node) paused() bool  { return n.Availability == modelv1.Availability_AVAILABILITY_PAUSE }
+func (n Node) drained() bool { return n.Availability == modelv1.Availability_AVAILABILITY_DRAIN }
+
+// A Prospect states whether a task that must leave its node finds another one. A greater one is better.
+type Prospect uint8
+
+// The prospects.
+const (
+	NoTask  Prospect = iota
+	NoNode           // no other node can ever take the task, for example because of its constraints or a pinned volume
+	NoRoom           // no other node takes the task now
+	HasNode          // another node takes the task now
+)

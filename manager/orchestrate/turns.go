@@ -1,0 +1,109 @@
+package orchestrate
+
+import (
+	"cmp"
+	"slices"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// progress is the progress of the planned work in one slot.
+type progress uint8
+
+const (
+	waiting    progress = iota // for its turn
+	postponed                  // its successor has failed, and the next attempt is not due yet
+	inProgress                 // counts towards the parallelism
+	done
+)
+
+// giveTurns ends the handovers that are not needed any more, and marks the slots that may begin one.
+func (p *planner) giveTurns() {
+	p.drains = p.drainGoesFirst()
+	for _, s := range p.wanted {
+		if s.successor != nil && !p.needsSuccessor(s) {
+			s.abandonSuccessor()
+		}
+		if p.serves(s.incumbent) {
+			p.serving++
+		}
+	}
+	switch {
+	case p.drains:
+		p.limitTurns(p.drainProgress)
+	case len(p.svc.GetMoves()) > 0:
+		p.limitTurns(p.movePace)
+	case p.replacesOldTasks():
+		p.limitTurns(p.updatePace)
+	}
+}
+
+// due reports whether the work that has the turns replaces the incumbent of s.
+func (p *planner) due(s *slot) bool {
+	if p.drains {
+		return s.incumbent.leaves()
+	}
+	return p.outdated(s) || s.moved != nil && s.moved == s.incumbent
+}
+
+// limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.
+// Slots that a node with a condition delays do not count for slots on other nodes.
+func (p *planner) limitTurns(progressOf func(*slot) progress) {
+	var queue []*slot
+	busy, heldUp := 0, 0
+	for _, s := range p.wanted {
+		if p.skipped(s) {
+			continue
+		}
+		switch now := progressOf(s); {
+		case now == waiting:
+			queue = append(queue, s)
+		case now == inProgress && s.onFaultyNode:
+			heldUp++
+		case now == inProgress:
+			busy++
+		}
+	}
+	free := int(min(cmp.Or(p.config().GetParallelism(), 2*maxReplicas), 2*maxReplicas)) - busy
+	if free <= 0 {
+		return
+	}
+	slices.SortStableFunc(queue, func(a, b *slot) int { return cmp.Compare(a.turnOrder(), b.turnOrder()) })
+	for _, s := range queue {
+		if s.onFaultyNode {
+			free, heldUp = free-heldUp, 0
+		}
+		if free <= 0 {
+			return
+		}
+		s.hasTurn = true
+		free--
+	}
+}
+
+// turnOrder returns the position of a slot in the queue; lower goes first.
+func (s *slot) turnOrder() int {
+	switch {
+	case s.onFaultyNode: // the node may be unable to stop the task
+		return 4
+	case s.failure != nil, s.incumbent.leaves() && s.attempt.endedByItself(): // it has had a turn
+		return 3
+	case s.attempt.endedByItself(): // a continued update begins where it has failed
+		return 0
+	case s.incumbent.live() && !s.incumbent.placed(): // the new task may find no node either, and keep the turn
+		return 2
+	case s.incumbent.runs():
+		return 1
+	}
+	return 0 // the handover interrupts nothing
+}
+
+// pausesAfter reports whether the pause of the update policy after the given time lasts, and sets the wake time.
+func (p *planner) pausesAfter(since int64) bool {
+	c := p.config()
+	pause := c.GetDelay()
+	if c.GetWait() == modelv1.UpdateWait_UPDATE_WAIT_MONITORED && c.GetFailureAction() != modelv1.FailureAction_FAILURE_ACTION_CONTINUE {
+		pause = max(pause, c.GetMonitor())
+	}
+	return since != 0 && c.GetParallelism() > 0 && !p.reached(since+pause)
+}

@@ -1,0 +1,75 @@
+package reconcile
+
+import (
+	"slices"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A departure identifies tasks with the same requirements that leave the same node.
+type departure struct {
+	refusalKey
+	node id.ID
+}
+
+// mustLeave reports whether t has not ended, and its node is drained or does not satisfy its constraints.
+func (r *round) mustLeave(t *store.Task) bool {
+	f := r.nodes[t.Node]
+	return f != nil && !t.Terminal() && (f.drained() || r.evictingConstraint(revision{t.Service, t.Revision}, t.Node) != "")
+}
+
+func (f *nodeFacts) drained() bool {
+	return f.place.Availability == modelv1.Availability_AVAILABILITY_DRAIN
+}
+
+// prospect returns whether another node takes a successor of t, which belongs to the service of sp.
+func (sp *servicePlanner) prospect(t *store.Task) orchestrate.Prospect {
+	key := departure{sp.refusalKey(t.Revision, t.Slot), t.Node}
+	best, known := sp.prospects[key]
+	if known {
+		return best
+	}
+	g, candidates := sp.requirements(t.Revision, t.Slot)
+	best = orchestrate.NoNode
+	for _, node := range candidates {
+		if f := sp.nodes[node]; node == t.Node || f.drained() || f.pending {
+			continue
+		}
+		cause, _ := sp.scheduler().Cause(g, node)
+		if cause == schedule.None {
+			best = orchestrate.HasNode
+			break
+		}
+		if !slices.Contains(lastingCauses, cause) {
+			best = orchestrate.NoRoom
+		}
+	}
+	sp.prospects[key] = best
+	return best
+}
+
+// lastingCauses are those for which a task is not meant for a node.
+var lastingCauses = []schedule.Cause{schedule.ViolatedConstraint, schedule.NoDevice, schedule.OtherPlatform, schedule.OtherVolume}
+
+// leaving returns the result for orchestrate.Situation.Leaving.
+func (r *round) leaving(node id.ID) orchestrate.Prospect {
+	best, known := r.leavingNodes[node]
+	if known {
+		return best
+	}
+	for t := range r.snap.TasksByNode(node) {
+		switch {
+		case t.Held() || !r.mustLeave(t):
+		case t.Run != 0:
+			best = max(best, orchestrate.NoRoom)
+		case t.Slot != 0:
+			best = max(best, r.plannerOf(t.Service).prospect(t))
+		}
+	}
+	r.leavingNodes[node] = best
+	return best
+}

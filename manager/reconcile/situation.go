@@ -1,0 +1,159 @@
+package reconcile
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// plannerOf returns the planner of a service. It has not read the tasks yet.
+func (r *round) plannerOf(service id.ID) *servicePlanner {
+	return &servicePlanner{round: r, service: r.snap.Service(service), id: service, changed: make(map[id.ID]bool)}
+}
+
+// readTasks fills sp.tasks on first use.
+func (sp *servicePlanner) readTasks() {
+	if sp.tasks == nil {
+		sp.tasks = slices.Collect(sp.snap.TasksByService(sp.id))
+	}
+}
+
+// plan returns the plan for a situation of the service, and takes over its advice for the placement.
+func (sp *servicePlanner) plan(s orchestrate.Situation) orchestrate.Result {
+	plan := orchestrate.Plan(s)
+	sp.named = plan.Nodes
+	for number, nodes := range plan.LastChoices {
+		sp.group(revision{sp.id, number}).LastChoices = nodes
+	}
+	return plan
+}
+
+// situation returns the input for the plan of the service.
+func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
+	sp.readTasks()
+	tasks := make([]orchestrate.Task, 0, len(sp.tasks))
+	for _, t := range sp.tasks {
+		tasks = append(tasks, sp.planTask(t))
+	}
+	target := revision{sp.id, sp.service.GetTarget()}
+	return orchestrate.Situation{
+		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
+		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(),
+		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
+		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
+		ExcludesAnew:       sp.excludesAnew,
+		Refusal:            func(number uint64, node id.ID, first bool) string { return sp.refusal(number, node, first, o) },
+		PinsAnew:           sp.pinsAnew,
+		Accepts:            sp.accepts,
+		Leaving:            sp.leaving,
+		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
+		Prospect: func(task id.ID) orchestrate.Prospect {
+			prospect := sp.prospect(sp.snap.Task(task))
+			if prospect != orchestrate.HasNode {
+				o.unplaced, o.lacksResources = true, true
+			}
+			return prospect
+		},
+	}
+}
+
+func (sp *servicePlanner) template(number uint64) *modelv1.TaskTemplate {
+	return sp.snap.Revision(sp.id, number).GetTemplate()
+}
+
+func belongsToSlot(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(), ".Task.Slot") }
+
+// holds reports whether the service can have held tasks. An agent below feature level 4 attaches their volumes.
+func (sp *servicePlanner) holds() bool {
+	if sp.snap.FeatureLevel() < featurelevel.Fourth || sp.awaitsLeases() {
+		return false
+	}
+	if sp.hasOldAgents {
+		for r := range sp.snap.Revisions(sp.id) {
+			if exec.HasNamedVolumes(r.GetTemplate()) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// excludesAnew reports whether the target revision adds a constraint to the given one that keeps its tasks from the node.
+func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
+	f := sp.nodes[node]
+	return f != nil && sp.group(revision{sp.id, sp.service.GetTarget()}).ExcludesAnew(sp.group(revision{sp.id, number}), &f.place)
+}
+
+// pinsAnew reports whether the target revision pins a volume that the given one does not.
+func (sp *servicePlanner) pinsAnew(number uint64) bool {
+	return slices.ContainsFunc(sp.template(sp.service.GetTarget()).GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		return exec.IsPinned(m) && !slices.ContainsFunc(sp.template(number).GetContainer().GetMounts(), func(own *modelv1.Mount) bool {
+			return exec.IsPinned(own) && own.GetSource() == m.GetSource()
+		})
+	})
+}
+
+// planTask returns the fields of t that planning needs.
+func (r *round) planTask(t *store.Task) orchestrate.Task {
+	hostLost := t.HostLost
+	if t.Observed == modelv1.TaskState_TASK_STATE_FAILED && !hostLost && r.nodes[t.Node] != nil {
+		hostLost = t.LostToReboot(r.nodes[t.Node].rebooted) // below feature level 4, the store does not record it
+	}
+	return orchestrate.Task{
+		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
+		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
+		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
+		HostLost: hostLost, MayRun: r.snap.MayRun(t), Reason: t.Reason,
+	}
+}
+
+// restartTime returns the result of orchestrate.RestartTime for a task that has ended.
+func (r *round) restartTime(t *store.Task) (at time.Time, again bool) {
+	var slot []orchestrate.Task
+	for _, o := range slotTasks(r.snap, t.Service, slotOf(t)) {
+		if o.Run == t.Run {
+			slot = append(slot, r.planTask(o))
+		}
+		if o == t {
+			break
+		}
+	}
+	return orchestrate.RestartTime(r.snap.Service(t.Service), slot)
+}
+
+// A slotKey identifies a slot of a service: by number, or by node in a global service.
+type slotKey struct {
+	slot uint64
+	node id.ID
+}
+
+func slotOf(t *store.Task) slotKey {
+	if t.Slot == 0 {
+		return slotKey{node: t.Node}
+	}
+	return slotKey{slot: t.Slot}
+}
+
+// slotTasks returns the tasks of a slot, ended ones too, oldest first.
+func slotTasks(snap *store.Snapshot, service id.ID, key slotKey) (tasks []*store.Task) {
+	if key.slot != 0 {
+		return slices.Collect(snap.TasksBySlot(service, key.slot))
+	}
+	for o := range snap.TasksByNode(key.node) { // a global service can have many more tasks than a node
+		if o.Service == service {
+			tasks = append(tasks, o)
+		}
+	}
+	slices.SortFunc(tasks, func(a, b *store.Task) int {
+		return cmp.Or(cmp.Compare(a.CreatedIndex, b.CreatedIndex), id.Compare(a.ID, b.ID))
+	})
+	return tasks
+}
