@@ -20,16 +20,27 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	if err != nil {
 		return err
 	}
-	// A policy for updates has a setting that only Skep has, so it is never removed or replaced as a whole.
+	// A policy for updates has settings that only Skep has, so it is never removed or replaced as a whole.
 	for _, s := range []*modelv1.ServiceSpec{shown.spec, want.spec} {
 		s.Update, s.Rollback = cmp.Or(s.GetUpdate(), defaultUpdate()), cmp.Or(s.GetRollback(), defaultUpdate())
 	}
 	req.Spec, req.Template = proto.CloneOf(v.GetService().GetSpec()), proto.CloneOf(v.GetTemplate())
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
+	keepMaxDelay(req.GetSpec(), v.GetService().GetSpec().GetRestart())
 	req.NetworksRm, req.NetworksAdd = networkChanges(v, want.networks)
 	ignoreNoNewPrivileges(req, v.GetTemplate())
 	return nil
+}
+
+// keepMaxDelay gives spec the limit of a growing restart delay, which only Skep has. The limit rises with the delay, because
+// a client of Docker could not correct it.
+func keepMaxDelay(spec *modelv1.ServiceSpec, stored *modelv1.RestartPolicy) {
+	if stored.GetMaxDelay() == 0 || proto.Equal(spec.GetRestart(), stored) {
+		return
+	}
+	spec.Restart = cmp.Or(spec.GetRestart(), &modelv1.RestartPolicy{Delay: int64(defaultRestartDelay)})
+	spec.Restart.MaxDelay = max(stored.GetMaxDelay(), spec.GetRestart().GetDelay())
 }
 
 // keepReplicas keeps the number of replicas if an update has none, as "docker stack deploy" sends a service without one.

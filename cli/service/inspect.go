@@ -88,6 +88,9 @@ func prettyUpdate(d *formatter.Details, name string, c *modelv1.UpdateConfig) {
 	d.Field("Max failure ratio", fmt.Sprintf("%g", o.MaxFailureRatio))
 	d.Field(name+" order", o.Order)
 	d.Field(name+" wait", o.Wait)
+	if o.NoPrepare {
+		d.Field(name+" prepare", "false")
+	}
 }
 
 func prettyRestart(d *formatter.Details, r *modelv1.RestartPolicy) {
@@ -96,6 +99,7 @@ func prettyRestart(d *formatter.Details, r *modelv1.RestartPolicy) {
 	}
 	d.Field("Condition", enumText(r.GetCondition().String(), "RESTART_CONDITION_", "any"))
 	d.Field("Delay", duration(r.GetDelay()))
+	d.Field("Max delay", duration(r.GetMaxDelay()))
 	d.Field("Max attempts", number(int64(r.GetMaxAttempts())))
 	d.Field("Window", duration(r.GetWindow()))
 }

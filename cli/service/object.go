@@ -106,6 +106,7 @@ type reservations struct {
 type restartPolicy struct {
 	Condition   string
 	Delay       time.Duration
+	MaxDelay time.Duration `json:",omitempty"`
 	MaxAttempts uint64
 	Window      time.Duration `json:",omitempty"`
 }
@@ -128,6 +129,7 @@ type updateConfig struct {
 	MaxFailureRatio float64
 	Order           string
 	Wait            string
+	NoPrepare bool `json:",omitempty"`
 }
 
 type updateStatus struct {
@@ -206,7 +208,7 @@ func newTemplate(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) taskTemplate {
 	}
 	if r := s.GetRestart(); r != nil {
 		out.RestartPolicy = &restartPolicy{Condition: enumText(r.GetCondition().String(), "RESTART_CONDITION_", "any"),
-			Delay: time.Duration(r.GetDelay()), MaxAttempts: r.GetMaxAttempts(), Window: time.Duration(r.GetWindow())}
+			Delay: time.Duration(r.GetDelay()), MaxDelay: time.Duration(r.GetMaxDelay()), MaxAttempts: r.GetMaxAttempts(), Window: time.Duration(r.GetWindow())}
 	}
 	return out
 }
@@ -222,6 +224,7 @@ func newUpdateConfig(c *modelv1.UpdateConfig) *updateConfig {
 		MaxFailureRatio: c.GetMaxFailureRatio(),
 		Order:           enumText(c.GetOrder().String(), "UPDATE_ORDER_", "stop-first"),
 		Wait:            enumText(c.GetWait().String(), "UPDATE_WAIT_", "running"),
+		NoPrepare: c.GetNoPrepare(),
 	}
 }
 

@@ -72,6 +72,11 @@ func update(s *iostreams.Streams) *cli.Command {
 
 // checkFeatureLevel refuses flags that need a higher feature level than the swarm has.
 func checkFeatureLevel(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	for _, name := range []string{"update-prepare", "rollback-prepare", "restart-max-delay"} {
+		if c.IsSet(name) {
+			return conn.NeedFeatureLevel(ctx, api, "--"+name, featurelevel.Fourth)
+		}
+	}
 	if c.IsSet("no-new-privileges") {
 		return conn.NeedFeatureLevel(ctx, api, "--no-new-privileges", featurelevel.Third)
 	}

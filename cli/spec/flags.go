@@ -107,6 +107,7 @@ func commonFlags() []cli.Flag {
 		text("reserve-memory", "reserve `SIZE` of memory on the node for each task"),
 		text("restart-condition", "none, on-failure or any (default: any)"),
 		text("restart-delay", "wait `TIME` before a restart (default: 5s)"),
+		text("restart-max-delay", "double the delay with each restart, up to `TIME`, until a task has run for 5 minutes (0: the delay is constant)"),
 		text("restart-max-attempts", "restart at most `NUMBER` times (0: no limit)"),
 		text("restart-window", "count only the restarts of the last `TIME`"),
 		text("log-driver", "local (also called json-file), journald or none: store the output of the containers in files on their nodes, also in the journal of systemd, or discard it (default: local)"),
@@ -132,6 +133,7 @@ func policyFlags(prefix, actions, wait string) []cli.Flag {
 		text(prefix+"-max-failure-ratio", "tolerate failed tasks up to `RATIO`, from 0 to 1 (default: 0)"),
 		text(prefix+"-order", "stop-first or start-first (default: stop-first)"),
 		text(prefix+"-wait", "running or monitored: the state that new tasks must reach before the next step (default: "+wait+")"),
+		&cli.BoolFlag{Name: prefix + "-prepare", Usage: "under stop-first, stop a task only when its successor has a node and its image; a new service does so unless the flag is false"},
 	}
 }
 

@@ -83,7 +83,7 @@ func (p *parser) schedule(svc *modelv1.ServiceSpec) {
 // refuseUpdateFlags adds an error if a flag sets how the tasks of a job are updated.
 func (p *parser) refuseUpdateFlags() {
 	for _, prefix := range []string{"update-", "rollback-"} {
-		for _, name := range []string{"parallelism", "delay", "failure-action", "monitor", "max-failure-ratio", "order", "wait"} {
+		for _, name := range []string{"parallelism", "delay", "failure-action", "monitor", "max-failure-ratio", "order", "wait", "prepare"} {
 			p.check(!p.f.IsSet(prefix+name), "--"+prefix+name+": the tasks of a job are not updated; its next run uses the new settings")
 		}
 	}

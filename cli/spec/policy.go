@@ -39,7 +39,7 @@ func (p *parser) policies(svc *modelv1.ServiceSpec) {
 }
 
 func (p *parser) restart(svc *modelv1.ServiceSpec) {
-	if !p.any("restart-condition", "restart-delay", "restart-max-attempts", "restart-window") {
+	if !p.any("restart-condition", "restart-delay", "restart-max-delay", "restart-max-attempts", "restart-window") {
 		return
 	}
 	if svc.Restart == nil {
@@ -56,6 +56,9 @@ func (p *parser) restart(svc *modelv1.ServiceSpec) {
 	if p.f.IsSet("restart-delay") {
 		r.Delay = p.duration("restart-delay")
 	}
+	if p.f.IsSet("restart-max-delay") {
+		r.MaxDelay = p.duration("restart-max-delay")
+	}
 	if p.f.IsSet("restart-max-attempts") {
 		r.MaxAttempts = p.count("restart-max-attempts")
 	}
@@ -68,7 +71,7 @@ func (p *parser) restart(svc *modelv1.ServiceSpec) {
 func (p *parser) updateConfig(prefix string, c *modelv1.UpdateConfig) *modelv1.UpdateConfig {
 	flag := func(name string) string { return prefix + "-" + name }
 	if !p.any(flag("parallelism"), flag("delay"), flag("failure-action"), flag("monitor"),
-		flag("max-failure-ratio"), flag("order"), flag("wait")) {
+		flag("max-failure-ratio"), flag("order"), flag("wait"), flag("prepare")) {
 		return c
 	}
 	if c == nil {
@@ -104,6 +107,9 @@ func (p *parser) updateConfig(prefix string, c *modelv1.UpdateConfig) *modelv1.U
 			"running":   modelv1.UpdateWait_UPDATE_WAIT_RUNNING,
 			"monitored": modelv1.UpdateWait_UPDATE_WAIT_MONITORED,
 		}, "running or monitored")
+	}
+	if p.f.IsSet(flag("prepare")) {
+		c.NoPrepare = !p.f.Bool(flag("prepare"))
 	}
 	return c
 }

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -53,6 +54,16 @@ func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forc
 	if forced || is == nil && (newTemplate || more && ended) {
 		orchestrate.StartRun(svc, 0, now)
 	}
+}
+
+// oldRunWarnings returns a warning if a run of a job is in progress with another revision than the target.
+func oldRunWarnings(svc *modelv1.Service) []string {
+	run, name := orchestrate.LastRun(svc), svc.GetSpec().GetName()
+	if run == nil || run.GetEndedAt() != 0 || run.GetRevision() == svc.GetTarget() {
+		return nil
+	}
+	return []string{fmt.Sprintf(`run %d of job %s has not ended, and still uses the old version; "ctl service update --force %s" replaces it with a new run`,
+		run.GetNumber(), name, name)}
 }
 
 // countRun sets the counts of view for the last run of its job.

@@ -159,7 +159,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	if err := fillWaitModes(tx.FeatureLevel(), spec, defaultWaitModes(tx.FeatureLevel())); err != nil {
 		return err
 	}
-	if err := checkEndpointMode(tx.FeatureLevel(), spec); err != nil {
+	if err := cmp.Or(checkEndpointMode(tx.FeatureLevel(), spec), checkPolicyLevel(tx.FeatureLevel(), spec)); err != nil {
 		return err
 	}
 	if err := checkNewZone(nil, spec); err != nil {
@@ -239,6 +239,7 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (ch
 	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, svc, msg))
 	if svc.GetTarget() != old.GetTarget() {
 		warnings = append(warnings, templateWarnings(svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate())...)
+		warnings = append(warnings, oldRunWarnings(svc)...)
 	}
 	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil || proto.Equal(svc, old) {
 		return changed, warnings, err
@@ -293,7 +294,7 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 	if err := fillWaitModes(tx.FeatureLevel(), spec, svc.GetSpec()); err != nil {
 		return err
 	}
-	if err := checkEndpointMode(tx.FeatureLevel(), spec); err != nil {
+	if err := cmp.Or(checkEndpointMode(tx.FeatureLevel(), spec), checkPolicyLevel(tx.FeatureLevel(), spec)); err != nil {
 		return err
 	}
 	if err := checkPortLevel(tx.FeatureLevel(), spec, next); err != nil {

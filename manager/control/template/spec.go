@@ -112,6 +112,9 @@ func (f *findings) restart(r *modelv1.RestartPolicy) *modelv1.RestartPolicy {
 	_, known := modelv1.RestartCondition_name[int32(r.GetCondition())]
 	f.Check(known, "restart condition: want none, on-failure or any")
 	f.duration("restart delay", r.GetDelay())
+	f.duration("restart max delay", r.GetMaxDelay())
+	f.Check(r.GetMaxDelay() <= 0 || r.GetMaxDelay() >= r.GetDelay(), "restart max delay %v: want at least the restart delay %v, or 0 for a constant delay",
+		time.Duration(r.GetMaxDelay()), time.Duration(r.GetDelay()))
 	f.duration("restart window", r.GetWindow())
 	return r
 }
