@@ -84,13 +84,7 @@ func (f filters) matchTask(v *controlv1.TaskView, svc *controlv1.ServiceView) bo
 	upToDate := t.GetRevision() == svc.GetService().GetTarget()
 	return f.hasPrefix("id", idText(t.GetId())) && f.hasPrefix("name", taskName(v)) && f.hasLabels("label", svc.GetService().GetSpec().GetLabels()) &&
 		f.has("runtime", "container") && (len(f["_up-to-date"]) == 0 || upToDate == slices.Contains(f["_up-to-date"], "true")) &&
-		f.matchDesired(t.GetDesired())
-}
-
-// matchDesired reports whether a desired state passes the filter. Running includes the states before it,
-// because a new task should run.
-func (f filters) matchDesired(state taskstate.State) bool {
-	return f.has("desired-state", taskstate.Name(state)) || state <= taskstate.Running && f.has("desired-state", taskstate.Name(taskstate.Running))
+		f.has("desired-state", taskstate.Name(t.GetDesired()))
 }
 
 // taskName returns "service.slot", or "service.node" for a task without a slot.

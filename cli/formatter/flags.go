@@ -232,8 +232,7 @@ func byMode(f *controlv1.Filter, v string) bool {
 	return slices.Contains([]string{"replicated", "global", "replicated-job", "global-job"}, v)
 }
 
-// byDesired filters by desired state. "running" matches all tasks that should run, as in
-// Swarm.
+// byDesired filters by desired state. A held successor has "ready", so "running" does not match it.
 func byDesired(f *controlv1.Filter, v string) bool {
 	s, ok := taskstate.Parse(strings.ToLower(v))
 	f.Desired = append(f.Desired, s)

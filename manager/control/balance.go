@@ -180,7 +180,7 @@ func (c taskCounter) on(node id.ID) map[id.ID]uint64 {
 	}
 	counts := make(map[id.ID]uint64)
 	for t := range c.snap.TasksByNode(node) {
-		if t.HoldsReplica() {
+		if t.HoldsReplica() && !t.Held() {
 			counts[t.Service]++
 			counts[id.ID{}]++
 		}

@@ -44,6 +44,7 @@ func discoveredService(v *controlv1.ServiceView) *controlv1.ServiceView {
 		},
 		Template: clusterspec.DiscoveredTemplate(v.GetTemplate()), PreviousTemplate: clusterspec.DiscoveredTemplate(v.GetPreviousTemplate()),
 		Networks: v.GetNetworks(), Running: v.GetRunning(), Desired: v.GetDesired(), Completed: v.GetCompleted(), Completions: v.GetCompletions(), NextRun: v.GetNextRun(),
+		LeftOut: v.GetLeftOut(),
 	}
 }
 
@@ -53,7 +54,7 @@ func discoveredTask(v *controlv1.TaskView) *controlv1.TaskView {
 		Task: &modelv1.Task{
 			Id: t.GetId(), Service: t.GetService(), Revision: t.GetRevision(), Slot: t.GetSlot(), Node: t.GetNode(), Desired: t.GetDesired(),
 			CreatedIndex: t.GetCreatedIndex(), DecidedIndex: t.GetDecidedIndex(), CreatedAt: t.GetCreatedAt(), DesiredAt: t.GetDesiredAt(),
-			Attachments: t.GetAttachments(), Run: t.GetRun(),
+			Attachments: t.GetAttachments(), Run: t.GetRun(), Role: t.GetRole(),
 		},
 		ServiceName: v.GetServiceName(), NodeName: v.GetNodeName(), NodeAddress: v.GetNodeAddress(), Image: v.GetImage(), UnknownSince: v.GetUnknownSince(),
 	}

@@ -2,10 +2,8 @@ package control
 
 import (
 	"context"
-	"slices"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -16,14 +14,6 @@ import (
 // modePasses reports whether want is empty or contains the mode of the service.
 func modePasses(spec *modelv1.ServiceSpec, want []string) bool {
 	return oneOf(orchestrate.ModeName(spec), want)
-}
-
-// desiredPasses reports whether want is empty or contains the desired state of a task.
-// Running also matches the states before it.
-func desiredPasses(have modelv1.TaskState, want []modelv1.TaskState) bool {
-	return len(want) == 0 || slices.ContainsFunc(want, func(w modelv1.TaskState) bool {
-		return have == w || w == taskstate.Running && have <= taskstate.Running
-	})
 }
 
 // taskFilter is a Filter with its references resolved to ids.
@@ -58,7 +48,7 @@ func (s *Server) resolve(ctx context.Context, snap *store.Snapshot, f *controlv1
 // passes reports whether the task matches the filter; v is its view.
 func (f taskFilter) passes(snap *store.Snapshot, t *store.Task, v *controlv1.TaskView) bool {
 	return oneOf(t.Service, f.services) && oneOf(t.Node, f.nodes) && hasAddressIn(t, f.networks) &&
-		lookup.IDPasses(t.ID, f.GetIds()) && desiredPasses(displayedState(t), f.GetDesired()) &&
+		lookup.IDPasses(t.ID, f.GetIds()) && oneOf(displayedState(t), f.GetDesired()) &&
 		lookup.NamePasses(f.GetNames(), taskName(v)) &&
 		(len(f.GetLabels()) == 0 || lookup.LabelsPass(containerLabels(snap, t), f.GetLabels()))
 }

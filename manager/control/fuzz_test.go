@@ -64,7 +64,7 @@ func FuzzFilters(f *testing.F) {
 			}
 			lookup.LabelsPass(labels, filter.GetLabels())
 			lookup.NamePasses(filter.GetNames(), key, value)
-			desiredPasses(5, filter.GetDesired())
+			oneOf(5, filter.GetDesired())
 			lookup.IDPasses(id.New(), filter.GetIds())
 			if err := lookup.CheckFilter("none", filter); err == nil && proto.Size(filter) > len(filter.ProtoReflect().GetUnknown()) {
 				t.Errorf("a list without filters accepts %v", filter)

@@ -6,6 +6,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -28,7 +30,7 @@ func usedRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
 }
 
 // taskRevisions returns the revisions of the tasks that should run. During an update, it includes
-// those of tasks that are stopping, because the update can pause before they are replaced. The run
+// those of tasks that are stopping and that of each slot, because the update can pause before they are replaced. The run
 // of a job in progress still creates tasks of its revision.
 func taskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 	if run := orchestrate.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
@@ -37,13 +39,19 @@ func taskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
 	// The rollback of an update that was not completed has the current revision as its target.
 	state := svc.GetUpdate().GetState()
 	updating := svc.GetCurrent() != svc.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-	for t := range snap.TasksByService(idOf(svc.GetId())) {
+	ofSlots, hasRoles := make(map[display.Slot]uint64), snap.FeatureLevel() >= featurelevel.Fourth
+	for t := range snap.TasksByService(idOf(svc.GetId())) { // oldest first
+		if updating && hasRoles && t.Run == 0 && t.Desired != taskstate.Remove && !display.IsSuccessor(t) {
+			ofSlots[display.SlotOf(t)] = t.Revision
+		}
 		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
 		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
 			out = append(out, t.Revision)
 		}
 	}
-	return out
+	out = slices.AppendSeq(out, maps.Values(ofSlots))
+	slices.Sort(out)
+	return slices.Compact(out)
 }
 
 // servicesUsing returns the services that have a claim on an object of this kind. uses reports

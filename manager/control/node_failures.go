@@ -111,9 +111,10 @@ func advanceFailure(snap *store.Snapshot, f *modelv1.NodeFailure) *modelv1.NodeF
 }
 
 // interruptedTasks returns the tasks that should run on the node of f when the contact ended, and that another node can replace.
+// The loss of a successor interrupts nothing.
 func interruptedTasks(snap *store.Snapshot, f *modelv1.NodeFailure) (tasks []*store.Task) {
 	for t := range snap.TasksByNode(idOf(f.GetNode())) {
-		if t.Slot != 0 && !t.Terminal() && t.Desired != taskstate.Remove && (t.Desired <= taskstate.Running || t.DesiredAt >= f.GetLostAt()) {
+		if t.Slot != 0 && !display.IsSuccessor(t) && !t.Terminal() && t.Desired != taskstate.Remove && (t.Desired <= taskstate.Running || t.DesiredAt >= f.GetLostAt()) {
 			tasks = append(tasks, t)
 		}
 	}

@@ -11,11 +11,8 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/template"
@@ -26,50 +23,6 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// serviceView returns a service with its templates and the number of running tasks. lost
-// is the number of tasks that count as running in the store but are on a lost node.
-func serviceView(snap *store.Snapshot, svc *modelv1.Service, lost int) *controlv1.ServiceView {
-	x := idOf(svc.GetId())
-	count := snap.ServiceCount(x)
-	view := &controlv1.ServiceView{
-		Service:          withoutAuths(svc),
-		Template:         exec.VisibleTemplate(snap.Revision(x, svc.GetTarget()).GetTemplate()),
-		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, svc.GetPrevious()).GetTemplate()),
-		Desired:          svc.GetSpec().GetReplicated().GetReplicas(),
-		Running:          uint64(count.Running - lost), //nolint:gosec // lost is at most count.Running
-	}
-	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
-	if orchestrate.HasNodeSlots(svc.GetSpec()) {
-		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
-	}
-	countRun(snap, view)
-	if svc.GetRemoving() {
-		view.Desired = 0
-	}
-	return view
-}
-
-// countLostTasks counts, for each service, the tasks whose last reported state is RUNNING, although
-// their node is down or has rebooted since.
-func countLostTasks(snap *store.Snapshot) map[id.ID]int {
-	var counts map[id.ID]int
-	for n := range snap.Nodes() {
-		down, reboot := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, display.LastReboot(snap, n)
-		if !down && reboot == 0 {
-			continue
-		}
-		for t := range snap.TasksByNode(idOf(n.GetId())) {
-			if t.HoldsReplica() && t.Observed == taskstate.Running && (down || display.EndedByReboot(t, reboot)) {
-				if counts == nil {
-					counts = make(map[id.ID]int)
-				}
-				counts[t.Service]++
-			}
-		}
-	}
-	return counts
-}
 
 // ListServices returns the services that match the filter, by id.
 func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRequest) (*controlv1.ListServicesResponse, error) {
@@ -82,12 +35,12 @@ func (s *Server) ListServices(ctx context.Context, msg *controlv1.ListServicesRe
 	if err != nil {
 		return nil, err
 	}
-	lost := countLostTasks(snap)
+	viewer := newServiceViewer(snap)
 	resp.Services, resp.NextPage = listPage(msg.GetPage(), snap.Services(), func(svc *modelv1.Service) (*controlv1.ServiceView, bool) {
 		if !servicePasses(svc, f) || !usesOneOf(snap, idOf(svc.GetId()), networks) {
 			return nil, false
 		}
-		view := serviceView(snap, svc, lost[idOf(svc.GetId())])
+		view := viewer.view(svc)
 		if mayOnlyDiscover(ctx) {
 			view = discoveredService(view)
 		}
@@ -108,7 +61,7 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 	if err != nil {
 		return nil, err
 	}
-	view := serviceView(snap, svc, countLostTasks(snap)[idOf(svc.GetId())])
+	view := newServiceViewer(snap).view(svc)
 	if mayOnlyDiscover(ctx) {
 		view = discoveredService(view)
 	}

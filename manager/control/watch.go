@@ -100,7 +100,7 @@ func fullUpdate(snap *store.Snapshot, service id.ID) *controlv1.WatchServiceResp
 		resp.Removed = true
 		return resp
 	}
-	resp.Service, resp.Complete = serviceView(snap, svc, countLostTasks(snap)[service]), true
+	resp.Service, resp.Complete = newServiceViewer(snap).view(svc), true
 	for t := range snap.TasksByService(service) {
 		resp.Tasks = append(resp.Tasks, display.Task(snap, t))
 	}
@@ -129,7 +129,7 @@ func incrementalUpdate(snap *store.Snapshot, service id.ID, changes []store.Chan
 		return resp
 	}
 	if touched {
-		resp.Service = serviceView(snap, svc, countLostTasks(snap)[service])
+		resp.Service = newServiceViewer(snap).view(svc)
 	}
 	if len(nodes) > 0 {
 		for t := range snap.TasksByService(service) {

@@ -85,10 +85,13 @@ func NextTaskAt(snap *store.Snapshot, t *store.Task, preview func() *reconcile.P
 	if n := snap.Node(t.Node); !t.Terminal() && n.GetStatus().GetLostSince() != 0 && snap.MayRun(t) {
 		return n.GetStatus().GetLostSince() + int64(exclusive.Wait(snap.Cluster(), n))
 	}
-	if !t.Terminal() || t.Desired > taskstate.Running || t.Run != 0 && t.Observed == taskstate.Complete || !reconcile.IsNewest(snap, t) {
+	if !t.Terminal() || t.Desired > taskstate.Running || t.Run != 0 && t.Observed == taskstate.Complete {
 		return 0
 	}
-	if at, again := preview().Restart(t); again && at.After(snap.Now()) {
+	if hasSlot := t.Run == 0 && t.Role == modelv1.TaskRole_TASK_ROLE_INCUMBENT; !hasSlot && !reconcile.IsNewest(snap, t) { // a failed successor is newer
+		return 0
+	}
+	if at, again := preview().Restart(t); again && at.After(snap.Now()) && OwnNodeRefusal(snap, t) == "" {
 		return at.UnixNano()
 	}
 	return 0

@@ -23,6 +23,9 @@ func (eb *eventBuilder) runs(x id.ID, old, svc *modelv1.Service) {
 		if r.GetLate() {
 			attributes["late"] = strconv.FormatBool(true)
 		}
+		if r.GetLeftOut() > 0 {
+			attributes["leftout"] = decimal(r.GetLeftOut())
+		}
 		eb.add(serviceEntry(x, svc), runAction(r.GetState()), r.GetMessage(), attributes)
 	}
 	if job := svc.GetJob(); job.GetSkippedAt() > old.GetJob().GetSkippedAt() {

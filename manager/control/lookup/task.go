@@ -27,6 +27,7 @@ func RunningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 	if slices.ContainsFunc(running, isWanted) { // an update can start the next task of a slot before it stops the former one
 		running = slices.DeleteFunc(running, func(t *store.Task) bool { return !isWanted(t) })
 	}
+	running = withoutSuccessors(running)
 	switch {
 	case len(running) == 1:
 		return running[0], nil
@@ -39,6 +40,17 @@ func RunningTask(snap *store.Snapshot, ref string) (*store.Task, error) {
 			`"ctl service ps `+snap.Service(last.Service).GetSpec().GetName()+`" shows the reason`)
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "task %.100q not found", ref), `"ctl service ps SERVICE" lists the tasks of a service`)
+}
+
+// withoutSuccessors removes the successors from tasks whose slots are served by another one of them.
+func withoutSuccessors(tasks []*store.Task) []*store.Task {
+	served := make(map[display.Slot]bool)
+	for _, t := range tasks {
+		if !display.IsSuccessor(t) {
+			served[display.SlotOf(t)] = true
+		}
+	}
+	return slices.DeleteFunc(tasks, func(t *store.Task) bool { return display.IsSuccessor(t) && served[display.SlotOf(t)] })
 }
 
 // chooseTask returns the hint for several tasks. It has their ids if two of them have the same name.

@@ -1,0 +1,94 @@
+package display
+
+import (
+	"sync"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// IsSuccessor reports whether t was created beside the task that has its slot, and has not taken over.
+func IsSuccessor(t *store.Task) bool {
+	return t.Held() || t.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING
+}
+
+// A Slot is the place of a task in its service: a number, or else a node.
+type Slot struct {
+	Number uint64
+	Node   id.ID
+}
+
+// SlotOf returns the slot of t.
+func SlotOf(t *store.Task) Slot {
+	if t.Slot == 0 {
+		return Slot{Node: t.Node}
+	}
+	return Slot{Number: t.Slot}
+}
+
+// OwnNodeRefusal returns why the node of t, a task of a global service or job, gets no next task, for example "is paused".
+// It is empty for other tasks, and does not consider free resources.
+func OwnNodeRefusal(snap *store.Snapshot, t *store.Task) string {
+	n := snap.Node(t.Node)
+	if t.Slot != 0 || n == nil {
+		return ""
+	}
+	g, _ := schedule.GroupOf(t.Service, snap.Revision(t.Service, t.Revision)) // the refusal of the service names an unreadable placement
+	return g.Refusal(new(schedule.NodeOf(n)))
+}
+
+// A Coverage finds the nodes that global services and jobs leave out. It reads the nodes of its snapshot once, and only if it is
+// asked about such a service.
+type Coverage struct {
+	snap  *store.Snapshot
+	nodes func() []usableNode
+}
+
+// A usableNode is a member that is not drained.
+type usableNode struct {
+	schedule.Node
+	joinedAt int64
+}
+
+// NewCoverage returns the Coverage of a snapshot.
+func NewCoverage(snap *store.Snapshot) Coverage {
+	return Coverage{snap, sync.OnceValue(func() (nodes []usableNode) {
+		for n := range snap.Nodes() {
+			if n.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING && n.GetSpec().GetAvailability() != modelv1.Availability_AVAILABILITY_DRAIN {
+				nodes = append(nodes, usableNode{schedule.NodeOf(n), n.GetMeta().GetCreatedAt()})
+			}
+		}
+		return nodes
+	})}
+}
+
+// LeftOut returns the nodes that satisfy the constraints of a global service and are not drained, but have no task that should
+// run. Of a job, it considers the nodes of the last run, and a completed task counts too.
+func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
+	x, revision, run := idOf(svc.GetId()), svc.GetTarget(), orchestrate.LastRun(svc)
+	if !orchestrate.HasNodeSlots(svc.GetSpec()) || svc.GetRemoving() || run == nil && orchestrate.IsJob(svc.GetSpec()) {
+		return nil
+	}
+	if run != nil {
+		revision = run.GetRevision()
+	}
+	covered := make(map[id.ID]bool, c.snap.ServiceCount(x).Wanted)
+	for t := range c.snap.TasksByService(x) {
+		completed := run != nil && t.Observed == taskstate.Complete && t.Desired <= taskstate.Running
+		if t.Run == run.GetNumber() && (t.HoldsReplica() && !t.Held() || completed) {
+			covered[t.Node] = true
+		}
+	}
+	g, _ := schedule.GroupOf(x, c.snap.Revision(x, revision)) // with an unreadable placement, more nodes count
+	all := c.nodes()
+	for i := range all {
+		if n := &all[i]; !covered[n.ID] && (run == nil || n.joinedAt <= run.GetStartedAt()) && g.ViolatedConstraint(&n.Node) == "" {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	return nodes
+}

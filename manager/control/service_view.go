@@ -1,0 +1,77 @@
+package control
+
+import (
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A serviceViewer creates the views of the services of one snapshot. It reads the nodes once for all of them.
+type serviceViewer struct {
+	snap *store.Snapshot
+	// lost has, by service, the number of tasks that count as running in the store but are on a lost node.
+	lost     map[id.ID]int
+	coverage display.Coverage
+}
+
+func newServiceViewer(snap *store.Snapshot) serviceViewer {
+	return serviceViewer{snap, countLostTasks(snap), display.NewCoverage(snap)}
+}
+
+// view returns a service with its templates and the numbers of its tasks.
+func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
+	snap, x := v.snap, idOf(svc.GetId())
+	count, lost := snap.ServiceCount(x), v.lost[x]
+	view := &controlv1.ServiceView{
+		Service:          withoutAuths(svc),
+		Template:         exec.VisibleTemplate(snap.Revision(x, svc.GetTarget()).GetTemplate()),
+		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, svc.GetPrevious()).GetTemplate()),
+		Desired:          svc.GetSpec().GetReplicated().GetReplicas(),
+		Running:          uint64(count.Running - lost), //nolint:gosec // lost is at most count.Running
+	}
+	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
+	if orchestrate.HasNodeSlots(svc.GetSpec()) {
+		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
+		view.LeftOut = v.leftOut(svc)
+	}
+	countRun(snap, view)
+	if svc.GetRemoving() {
+		view.Desired = 0
+	}
+	return view
+}
+
+// leftOut counts the nodes that a global service or job leaves out. They are no part of the desired tasks, because
+// clients wait until all of those run.
+func (v serviceViewer) leftOut(svc *modelv1.Service) uint64 {
+	if run := orchestrate.LastRun(svc); run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+		return run.GetLeftOut() // later changes of nodes do not concern it
+	}
+	return uint64(len(v.coverage.LeftOut(svc)))
+}
+
+// countLostTasks counts, for each service, the tasks whose last reported state is RUNNING, although
+// their node is down or has rebooted since.
+func countLostTasks(snap *store.Snapshot) map[id.ID]int {
+	var counts map[id.ID]int
+	for n := range snap.Nodes() {
+		down, reboot := n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN, display.LastReboot(snap, n)
+		if !down && reboot == 0 {
+			continue
+		}
+		for t := range snap.TasksByNode(idOf(n.GetId())) {
+			if t.HoldsReplica() && t.Observed == taskstate.Running && (down || display.EndedByReboot(t, reboot)) {
+				if counts == nil {
+					counts = make(map[id.ID]int)
+				}
+				counts[t.Service]++
+			}
+		}
+	}
+	return counts
+}
