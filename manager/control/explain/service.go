@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
@@ -16,25 +17,22 @@ import (
 )
 
 // currentTasks returns the task of each slot of a service, or of each node of a global one: the newest that
-// should run, or else the newest. Of a job, it returns those of the last run.
+// should run, or else the newest. A successor counts also after its failure, until the managers replace it or give it up.
+// Of a job, it returns those of the last run.
 func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
-	type slot struct {
-		number uint64
-		node   id.ID
-	}
-	run, index := orchestrate.LastRun(svc).GetNumber(), make(map[slot]int)
+	run, index := orchestrate.LastRun(svc).GetNumber(), make(map[display.Slot]int)
 	for t := range e.snap.TasksByService(idOf(svc.GetId())) { // oldest first
 		if t.Desired == taskstate.Remove && !svc.GetRemoving() || t.Run != run {
 			continue
 		}
-		at := slot{number: t.Slot}
-		if t.Slot == 0 {
-			at.node = t.Node
-		}
-		i, seen := index[at]
+		i, seen := index[display.SlotOf(t)]
 		switch {
 		case !seen:
-			index[at], tasks = len(tasks), append(tasks, t)
+			index[display.SlotOf(t)], tasks = len(tasks), append(tasks, t)
+		case display.IsSuccessor(t):
+			if t.Desired <= taskstate.Running {
+				tasks[i] = t
+			}
 		case t.HoldsReplica() || !tasks[i].HoldsReplica():
 			tasks[i] = t
 		}
@@ -56,15 +54,7 @@ func (e *explainer) service(svc *modelv1.Service, tasks []*store.Task) {
 	if mode := svc.GetSpec().GetReplicated(); mode != nil && mode.GetReplicas() == 0 {
 		e.add(rankStopped, name+": its number of replicas is 0", "ctl service scale "+name+"=1", whoChanged(name))
 	}
-	if text := svc.GetRefusal(); text != "" {
-		served := make(map[id.ID]bool)
-		for _, t := range tasks {
-			served[t.Node] = t.HoldsReplica()
-		}
-		refusals, _ := e.preview.Refusals(idOf(svc.GetId()), svc.GetTarget(), 0)
-		refusals = slices.DeleteFunc(slices.Clone(refusals), func(r reconcile.Refusal) bool { return served[r.Node] })
-		e.add(rankFailing, name+": "+text, e.remedy(name, refusals), RefusalLines(refusals)...)
-	}
+	e.refusingNodes(svc, tasks)
 	e.tasks(tasks)
 	e.ownVolumes(svc, tasks)
 	e.networks(nodesWithNetworks(e.snap, tasks))
@@ -87,7 +77,7 @@ func (e *explainer) tasks(tasks []*store.Task) {
 	var reasons []reason // of the first task with each fault
 	concerned := make(map[fault][]*store.Task)
 	for _, t := range tasks {
-		r := e.reason(t)
+		r := e.besideIncumbent(t, e.reason(t))
 		if r.text == "" {
 			continue
 		}
@@ -102,7 +92,7 @@ func (e *explainer) tasks(tasks []*store.Task) {
 		if r.complete != nil {
 			r.complete(&r)
 		}
-		e.add(r.rank, display.TaskNames(e.snap, all)+": "+r.text, r.command, r.evidence...)
+		e.add(r.rank, display.TaskNames(e.snap, all)+": "+r.text, r.command, append(r.evidence, r.last)...)
 		e.found[len(e.found)-1].concern(e, all)
 	}
 }
@@ -162,6 +152,9 @@ func (e *explainer) progress(svc *modelv1.Service, tasks []*store.Task) (lines [
 	if n := policy.GetParallelism(); n > 0 {
 		lines = append(lines, fmt.Sprintf("it replaces at most %d at the same time", n))
 	}
+	if svc.GetUpdate().GetProvenAt() == 0 && len(svc.GetMoves()) == 0 && e.snap.FeatureLevel() >= featurelevel.Fourth {
+		lines = append(lines, fmt.Sprintf("it is not complete before a task of the new revision has run for %v", time.Duration(policy.GetMonitor())))
+	}
 	if next := e.preview.NextStep(idOf(svc.GetId())); !next.IsZero() {
 		lines = append(lines, "the next step is in "+display.Duration(next.Sub(e.snap.Now())))
 	}
@@ -186,6 +179,10 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 	if failed != nil {
 		evidence = append([]string{fmt.Sprintf("%s on %s: %s", display.TaskName(e.snap, failed), e.nodeName(failed.Node), errorText(failed))}, evidence...)
 		command = e.errorCommand(failed)
+		if old := e.incumbent(failed); e.serves(old) {
+			evidence = append(evidence, fmt.Sprintf("the old task of %s still serves on %s", display.TaskName(e.snap, old), e.nodeName(old.Node)))
+		}
+		evidence = append(evidence, loadHint(failed))
 	}
 	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
 }
@@ -209,6 +206,9 @@ func (e *explainer) job(svc *modelv1.Service) {
 		e.add(rankStopped, fmt.Sprintf("%s: run %d failed: %s", name, run.GetNumber(), run.GetMessage()), "ctl service logs --tail 20 "+name, next)
 	case modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT:
 		e.add(rankStopped, fmt.Sprintf("%s: run %d was stopped: %s", name, run.GetNumber(), run.GetMessage()), "ctl service update --schedule-deadline TIME "+name, next)
+	}
+	if run.GetLeftOut() > 0 {
+		e.add(rankDegraded, fmt.Sprintf("%s: run %d has left out %s", name, run.GetNumber(), countNodes(run.GetLeftOut())), "ctl service update --force "+name, run.GetLeftOutReasons()...)
 	}
 	if job.GetSkippedAt() > run.GetStartedAt() {
 		e.add(rankDegraded, fmt.Sprintf("%s: no run started at %s: %s", name, formatTime(job.GetSkippedAt()), job.GetSkippedReason()), "ctl service inspect --pretty "+name, next)

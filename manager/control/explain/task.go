@@ -24,6 +24,8 @@ type reason struct {
 	text     string
 	command  string
 	evidence []string
+	// last is a line that follows the evidence, also that of complete.
+	last string
 	// complete, if set, adds the command and the evidence. It runs once for all tasks with the same text.
 	complete func(*reason)
 }
@@ -41,7 +43,14 @@ func (e *explainer) task(t *store.Task) {
 	}
 	next := ""
 	for _, o := range current {
-		if o.Slot == t.Slot && (t.Slot != 0 || o.Node == t.Node) {
+		switch {
+		case display.SlotOf(o) != display.SlotOf(t):
+		case t.HoldsReplica() && e.incumbent(o) == t:
+			e.tasks([]*store.Task{t, o})
+			return
+		case o.CreatedIndex < t.CreatedIndex:
+			next = fmt.Sprintf("it has not taken over from %s on %s: %s", o.ID.Short(), e.nodeName(o.Node), taskstate.Name(o.Observed))
+		default:
 			next = fmt.Sprintf("the task after it is %s on %s: %s", o.ID.Short(), e.nodeName(o.Node), taskstate.Name(o.Observed))
 		}
 	}
@@ -64,7 +73,7 @@ func (e *explainer) started(t *store.Task) {
 // its slot, or if the reason is not known any more.
 func (e *explainer) replaced(t *store.Task) (before *store.Task, why, command string) {
 	before = e.preview.Predecessor(t)
-	if before == nil || before.Run != t.Run {
+	if before == nil || before.HoldsReplica() || before.Run != t.Run {
 		return nil, "", ""
 	}
 	service := shortServiceName(e.snap, t)
@@ -99,10 +108,12 @@ func (e *explainer) reason(t *store.Task) reason {
 		return reason{rank: rankFailing, text: e.pulls.Retry(t.Node, t.ID), command: "ctl service ps --no-trunc " + shortServiceName(e.snap, t), evidence: []string{"on " + node}}
 	case t.Desired > taskstate.Running:
 		return reason{rank: rankWaiting, text: fmt.Sprintf("its last task has been stopping on %s for %s", node, e.duration(t.DesiredAt)), command: "ctl explain " + e.nodeRef(t.Node)}
+	case t.Held() && t.Observed == taskstate.Ready:
+		return e.prepared(t)
 	case t.Observed < taskstate.Running:
 		return e.starting(t)
 	}
-	if count, last := e.preview.Failures(t); count > 0 {
+	if count, last := e.preview.Failures(t); count > 0 && last.CreatedIndex < t.CreatedIndex { // a later one is a successor
 		command := e.errorCommand(last)
 		if last.Revision != t.Revision { // an update or rollback has already corrected the service
 			command = "ctl service ps --no-trunc " + shortServiceName(e.snap, t)
@@ -138,6 +149,9 @@ func (e *explainer) ended(t *store.Task) reason {
 	next := noRestart(svc)
 	if again {
 		next = "the next task starts in " + display.Duration(at.Sub(e.snap.Now()))
+		if refusal := display.OwnNodeRefusal(e.snap, t); refusal != "" {
+			next = fmt.Sprintf("no next task starts while %s %s", e.nodeName(t.Node), refusal)
+		}
 	}
 	if t.Observed == taskstate.Complete {
 		if again { // the program of a service must not end, so this is a fault, although the program reports none
@@ -150,7 +164,7 @@ func (e *explainer) ended(t *store.Task) reason {
 
 // failed explains a task that has failed. next says what follows, and again is true if that is another task.
 func (e *explainer) failed(t *store.Task, next string, again bool) reason {
-	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}}
+	r := reason{rank: rankFailing, text: errorText(t), command: e.errorCommand(t), evidence: []string{"on " + e.nodeName(t.Node), next}, last: loadHint(t)}
 	if count, _ := e.preview.Failures(t); count > 1 {
 		r.evidence = append(r.evidence, "its slot has had "+countFailures(count))
 		if again {
@@ -219,6 +233,14 @@ func (e *explainer) errorCommand(t *store.Task) string {
 	return "ctl service logs --tail 20 " + t.ID.Short()
 }
 
+// loadHint returns the way to run an image that is in no registry if t was rejected for its image, and otherwise "".
+func loadHint(t *store.Task) string {
+	if text := t.Status().GetError(); t.Observed != taskstate.Rejected || !strings.Contains(text, ": registry ") || strings.Contains(text, " has it, but ") {
+		return ""
+	}
+	return "if the image is in no registry, ctl image load FILE gives it to the nodes"
+}
+
 // starting explains a task that its node has not started yet. If the task before it failed, it probably fails for the same
 // reason.
 func (e *explainer) starting(t *store.Task) reason {
@@ -272,6 +294,10 @@ func (e *explainer) pending(t *store.Task) reason {
 	if command := pinCommand.FindString(text); command != "" { // an operator must decide
 		return reason{rank: rankFailing, text: text, command: command}
 	}
+	if lacksAddress(text) && t.Held() && e.incumbent(t).HoldsReplica() {
+		command, evidence := withoutPreparation(e.snap.Service(t.Service))
+		return reason{rank: rankFailing, text: text, command: command, evidence: []string{evidence}}
+	}
 	return reason{rank: rankFailing, text: text, command: "ctl service ps --no-trunc " + service, complete: func(r *reason) {
 		if e.awaitedRemoval(t, r) {
 			return
@@ -282,7 +308,7 @@ func (e *explainer) pending(t *store.Task) reason {
 		}
 		r.command, r.evidence = e.remedy(service, refusals), RefusalLines(refusals)
 		e.volumeRemedy(t, refusals, r)
-		if old := e.preview.Predecessor(t); old.HoldsReplica() && slices.ContainsFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == old.Node && f.LacksResources }) {
+		if old := cmp.Or(e.incumbent(t), e.preview.Predecessor(t)); !t.Held() && old.HoldsReplica() && slices.ContainsFunc(refusals, func(f reconcile.Refusal) bool { return f.Node == old.Node && f.LacksResources }) {
 			r.command = "ctl service update --update-order stop-first " + service
 			r.evidence = append(r.evidence, fmt.Sprintf("the task that it replaces runs on %s until then, and could make room", e.nodeName(old.Node)))
 		}
@@ -305,7 +331,7 @@ var remedies = []schedule.Cause{
 	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
-	schedule.ViolatedConstraint, schedule.NoDevice, // the task is meant for the other nodes, if there are any
+	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, // the task is meant for the other nodes, if there are any
 	schedule.OtherVolume, // then another node has the volume, and its refusal counts
 }
 
@@ -328,7 +354,7 @@ func (e *explainer) remedy(service string, refusals []reconcile.Refusal) string 
 		return "ctl node update --availability active " + node
 	case schedule.ViolatedConstraint:
 		return cmp.Or(e.labelCommand(refusals), "ctl node inspect --pretty "+node)
-	case schedule.NoDevice:
+	case schedule.NoDevice, schedule.OtherPlatform:
 		return "ctl node inspect --pretty " + node
 	case schedule.LacksMemory:
 		return "ctl service update --reserve-memory SIZE " + service

@@ -1,0 +1,85 @@
+package explain
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// incumbent returns the task that t is to replace, or nil if t is no successor or that task has ended.
+func (e *explainer) incumbent(t *store.Task) *store.Task {
+	if !display.IsSuccessor(t) {
+		return nil
+	}
+	old := e.preview.Predecessor(t)
+	for old != nil && display.IsSuccessor(old) { // an earlier attempt
+		old = e.preview.Predecessor(old)
+	}
+	if old == nil || old.Terminal() || old.Node.IsZero() {
+		return nil
+	}
+	return old
+}
+
+// serves reports whether t, which may be nil, should run and is known to.
+func (e *explainer) serves(t *store.Task) bool {
+	if !t.HoldsReplica() || t.Observed != taskstate.Running {
+		return false
+	}
+	n := e.snap.Node(t.Node)
+	return taskstate.UnknownSince(t.Observed, n.GetStatus()) == 0 && !display.EndedByReboot(t, display.LastReboot(e.snap, n))
+}
+
+// besideIncumbent adds to the reason of t that the task before it serves, if t is such a successor.
+func (e *explainer) besideIncumbent(t *store.Task, r reason) reason {
+	old := e.incumbent(t)
+	if r.text == "" || !e.serves(old) {
+		return r
+	}
+	state := "waits"
+	switch {
+	case t.Observed == taskstate.Rejected:
+		state = "was rejected"
+	case t.Terminal():
+		state = "has ended"
+	}
+	r.text = "the old task serves, and its successor " + state + ": " + r.text
+	r.last = "the old task runs on " + e.nodeName(old.Node)
+	return r
+}
+
+// prepared explains a held task that its node has prepared.
+func (e *explainer) prepared(t *store.Task) reason {
+	node, old := e.nodeName(t.Node), e.incumbent(t)
+	if old == nil || old.HoldsReplica() {
+		return reason{rank: rankWaiting, text: fmt.Sprintf("it is prepared on %s, and starts when the slot has its turn", node), command: "ctl service ps " + shortServiceName(e.snap, t)}
+	}
+	r := reason{rank: rankWaiting, text: fmt.Sprintf("its successor is prepared on %s, and starts when the old task has ended", node), command: "ctl explain " + e.nodeRef(old.Node),
+		evidence: []string{fmt.Sprintf("the old task has been stopping on %s for %s", e.nodeName(old.Node), e.duration(old.DesiredAt))}}
+	if n := e.snap.Node(old.Node); taskstate.UnknownSince(old.Observed, n.GetStatus()) != 0 {
+		r.rank, r.evidence = rankFailing, []string{"no contact with " + e.nodeName(old.Node) + ", the node of the old task", e.successorStart(old, n)}
+	}
+	return r
+}
+
+// lacksAddress reports whether the reason of a task without a node, or the refusal of a global service, is a full network.
+func lacksAddress(text string) bool { return strings.HasSuffix(text, " has no free address") }
+
+// holds reports whether the updates of a service prepare successors without starting them.
+func holds(svc *modelv1.Service) bool {
+	policy := svc.GetSpec().GetUpdate()
+	return !policy.GetNoPrepare() && policy.GetOrder() != modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
+}
+
+// withoutPreparation returns the command after which successors get the addresses of the old tasks, and the line that explains it.
+func withoutPreparation(svc *modelv1.Service) (command, evidence string) {
+	flag := "--update-prepare=false "
+	if svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+		flag = "--rollback-prepare=false "
+	}
+	return "ctl service update " + flag + svc.GetSpec().GetName(), "a prepared successor needs an address of its own; without preparation, the old task stops first"
+}
