@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
@@ -44,6 +45,18 @@ func desiredState(t *modelv1.Task) modelv1.TaskState {
 		return taskstate.Complete
 	}
 	return t.GetDesired()
+}
+
+// LeftOut returns the nodes that a run of a global job has left out, "left out 1 node (dev02 is down)", or "".
+func LeftOut(run *modelv1.JobRun) string {
+	if run.GetLeftOut() == 0 {
+		return ""
+	}
+	reasons := strings.Join(run.GetLeftOutReasons(), "; ")
+	if run.GetLeftOut() > uint64(len(run.GetLeftOutReasons())) {
+		reasons += "; …"
+	}
+	return "left out " + Count(run.GetLeftOut(), "node") + " (" + reasons + ")"
 }
 
 // ScheduleTime formats a time in the time zone of a schedule, or in UTC if this computer does not

@@ -39,15 +39,24 @@ func ServiceMode(v *controlv1.ServiceView) string {
 	return strings.ReplaceAll(orchestrate.ModeName(v.GetService().GetSpec()), "-", " ")
 }
 
+// DesiredTasks returns the number of tasks that a service should run. A global service should run one also on the nodes that it
+// leaves out. For a job, these nodes count among the completions.
+func DesiredTasks(v *controlv1.ServiceView) uint64 {
+	if orchestrate.IsJob(v.GetService().GetSpec()) {
+		return v.GetDesired()
+	}
+	return v.GetDesired() + v.GetLeftOut()
+}
+
 // replicas formats "running/desired", the limit per node if there is one, the progress of a job,
 // and whether the service is being removed.
 func replicas(v *controlv1.ServiceView) string {
-	text := fmt.Sprintf("%d/%d", v.GetRunning(), v.GetDesired())
+	text := fmt.Sprintf("%d/%d", v.GetRunning(), DesiredTasks(v))
 	if n := v.GetTemplate().GetPlacement().GetMaxReplicasPerNode(); n > 0 {
 		text += fmt.Sprintf(" (max %d per node)", n)
 	}
 	if orchestrate.IsJob(v.GetService().GetSpec()) {
-		text += fmt.Sprintf(" (%d/%d completed)", v.GetCompleted(), v.GetCompletions())
+		text += fmt.Sprintf(" (%d/%d completed)", v.GetCompleted(), v.GetCompletions()+v.GetLeftOut())
 	}
 	if v.GetService().GetRemoving() {
 		text += " (removing)"

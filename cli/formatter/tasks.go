@@ -44,8 +44,8 @@ type TaskOptions struct {
 const unknownState = "unknown"
 
 // TaskRows returns the rows of tasks, sorted by name, and those of a job by run, the last one
-// first. The newest task of each slot comes first, with the older ones marked below it. now is log
-// time in Unix nanoseconds.
+// first. The tasks of a slot that should run come first, then the newer ones. All but the first are marked. now
+// is log time in Unix nanoseconds.
 func TaskRows(tasks []*controlv1.TaskView, now int64, look TaskOptions) []Row {
 	tasks = slices.DeleteFunc(slices.Clone(tasks), func(t *controlv1.TaskView) bool {
 		return len(look.States) > 0 && !slices.Contains(look.States, stateName(t))
@@ -54,6 +54,7 @@ func TaskRows(tasks []*controlv1.TaskView, now int64, look TaskOptions) []Row {
 		return cmp.Or(
 			compareRuns(a.GetTask(), b.GetTask()),
 			CompareNatural(taskName(a, look.IDs), taskName(b, look.IDs)),
+			cmp.Compare(historyRank(a), historyRank(b)),
 			cmp.Compare(b.GetTask().GetCreatedIndex(), a.GetTask().GetCreatedIndex()),
 			cmp.Compare(b.GetTask().GetCreatedAt(), a.GetTask().GetCreatedAt()),
 			cmp.Compare(ID(a.GetTask().GetId()), ID(b.GetTask().GetId())))
@@ -71,6 +72,14 @@ func TaskRows(tasks []*controlv1.TaskView, now int64, look TaskOptions) []Row {
 		rows = append(rows, row)
 	}
 	return rows
+}
+
+// historyRank is 0 for a task that should run, and 1 for the others. A successor that has failed is newer than the task that serves.
+func historyRank(t *controlv1.TaskView) int {
+	if t.GetTask().GetDesired() <= taskstate.Running {
+		return 0
+	}
+	return 1
 }
 
 func taskRow(t *controlv1.TaskView, now int64, look TaskOptions) Row {

@@ -22,7 +22,7 @@ func endedByItself(t *modelv1.Task) bool {
 // isFinal reports whether t ended by itself and the restart policy allows no further task in
 // its slot. Waiting for one would then never end.
 func (v *View) isFinal(t *modelv1.Task) bool {
-	if !endedByItself(t) || t.GetDesired() > taskstate.Running {
+	if !endedByItself(t) || t.GetDesired() > taskstate.Running || t.GetHostLost() {
 		return false
 	}
 	policy := v.service.GetService().GetSpec().GetRestart()
@@ -39,7 +39,19 @@ func (v *View) isFinal(t *modelv1.Task) bool {
 
 // countEnded counts the tasks of t's slot and revision that ended by themselves, including t.
 // If window is not 0, it counts only those that ended within the window before t's end.
+// A task with a role has the earlier ones in its memory, because the history may not keep them.
 func (v *View) countEnded(t *modelv1.Task, window int64) (n uint64) {
+	if t.GetRole() != modelv1.TaskRole_TASK_ROLE_UNSPECIFIED {
+		if window <= 0 {
+			return t.GetMemory().GetEnds() + 1
+		}
+		for _, at := range t.GetMemory().GetEndTimes() {
+			if at > t.GetStatus().GetAt()-window {
+				n++
+			}
+		}
+		return n + 1
+	}
 	for _, o := range v.tasks {
 		x := o.GetTask()
 		same := x.GetSlot() == t.GetSlot() && x.GetRevision() == t.GetRevision() &&

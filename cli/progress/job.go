@@ -20,6 +20,8 @@ type jobProgress struct {
 	active, limit uint64
 	// nextRun is the time of the next run. If it is set, the change started no run.
 	nextRun string
+	// leftOut names the nodes on which the run had no task.
+	leftOut string
 }
 
 // A RunError reports that the last run of a job did not complete. Only another run can succeed.
@@ -39,7 +41,7 @@ func (v *View) jobReport() Report {
 	if run == nil && !v.goal.NoRun { // the schedule that it had has started none
 		return Report{Converged: true, Monitored: true}
 	}
-	r := Report{job: &jobProgress{limit: v.service.GetDesired()}}
+	r := Report{job: &jobProgress{limit: v.service.GetDesired(), leftOut: formatter.LeftOut(run)}}
 	if v.goal.NoRun {
 		r.Converged, r.Monitored, r.job.nextRun = true, true, formatter.NextRun(v.service)
 		return r
@@ -121,6 +123,8 @@ func (r Report) successLine() []Line {
 		return []Line{{Text: "verify: Service converged"}}
 	case r.job.nextRun != "":
 		return nil
+	case r.job.leftOut != "":
+		return []Line{{Text: "the run has " + r.job.leftOut}, {Text: "job complete"}}
 	}
 	return []Line{{Text: "job complete"}}
 }

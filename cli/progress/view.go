@@ -79,6 +79,8 @@ func (v *View) Apply(m *controlv1.WatchServiceResponse) {
 type Report struct {
 	// Done is the number of running tasks and Total the number of desired ones.
 	Done, Total uint64
+	// outdated is the number of slots that are not done, but in which an earlier task still serves.
+	outdated uint64
 	// RollingBack reports that a rollback to the previous revision is in progress.
 	RollingBack bool
 	// Converged reports that all desired tasks run. The waiter then checks that they stay
@@ -109,10 +111,12 @@ type Slot struct {
 	Error string
 	// Pull is the progress of the image pull; empty if it is not known.
 	Pull string
+	// step replaces the state in the line of the slot. For a held successor, handover also names the slot: "web.1: dev01 prepares its successor".
+	step, handover string
 	// failure is the error of the last task that failed in the slot, while the slot is not done.
 	failure string
-	// done reports that the task runs, or that it completed and the restart policy allows
-	// no other. over reports that no other task follows in the slot.
+	// done reports that the task runs, that it completed and the restart policy allows
+	// no other, or that the update has left its node out. final reports that no other task follows in the slot.
 	done, final bool
 }
 
@@ -200,7 +204,7 @@ func (v *View) failedSince() bool {
 func (v *View) slots(r *Report) (surplus bool) {
 	groups := v.groups()
 	keys := slices.SortedFunc(maps.Keys(groups), formatter.CompareNatural)
-	wanted, done := 0, map[string]bool{}
+	wanted, done, serving := 0, map[string]bool{}, v.servingSlots()
 	for _, k := range keys {
 		t := groups[k]
 		if t.GetTask().GetDesired() > taskstate.Running {
@@ -213,6 +217,8 @@ func (v *View) slots(r *Report) (surplus bool) {
 		if s.done {
 			r.Done++
 			r.tasks += string(t.GetTask().GetId())
+		} else if serving[k] {
+			r.outdated++
 		}
 		r.Slots = append(r.Slots, s)
 	}
@@ -226,6 +232,22 @@ func (v *View) slots(r *Report) (surplus bool) {
 	v.addFailures(r, func(key string, x *modelv1.Task) bool { return !done[key] && x.GetRevision() == revision })
 	v.number(r)
 	return uint64(wanted) > r.Total
+}
+
+// servingSlots returns the slots with a task that serves.
+func (v *View) servingSlots() map[string]bool {
+	slots := map[string]bool{}
+	for _, t := range v.tasks {
+		if serves(t) {
+			slots[slotKey(t)] = true
+		}
+	}
+	return slots
+}
+
+// serves reports whether t runs and should.
+func serves(t *controlv1.TaskView) bool {
+	return t.GetTask().GetDesired() <= taskstate.Running && t.GetTask().GetStatus().GetState() == taskstate.Running && t.GetUnknownSince() == 0
 }
 
 // addFailures sets the errors of the newest tasks that failed, of those that count. The managers start the next task after
@@ -294,13 +316,16 @@ func slotKey(t *controlv1.TaskView) string {
 }
 
 // moreRelevant reports whether a is more relevant for its slot than b. A task that should run
-// comes first, then one of the target revision, then the newest.
+// comes first, then one of the target revision, then one that serves beside its successor, then the newest.
 func (v *View) moreRelevant(a, b *controlv1.TaskView) bool {
 	x, y := a.GetTask(), b.GetTask()
 	if p, q := x.GetDesired() <= taskstate.Running, y.GetDesired() <= taskstate.Running; p != q {
 		return p
 	}
 	if p, q := v.hasTargetRevision(x), v.hasTargetRevision(y); p != q {
+		return p
+	}
+	if p, q := serves(a) && formatter.IsSuccessor(y), serves(b) && formatter.IsSuccessor(x); p != q {
 		return p
 	}
 	return cmp.Or(cmp.Compare(x.GetCreatedIndex(), y.GetCreatedIndex()), cmp.Compare(string(x.GetId()), string(y.GetId()))) > 0
@@ -320,12 +345,27 @@ func (v *View) slot(t *controlv1.TaskView) Slot {
 	if t.GetUnknownSince() != 0 {
 		s.Error = "its node is lost"
 	}
+	if task.GetRole() == modelv1.TaskRole_TASK_ROLE_HELD && s.Error == "" {
+		s.step = formatter.SuccessorStep(t)
+		s.handover = v.service.GetService().GetSpec().GetName() + "." + slotKey(t) + ": " + s.step
+	}
 	s.final = v.hasTargetRevision(task) && v.isFinal(task)
 	s.done = s.State == taskstate.Running && t.GetUnknownSince() == 0 && v.hasTargetRevision(task) || s.final && s.State == taskstate.Complete
 	if s.Error == "" && s.State == taskstate.Complete && !s.done {
 		s.Error = "its program has ended"
 	}
+	if v.isLeftOut(task) {
+		s.done, s.step = true, "not updated until the node accepts a new task"
+	}
 	return s
+}
+
+// isLeftOut reports whether the update of a global service has ended without the node of t, for example because it is paused or full.
+func (v *View) isLeftOut(t *modelv1.Task) bool {
+	svc := v.service.GetService()
+	state := svc.GetUpdate().GetState()
+	ended := state == modelv1.UpdateState_UPDATE_STATE_COMPLETED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED
+	return ended && svc.GetSpec().GetGlobal() != nil && !v.hasTargetRevision(t)
 }
 
 // stages lists the states on the way to running, in order.
@@ -370,9 +410,9 @@ func (s Slot) line(width int) Line {
 	if s.failure != "" && !s.done {
 		plain = text + formatter.Cut(s.failure, maxErrorWidth)
 	}
-	if s.Pull != "" {
-		text += taskstate.Name(s.State)
-		return Line{Text: text + " " + s.Pull, Plain: cmp.Or(plain, text)} // each change would be a new line
+	if s.Pull != "" || s.step != "" {
+		text += cmp.Or(s.step, taskstate.Name(s.State))
+		return Line{Text: strings.TrimRight(text+" "+s.Pull, " "), Plain: cmp.Or(plain, text)} // each change would be a new line
 	}
 	stage, _ := slices.BinarySearch(stages, s.State)
 	if s.State < taskstate.Pending {
@@ -389,7 +429,10 @@ func (r Report) missing(pulls bool) string {
 	if r.Total == 0 && len(r.Slots) == 0 && !r.Converged {
 		return "no status was received yet"
 	}
-	text := fmt.Sprintf("%d of %d tasks run", r.Done, r.Total)
+	text := fmt.Sprintf("%d of %d tasks run", r.Done+r.outdated, r.Total)
+	if r.outdated > 0 {
+		text += fmt.Sprintf(", %d updated", r.Done)
+	}
 	if r.job != nil {
 		text = fmt.Sprintf("%d of %d tasks have completed", r.Done, r.Total)
 	}
@@ -403,8 +446,11 @@ func (r Report) missing(pulls bool) string {
 		}
 	}
 	for _, s := range r.Slots {
-		if s.Pull != "" && pulls {
-			return text + "; " + s.Name + ": " + taskstate.Name(s.State) + " " + s.Pull
+		switch {
+		case s.Pull != "" && pulls:
+			return text + "; " + cmp.Or(s.handover, s.Name+": "+taskstate.Name(s.State)) + " " + s.Pull
+		case s.handover != "" && r.failure == "":
+			return text + "; " + s.handover
 		}
 	}
 	if r.failure != "" && !r.Converged {

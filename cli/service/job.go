@@ -33,13 +33,15 @@ type jobStatus struct {
 }
 
 type run struct {
-	Number      uint64
-	State       string
-	ScheduledAt *time.Time `json:",omitempty"`
-	StartedAt   *time.Time `json:",omitempty"`
-	EndedAt     *time.Time `json:",omitempty"`
-	Late        bool       `json:",omitempty"`
-	Message     string     `json:",omitempty"`
+	Number         uint64
+	State          string
+	ScheduledAt    *time.Time `json:",omitempty"`
+	StartedAt      *time.Time `json:",omitempty"`
+	EndedAt        *time.Time `json:",omitempty"`
+	Late           bool       `json:",omitempty"`
+	Message        string     `json:",omitempty"`
+	LeftOut        uint64     `json:",omitempty"`
+	LeftOutReasons []string   `json:",omitempty"`
 }
 
 // newReplicatedJob returns the mode as Docker shows it, where the limit is never 0.
@@ -67,7 +69,8 @@ func newJobStatus(v *controlv1.ServiceView) *jobStatus {
 		NextRun: formatter.Time(v.GetNextRun()), SkippedAt: formatter.Time(job.GetSkippedAt()), SkippedReason: job.GetSkippedReason()}
 	for _, r := range job.GetRuns() {
 		out.Runs = append(out.Runs, run{Number: r.GetNumber(), State: runState(r), ScheduledAt: formatter.Time(r.GetScheduledAt()),
-			StartedAt: formatter.Time(r.GetStartedAt()), EndedAt: formatter.Time(r.GetEndedAt()), Late: r.GetLate(), Message: r.GetMessage()})
+			StartedAt: formatter.Time(r.GetStartedAt()), EndedAt: formatter.Time(r.GetEndedAt()), Late: r.GetLate(), Message: r.GetMessage(),
+			LeftOut: r.GetLeftOut(), LeftOutReasons: r.GetLeftOutReasons()})
 	}
 	return out
 }
@@ -109,6 +112,9 @@ func describeRun(r *modelv1.JobRun, s *modelv1.Schedule) string {
 	}
 	if end := r.GetEndedAt(); end != 0 {
 		text += ", took " + formatter.FormatDuration(time.Duration(end-r.GetStartedAt()))
+	}
+	if r.GetLeftOut() > 0 {
+		text += ", " + formatter.LeftOut(r)
 	}
 	if r.GetMessage() != "" {
 		text += ": " + r.GetMessage()

@@ -106,7 +106,7 @@ type reservations struct {
 type restartPolicy struct {
 	Condition   string
 	Delay       time.Duration
-	MaxDelay time.Duration `json:",omitempty"`
+	MaxDelay    time.Duration `json:",omitempty"`
 	MaxAttempts uint64
 	Window      time.Duration `json:",omitempty"`
 }
@@ -129,7 +129,7 @@ type updateConfig struct {
 	MaxFailureRatio float64
 	Order           string
 	Wait            string
-	NoPrepare bool `json:",omitempty"`
+	NoPrepare       bool `json:",omitempty"`
 }
 
 type updateStatus struct {
@@ -148,7 +148,7 @@ func newObject(v *controlv1.ServiceView) object {
 		UpdatedAt:     formatter.Time(svc.GetMeta().GetUpdatedAt()),
 		Spec:          newSpec(svc.GetSpec(), v.GetTemplate()),
 		JobStatus:     newJobStatus(v),
-		ServiceStatus: serviceStatus{v.GetRunning(), v.GetDesired(), v.GetCompleted()},
+		ServiceStatus: serviceStatus{v.GetRunning(), formatter.DesiredTasks(v), v.GetCompleted()},
 		Endpoint:      newEndpoint(v),
 		Revision:      revision{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()},
 		Removing:      svc.GetRemoving(),
@@ -224,7 +224,7 @@ func newUpdateConfig(c *modelv1.UpdateConfig) *updateConfig {
 		MaxFailureRatio: c.GetMaxFailureRatio(),
 		Order:           enumText(c.GetOrder().String(), "UPDATE_ORDER_", "stop-first"),
 		Wait:            enumText(c.GetWait().String(), "UPDATE_WAIT_", "running"),
-		NoPrepare: c.GetNoPrepare(),
+		NoPrepare:       c.GetNoPrepare(),
 	}
 }
 

@@ -162,7 +162,7 @@ func (b *bundle) readLists(ctx context.Context) (networks []*modelv1.Network, ta
 func (b *bundle) addExplanations(ctx context.Context) error {
 	var refs, complete []string
 	for _, v := range b.services {
-		if ref := formatter.ID(v.GetService().GetId()); v.GetRunning() < v.GetDesired() {
+		if ref := formatter.ID(v.GetService().GetId()); v.GetRunning() < formatter.DesiredTasks(v) {
 			refs = append(refs, ref)
 		} else {
 			complete = append(complete, ref)

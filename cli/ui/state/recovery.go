@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -74,7 +75,7 @@ func (s *Swarm) Recovery(n *Node) *Recovery {
 // interrupted reports whether a task was on the node, and meant to run, when the contact ended.
 func (r *Recovery) interrupted(view *controlv1.TaskView) bool {
 	t := view.GetTask()
-	return bytes.Equal(t.GetNode(), r.Node.GetNode().GetId()) && !taskstate.Terminal(stateOf(view)) &&
+	return bytes.Equal(t.GetNode(), r.Node.GetNode().GetId()) && !taskstate.Terminal(stateOf(view)) && !formatter.IsSuccessor(t) &&
 		(t.GetDesired() <= taskstate.Running || t.GetDesiredAt() >= r.LostAt)
 }
 

@@ -25,7 +25,7 @@ const (
 	UpdatePaused
 	// RunFailed means that the last run of a job has failed or has missed its deadline.
 	RunFailed
-	// TaskWaits means that a slot is Waiting, or that a node gets no task of a global service.
+	// TaskWaits means that a slot is Waiting, that a successor has no node, or that a node gets no task of a global service.
 	TaskWaits
 )
 
@@ -90,6 +90,9 @@ func (s *Service) Up() int { return len(Where(s.Slots, (*Slot).Runs)) }
 // Wanted returns the number of slots that should run now.
 func (s *Service) Wanted() int { return int(s.GetDesired()) }
 
+// Needed is Wanted with the nodes that a global service leaves out.
+func (s *Service) Needed() int { return int(formatter.DesiredTasks(s.ServiceView)) }
+
 func (s *Swarm) addServices(f *facts) {
 	tasks := map[string][]*controlv1.TaskView{}
 	for _, t := range f.tasks {
@@ -133,7 +136,7 @@ func trouble(s *Service) Trouble {
 		return UpdatePaused
 	case len(s.In(Failing)) > 0:
 		return TaskFails
-	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "":
+	case len(s.In(Waiting)) > 0, s.GetService().GetRefusal() != "", slices.ContainsFunc(s.Slots, (*Slot).successorWaits):
 		return TaskWaits
 	}
 	return NoTrouble

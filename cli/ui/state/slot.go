@@ -46,9 +46,12 @@ type Slot struct {
 	Service *Service
 	// Label is the number of the slot, or the name of its node.
 	Label string
-	// Task is the newest task that should run, or else the newest. Tasks contains all, the newest first.
+	// Task is the newest task that should run, or else the newest. A task that serves comes before its successor. Tasks
+	// contains all, the newest first.
 	Task  *controlv1.TaskView
 	Tasks []*controlv1.TaskView
+	// Successor is the task that is to take over from Task, or nil.
+	Successor *controlv1.TaskView
 	// Node is the node on which Task is placed, or nil.
 	Node  *Node
 	Phase Phase
@@ -108,13 +111,26 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 		byKey[k].Tasks = append(byKey[k].Tasks, view)
 	}
 	for _, slo := range slots {
-		slo.Task = slo.Tasks[max(0, slices.IndexFunc(slo.Tasks, holdsSlot))]
+		slo.chooseTask()
 		slo.Node = s.NodeByID(slo.Task.GetTask().GetNode())
 		slo.Phase, slo.Wait = slo.phase(s.AsOf), time.Duration(max(0, slo.Task.GetNextAt()-s.AsOf))
 	}
 	slots = slices.DeleteFunc(slots, (*Slot).abandoned)
 	slices.SortStableFunc(slots, func(a, b *Slot) int { return formatter.CompareNatural(a.Label, b.Label) })
 	return slots
+}
+
+// chooseTask sets Task and Successor.
+func (s *Slot) chooseTask() {
+	isIncumbent := func(t *controlv1.TaskView) bool { return !formatter.IsSuccessor(t.GetTask()) }
+	at := slices.IndexFunc(s.Tasks, holdsSlot)
+	if at < 0 { // a successor that has ended never had the slot
+		at = max(0, slices.IndexFunc(s.Tasks, isIncumbent))
+	}
+	s.Task = s.Tasks[at]
+	if old := slices.IndexFunc(s.Tasks, isIncumbent); old > at && holdsSlot(s.Tasks[old]) {
+		s.Task, s.Successor = s.Tasks[old], s.Task
+	}
 }
 
 // abandoned reports whether a slot only has the history of a node or a run that needs no task any more.
@@ -159,6 +175,12 @@ func (s *Slot) phase(now int64) Phase {
 	return Running
 }
 
+// successorWaits reports whether the managers have a reason to give the successor no node.
+func (s *Slot) successorWaits() bool {
+	next := s.Successor.GetTask()
+	return len(next.GetNode()) == 0 && next.GetReason() != ""
+}
+
 // EndedByReboot reports whether the host of the current task has started again, and its agent has not reported the end of the task.
 func (s *Slot) EndedByReboot() bool {
 	since := s.Task.GetUnknownSince()
@@ -179,7 +201,7 @@ func (s *Slot) failed(task *controlv1.TaskView) bool {
 // failsAgain reports whether the two tasks before the current one have failed with its revision, and the current one has not
 // run much longer than they did.
 func (s *Slot) failsAgain(now int64) bool {
-	if len(s.Tasks) < 3 {
+	if len(s.Tasks) < 3 || s.Task != s.Tasks[0] {
 		return false
 	}
 	proven := provenAfter

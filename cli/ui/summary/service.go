@@ -72,7 +72,7 @@ func ServiceVersion(s *state.Service) string {
 }
 
 func replicas(s *state.Service) string {
-	switch up, wanted := s.Up(), s.Wanted(); {
+	switch up, wanted := s.Up(), s.Needed(); {
 	case wanted == 0 && up == 0:
 		return "It has no tasks."
 	case wanted == 1 && up == 0:
@@ -101,8 +101,11 @@ func lastRun(s *state.Service) string {
 	case modelv1.JobRunState_JOB_RUN_STATE_UNSPECIFIED:
 		return "It has not run yet."
 	case modelv1.JobRunState_JOB_RUN_STATE_RUNNING:
-		return fmt.Sprintf("Run %d is in progress: %d of %s completed.", run.GetNumber(), s.GetCompleted(), formatter.Count(s.GetCompletions(), "task"))
+		return fmt.Sprintf("Run %d is in progress: %d of %s completed.", run.GetNumber(), s.GetCompleted(), formatter.Count(s.GetCompletions()+s.GetLeftOut(), "task"))
 	case modelv1.JobRunState_JOB_RUN_STATE_COMPLETED:
+		if run.GetLeftOut() > 0 {
+			return fmt.Sprintf("Run %d has completed, but %s.", run.GetNumber(), formatter.LeftOut(run))
+		}
 		return fmt.Sprintf("Run %d has completed.", run.GetNumber())
 	default:
 		return period(fmt.Sprintf("Run %d has ended: %s", run.GetNumber(), run.GetMessage()))
@@ -160,6 +163,9 @@ func Slot(s *state.Slot) string {
 		return step(s)
 	case state.Done:
 		return "completed"
+	}
+	if s.Successor != nil {
+		return "running; " + formatter.SuccessorStep(s.Successor)
 	}
 	return "running"
 }

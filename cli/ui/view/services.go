@@ -154,7 +154,7 @@ func cellsOf(s *state.Service) (c cells) {
 func newServiceRow(s *state.Swarm, svc *state.Service) serviceRow {
 	row := serviceRow{
 		ID: "s-" + svc.Name, Name: svc.ShortName(), FullName: svc.Name, Path: servicePath(svc.Name), Icon: serviceIcon(svc), Cells: cellsOf(svc),
-		Note: cut(serviceNote(svc), maxNote), Count: fraction(svc.Up(), svc.Wanted()), CPUs: cpus(svc.Usage, 1), Memory: summary.Bytes(svc.Usage.Memory),
+		Note: cut(serviceNote(svc), maxNote), Count: fraction(svc.Up(), svc.Needed()), CPUs: cpus(svc.Usage, 1), Memory: summary.Bytes(svc.Usage.Memory),
 		Ports: strings.Join(atMost(openPorts(svc), 3), " "), Version: summary.ServiceVersion(svc), Changed: summary.Age(s.Since(svc.GetService().GetMeta().GetUpdatedAt())),
 	}
 	if svc.IsJob() && svc.Wanted() == 0 {
@@ -172,7 +172,7 @@ func stackRow(s *state.Swarm, stack *state.Stack) serviceRow {
 	up, wanted, changed := 0, 0, int64(0)
 	for _, s := range stack.Services {
 		row.Cells, usage = append(row.Cells, cellsOf(s)...), usage.Plus(s.Usage)
-		up, wanted, changed = up+s.Up(), wanted+s.Wanted(), max(changed, s.GetService().GetMeta().GetUpdatedAt())
+		up, wanted, changed = up+s.Up(), wanted+s.Needed(), max(changed, s.GetService().GetMeta().GetUpdatedAt())
 	}
 	row.Note, row.Count = summary.Count(len(stack.Services), "service"), fraction(up, wanted)
 	row.CPUs, row.Memory, row.Changed = cpus(usage, 1), summary.Bytes(usage.Memory), summary.Age(s.Since(changed))
@@ -193,7 +193,7 @@ func serviceNote(s *state.Service) string {
 	case len(worst) > 0 && worst[0].Phase < state.Outdated:
 		return summary.Slot(worst[0])
 	case s.Trouble != state.NoTrouble:
-		return s.GetService().GetRefusal()
+		return cmp.Or(s.GetService().GetRefusal(), summary.Trouble(s))
 	case s.GetNextRun() != 0:
 		return "next run at " + time.Unix(0, s.GetNextRun()).UTC().Format("2 Jan 15:04")
 	case s.Spec().GetExclusive():
