@@ -101,6 +101,25 @@ func TestTheHostBecomesNoRouterBetweenItsLinks(t *testing.T) {
 	expect(t, testContainer{kernel: third, name: "the machine of the other program"}, "10.98.1.2", "eth1 saw 10.98.3.2")
 }
 
+func TestTheOperatorCanRouteWithALinkThatHasTheNameOfAFormerOne(t *testing.T) {
+	p := newPair(t, newWire(t))
+	p.h1.stop() // the test compares all objects itself
+	p.h1.addNetwork(1)
+	p.h1.addNetwork(2)
+	p.h1.applyHere()
+	link, err := p.h1.kernel.LinkByName("eth2")
+	must(t, err)
+	must(t, p.h1.kernel.LinkDel(link))
+	if !p.h1.manager.router.Differs() {
+		t.Error("the end of the link is not noticed")
+	}
+	p.h1.applyHere()
+	machine := p.h1.addNetwork(2)
+	must(t, p.h1.kernel.Do(func() error { return netns.SetSysctl("ipv4/conf/eth2/forwarding", "1") }))
+	p.h1.applyHere()
+	expect(t, testContainer{kernel: machine, name: "the machine of the operator"}, "10.98.1.2", "eth1 saw 10.98.2.2")
+}
+
 func TestALinkForwardsNoPacketsBeforeTheHostHasItsRules(t *testing.T) {
 	p := newPair(t, newWire(t))
 	p.h1.stop() // the test calls reconcile itself

@@ -26,6 +26,11 @@ func forwardingOf(link string) string { return "ipv4/conf/" + link + "/forwardin
 
 // recordForwarding adds links to the file in dir, and creates it if it is missing.
 func recordForwarding(dir string, links ...string) error {
+	return updateForwarding(dir, links, func(string) bool { return false })
+}
+
+// updateForwarding is recordForwarding that first removes the links for which isGone is true.
+func updateForwarding(dir string, links []string, isGone func(link string) bool) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return fmt.Errorf("open directory: %w", err)
@@ -35,7 +40,7 @@ func recordForwarding(dir string, links ...string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	all := strings.Fields(string(recorded))
+	all := slices.DeleteFunc(strings.Fields(string(recorded)), isGone)
 	for _, name := range links {
 		if !slices.Contains(all, name) {
 			all = append(all, name)
@@ -48,7 +53,8 @@ func recordForwarding(dir string, links ...string) error {
 }
 
 // recordClosed records those of the links that forward no packets, and returns them for forward. The host's rules need the
-// record, and so does the next process to undo the change. The caller's thread is in the host's namespace.
+// record, and so does the next process to undo the change. It forgets the links that are gone, because the operator may
+// route with the next link of that name. The caller's thread is in the host's namespace.
 func recordClosed(dir string, links []string) (closed []string, err error) {
 	for _, name := range links {
 		value, err := netns.Sysctl(forwardingOf(name))
@@ -59,7 +65,10 @@ func recordClosed(dir string, links []string) (closed []string, err error) {
 			closed = append(closed, name)
 		}
 	}
-	return closed, recordForwarding(dir, closed...)
+	return closed, updateForwarding(dir, closed, func(name string) bool {
+		_, err := netns.Sysctl(forwardingOf(name))
+		return name != forwardingIPv6 && errors.Is(err, fs.ErrNotExist)
+	})
 }
 
 // forward lets the host forward packets that arrive on the links. Without its rules for them, the host would become a
