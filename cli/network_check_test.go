@@ -32,9 +32,12 @@ func TestNetworkCheckShowsLinksAndFaults(t *testing.T) {
 		{"", &localv1.CheckNetworkResponse{Links: links[:1]}, 0, header[:strings.Index(header, "3  ")] + "no fault found\n", ""},
 		{"", &localv1.CheckNetworkResponse{Links: links, Faults: []string{silent}}, 1, header + silent + "\n", "ctl: network check: 1 fault found\nctl: hint: the daemon now corrects"},
 		{" web.2 db", &localv1.CheckNetworkResponse{Faults: []string{noRoute}}, 1, noRoute + "\n", "1 fault found"},
-		{" --format json", &localv1.CheckNetworkResponse{}, 0, `{"Links":[],"Faults":[]}` + "\n", ""},
+		{" --format json", &localv1.CheckNetworkResponse{}, 0, `{"Links":[],"Faults":[],"Unchecked":[]}` + "\n", ""},
 		{" --format json", &localv1.CheckNetworkResponse{Links: links[:1], Faults: []string{silent}}, 1,
-			`{"Links":[{"Node":2,"Address":"192.0.2.2","Encryption":"kernel","LastHandshake":"2026-03-01T11:59:46Z"}],"Faults":["` + silent + `"]}` + "\n", "1 fault found"},
+			`{"Links":[{"Node":2,"Address":"192.0.2.2","Encryption":"kernel","LastHandshake":"2026-03-01T11:59:46Z"}],"Faults":["` + silent + `"],"Unchecked":[]}` + "\n", "1 fault found"},
+		{" web.2 192.0.2.9", &localv1.CheckNetworkResponse{Unchecked: []string{"the way"}}, 0, "not checked: the way\nno fault found in the rest\n", ""},
+		{"", &localv1.CheckNetworkResponse{Faults: []string{silent}, Unchecked: []string{"the way"}}, 1, silent + "\nnot checked: the way\n", "1 fault found"},
+		{" --format json", &localv1.CheckNetworkResponse{Unchecked: []string{"the way"}}, 0, `{"Links":[],"Faults":[],"Unchecked":["the way"]}` + "\n", ""},
 		{" web.2", nil, 2, "", "want two arguments or none, got 1"},
 	} {
 		s := clitest.ThreeManagers()

@@ -3,6 +3,7 @@ package network
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -20,6 +21,8 @@ import (
 type report struct {
 	Links  []link
 	Faults []string
+	// Unchecked contains the parts of the way that the check has not examined.
+	Unchecked []string
 }
 
 // A link leads to another node.
@@ -45,7 +48,8 @@ func check(s *iostreams.Streams) *cli.Command {
 		Description: "Without arguments, it checks the container network of this host and its links to the other nodes. With arguments, it shows the first reason why the task FROM " +
 			"does not reach TO. FROM is a task: SERVICE.SLOT, a service or an id. TO can also be an IP address, or a published port such as :8080 or :53/udp. " +
 			"The node of the task answers. A manager finds it if it is not this host; for this host the command needs no manager. \"ctl node inspect\" shows the links of other nodes. NODE is the number of a node in the networks. ENCRYPTION is off, or shows what encrypts: the kernel or " +
-			"a process. WireGuard repeats the handshake about every two minutes. The exit code is 1 if there is a fault.",
+			"a process. WireGuard repeats the handshake about every two minutes. " +
+			"Lines with \"not checked\" name the parts of the way that the command cannot examine. It never tests whether a program listens at TO. The exit code is 1 if there is a fault.",
 		Flags: []cli.Flag{formatter.FormatFlag(), conn.TimeoutFlag(conn.AnswerTimeout)},
 		Before: func(c *cli.Context) error {
 			if n := c.Args().Len(); n != 0 && n != 2 || n == 2 && (c.Args().Get(0) == "" || c.Args().Get(1) == "") {
@@ -89,14 +93,14 @@ func askNode(ctx context.Context, api *conn.Conn, from, to string) (*localv1.Che
 }
 
 func newReport(resp *localv1.CheckNetworkResponse) report {
-	r := report{Links: []link{}, Faults: append([]string{}, resp.GetFaults()...)}
+	r := report{Links: []link{}, Faults: append([]string{}, resp.GetFaults()...), Unchecked: append([]string{}, resp.GetUnchecked()...)}
 	for _, l := range resp.GetLinks() {
 		r.Links = append(r.Links, link{l.GetNode(), l.GetAddress(), formatter.LinkEncryption(l.GetEncryption()), formatter.Time(l.GetLastHandshake())})
 	}
 	return r
 }
 
-// printCheck prints the links and one line for each fault.
+// printCheck prints the links, and one line for each fault and for each part that was not checked.
 func printCheck(s *iostreams.Streams, resp *localv1.CheckNetworkResponse) error {
 	if len(resp.GetLinks()) > 0 {
 		var rows []formatter.Row
@@ -111,11 +115,18 @@ func printCheck(s *iostreams.Streams, resp *localv1.CheckNetworkResponse) error 
 			return err
 		}
 	}
-	if len(resp.GetFaults()) == 0 {
-		return s.Println("no fault found")
+	lines := slices.Clone(resp.GetFaults())
+	for _, part := range resp.GetUnchecked() {
+		lines = append(lines, "not checked: "+part)
 	}
-	for _, f := range resp.GetFaults() {
-		if err := s.Println("%s", f); err != nil {
+	switch {
+	case len(lines) == 0:
+		lines = append(lines, "no fault found")
+	case len(resp.GetFaults()) == 0:
+		lines = append(lines, "no fault found in the rest")
+	}
+	for _, line := range lines {
+		if err := s.Println("%s", line); err != nil {
 			return err
 		}
 	}

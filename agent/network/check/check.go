@@ -5,7 +5,9 @@
 //
 // Package router reads the kernel and corrects the differences.
 //
-// Invariant: a check changes nothing. It only sends pings between containers.
+// Invariants:
+//   - A check changes nothing. It only sends pings between containers.
+//   - A response names the parts of the way that the check has not examined.
 package check
 
 import (
@@ -46,6 +48,8 @@ type Inspection struct {
 	want   plan.Objects
 	have   Observation
 	faults []fault
+	// pinged contains the tasks whose pings had a result: an answer or a fault.
+	pinged map[id.ID]bool
 }
 
 // New finds out what the state alone answers. attached contains the tasks of this node that have a namespace. It
@@ -116,7 +120,7 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 // Response returns the result for the user.
 func (i *Inspection) Response() *localv1.CheckNetworkResponse {
 	if i.from == "" {
-		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(i.faults)}
+		out := &localv1.CheckNetworkResponse{Links: linksOf(i.state, i.want, i.have), Faults: sentences(i.faults), Unchecked: i.uncheckedOfNode()}
 		if i.state.Self != 0 {
 			out.Encryption, out.Port = encryptionOf(i.state, i.have), uint32(i.state.Port)
 		}
@@ -130,7 +134,7 @@ func (i *Inspection) Response() *localv1.CheckNetworkResponse {
 		}
 	}
 	if reason == "" {
-		return &localv1.CheckNetworkResponse{}
+		return &localv1.CheckNetworkResponse{Unchecked: i.uncheckedOfConnection()}
 	}
 	return &localv1.CheckNetworkResponse{Faults: []string{fmt.Sprintf("%s cannot reach %s: %s", i.from, i.to, reason)}}
 }

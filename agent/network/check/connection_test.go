@@ -46,7 +46,8 @@ func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
 	parsed := networktest.Parse(t, s.StateOf(1))
 	for _, test := range []struct{ from, to, want string }{
 		{"web.1", "api", ""}, {"web", "api.1", ""}, {"web.1", "10.0.1.3", ""}, {"web.1", "10.0.1.21", ""}, {"web.1", networktest.TaskID(first).String(), ""},
-		{"web.1", "192.0.2.1", ""},
+		{"web.1", "192.0.2.1", ""}, {"web.1", "169.254.77.1", ""},
+		{"web.1", "169.254.169.254", `cloud providers give credentials at this address, so containers reach at most a name server or a clock there: connect the service to a network with "--opt metadata=allow"`},
 		{"web.2", "api", "web.2 is not running"},
 		{"web.1", "api.2", "api.2 is not running"},
 		{"web.1", "api.3", "api.3 is being stopped"},

@@ -32,8 +32,10 @@ type Observation struct {
 	HostTables, WantHostTables     nftables.Tables
 	// Refusing contains chains of other programs that refuse the packets of containers, and Legacy the same
 	// for legacy iptables.
-	Refusing   []nftables.Chain
-	Legacy     []nftables.LegacyRefusal
+	Refusing []nftables.Chain
+	Legacy   []nftables.LegacyRefusal
+	// HasZone is true if a zone of firewalld decides about these packets.
+	HasZone    bool
 	Encryption localv1.LinkEncryption
 	// Handshakes contains the last handshake with each peer; nil if the tunnel does not run.
 	Handshakes map[wgtypes.Key]time.Time

@@ -60,11 +60,13 @@ func (i *Inspection) Ping(namespace func(task id.ID) string, hasEnded func(task 
 		running.Go(func() { errs[n] = p.run(namespace(p.from)) })
 	}
 	running.Wait()
+	i.pinged = map[id.ID]bool{}
 	for n, p := range probes {
 		switch err := errs[n]; {
 		case err == nil:
+			i.pinged[p.to] = true
 		case !errors.Is(err, errNoContainer) && !hasEnded(p.from) && !hasEnded(p.to):
-			i.faults = append(i.faults, p.failure(err.Error()))
+			i.pinged[p.to], i.faults = true, append(i.faults, p.failure(err.Error()))
 		case i.from == "":
 		case hasEnded(p.from):
 			i.reason = i.from + " is not running"

@@ -151,7 +151,7 @@ func (e Exception) changeForwardChains(ctx context.Context, needsChange func(c C
 				fmt.Fprintf(&commands, "delete rule %s handle %d\n", o.Chain, r.Rule.Handle)
 			}
 		}
-		if have == 0 && o.Chain.Table == FirewalldTable && e.hasZone(ctx) {
+		if have == 0 && o.Chain.Table == FirewalldTable && e.HasZone(ctx) {
 			continue
 		}
 		if !needsChange(*o.Chain, have) {
@@ -197,9 +197,9 @@ func isRejectOfIptables(extension json.RawMessage) bool {
 // FirewalldTable is the table of firewalld. Newer versions of firewalld let no other program change it.
 const FirewalldTable = "firewalld"
 
-// hasZone reports whether the operator has given the link a zone of firewalld, which then decides
-// about its packets.
-func (e Exception) hasZone(ctx context.Context) bool {
+// HasZone reports whether the operator has given the link a zone of firewalld, which then decides
+// about its packets. The caller's thread is in the host's namespace.
+func (e Exception) HasZone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, nftTimeout)
 	defer cancel()
 	rules, err := exec.CommandContext(ctx, "nft", "list", "table", "inet", FirewalldTable).Output()

@@ -59,10 +59,15 @@ func TestTheRouterRefusesTheCredentialServicesOfClouds(t *testing.T) {
 		{"name server of Google Cloud", "169.254.169.254", "tcp", 53, false},
 		{"clock of AWS", "169.254.169.123", "udp", 123, false},
 		{"name server of Azure", "168.63.129.16", "udp", 53, false},
+		{"the host", "169.254.77.1", "tcp", 80, false},
 		{"another server", "192.0.2.1", "tcp", 80, false},
 	} {
 		if got := refuses(t, test.address, test.protocol, test.port); got != test.refused {
 			t.Errorf("%s: %s port %d of %s refused: %v, want %v", test.service, test.protocol, test.port, test.address, got, test.refused)
+		}
+		const otherPort = 9
+		if got, want := IsMetadataAddress(netip.MustParseAddr(test.address)), refuses(t, test.address, "tcp", otherPort); got != want {
+			t.Errorf("%s: %s counts as closed: %v, but the rules refuse its other ports: %v", test.service, test.address, got, want)
 		}
 	}
 }

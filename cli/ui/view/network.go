@@ -105,13 +105,15 @@ func networkItems(s *state.Swarm, picture reach, all bool) (items []item) {
 }
 
 func newAnswer(d Details) *answer {
-	switch faults := d.Network.GetNetwork().GetFaults(); {
+	switch faults, unchecked := d.Network.GetNetwork().GetFaults(), d.Network.GetNetwork().GetUnchecked(); {
 	case d.Err != nil:
 		return &answer{iconWarn, "The check has failed: " + d.Err.Error()}
 	case d.Network == nil:
 		return &answer{iconMove, "The node is being asked."}
 	case len(faults) > 0:
 		return &answer{iconOff, "No: " + faults[0]}
+	case len(unchecked) > 0:
+		return &answer{iconInfo, "Its node finds nothing in the way, but has not checked " + strings.Join(unchecked, "; ") + "."}
 	}
 	return &answer{iconOK, "Yes. Its node finds nothing in the way."}
 }

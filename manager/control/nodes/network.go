@@ -50,8 +50,10 @@ func (s *Server) CheckNodeNetwork(ctx context.Context, msg *controlv1.CheckNodeN
 
 // sanitizeNetwork makes the texts of a node's answer printable, because it can be compromised.
 func sanitizeNetwork(n *localv1.CheckNetworkResponse) {
-	for i, fault := range n.GetFaults() {
-		n.Faults[i] = rpc.OneLine(fault, display.MaxText)
+	for _, texts := range [][]string{n.GetFaults(), n.GetUnchecked()} {
+		for i, text := range texts {
+			texts[i] = rpc.OneLine(text, display.MaxText)
+		}
 	}
 	for _, l := range n.GetLinks() {
 		l.Address = rpc.OneLine(l.GetAddress(), display.MaxText)

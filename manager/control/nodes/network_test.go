@@ -61,12 +61,14 @@ func TestCheckNodeNetworkReturnsOnlyPrintableText(t *testing.T) {
 	w.cfg.CallNode = func(_ context.Context, _ id.ID, _ dispatchv1.StreamKind, _, resp proto.Message) error {
 		proto.Merge(resp, &localv1.CheckNetworkResponse{
 			Faults: []string{"no route to 10.0.1.2", "all is\nwell\x1b[2J"}, Links: []*localv1.NetworkLink{{Address: "192.0.2.2\x1b]0;title\a"}},
+			Unchecked: []string{"the\nrest"},
 		})
 		return nil
 	}
 	resp, err := w.CheckNodeNetwork(w.Ctx(), &controlv1.CheckNodeNetworkRequest{Ref: "dev01"})
 	want := &localv1.CheckNetworkResponse{
 		Faults: []string{"no route to 10.0.1.2", "all is well?[2J"}, Links: []*localv1.NetworkLink{{Address: "192.0.2.2?]0;title?"}},
+		Unchecked: []string{"the rest"},
 	}
 	if err != nil || !proto.Equal(resp.GetNetwork(), want) {
 		t.Errorf("response %v, %v; want %v", resp.GetNetwork(), err, want)
