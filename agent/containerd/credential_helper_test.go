@@ -179,3 +179,29 @@ func TestAPublicImageNeedsNoValidLogin(t *testing.T) {
 		}
 	}
 }
+
+func TestAFailingHelperHidesNeitherAPublicImageNorARefusedLogin(t *testing.T) {
+	t.Parallel()
+	public := faultyRegistry(t, randomImage(t, 1, ""), "/", func(w http.ResponseWriter, r *http.Request, registry http.Handler) { registry.ServeHTTP(w, r) })
+	publicHost, _, _ := strings.Cut(public, "/")
+	privateHost := strings.TrimPrefix(privateRegistry(t).URL, "http://")
+	dir, helper := t.TempDir(), newBeeHelper(t)
+	helper.answer("echo no instance role; exit 1")
+	r, err := containerd.New(containerd.Config{
+		Address: filepath.Join(dir, "no-containerd.sock"), Cluster: id.New(), Node: id.New(), StateDir: dir, HostsDir: dir, Log: slog.New(slog.DiscardHandler),
+		CredentialHelpers: map[string]string{publicHost: helper.path(), privateHost: helper.path()},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close() })
+	if _, err := r.ResolveImage(t.Context(), public, nil); err != nil {
+		t.Errorf("a public image: %v, want its digest", err)
+	}
+	_, err = r.ResolveImage(t.Context(), privateHost+"/app:1", &modelv1.RegistryAuth{Registry: privateHost, Username: "wasp", Password: []byte("wax")})
+	for _, want := range []string{"refuses user wasp", `"no instance role"`} {
+		if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+			t.Errorf("a private image: %v, want a rejection with %q", err, want)
+		}
+	}
+}

@@ -9,12 +9,20 @@ import (
 )
 
 // withLogin calls ask with one login for the image ref after the other, until the registry does not deny it. Logins expire, and
-// a public image needs none. It returns the errors of pullError; if the registry denies all logins, that of the first.
+// a public image needs none. It returns the errors of pullError; if the registry denies all logins, that of the first. The
+// failure of a credential helper counts as the denial of its login.
 func (r *Runtime) withLogin(ctx context.Context, ref string, ofService credentials, ask func(credentials) error) error {
 	var denied error
 	for creds, err := range r.logins(ctx, ref, ofService) {
-		if err != nil {
+		switch {
+		case err != nil && ctx.Err() != nil:
 			return err
+		case err != nil && denied != nil:
+			denied = fmt.Errorf("%w; %w", denied, err)
+			continue
+		case err != nil:
+			denied = err
+			continue
 		}
 		if err = ask(creds); err == nil {
 			return nil
@@ -42,7 +50,7 @@ func (r *Runtime) logins(ctx context.Context, ref string, ofService credentials)
 			return
 		}
 		ofNode, err := r.nodeLogin(ctx, ref)
-		if yield(ofNode, err) && ofNode.host != "" {
+		if yield(ofNode, err) && (err != nil || ofNode.host != "") {
 			yield(credentials{}, nil)
 		}
 	}
