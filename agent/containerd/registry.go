@@ -74,7 +74,7 @@ func (r timeoutResolver) Resolve(ctx context.Context, ref string) (string, image
 // resolver returns a resolver that uses containerd's hosts.toml files.
 func (r *Runtime) resolver(ctx context.Context, creds credentials) remotes.Resolver {
 	last := &lastHost{}
-	hosts := creds.withBearer(last.among(hostsfile.Hosts(ctx, config.HostOptions{
+	hosts := creds.withBearer(last.among(hostsfile.Hosts(ctx, r.cfg.RunDir, config.HostOptions{
 		HostDir:      config.HostDirFromRoot(r.cfg.HostsDir),
 		Credentials:  creds.forHost,
 		UpdateClient: func(c *http.Client) error { return withTimeouts(c, &r.limits, creds.digest()) },

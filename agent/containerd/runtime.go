@@ -54,7 +54,7 @@ type Config struct {
 	// StateDir is an absolute path. Its directory "tasks" holds each task's log and the
 	// files that are mounted into its container. Required.
 	StateDir string
-	// RunDir holds the pipes of additional processes in containers. Empty means StateDir.
+	// RunDir holds the pipes of additional processes in containers, and temporary files. Empty means StateDir.
 	RunDir string
 	// HostsDir is the directory of containerd's hosts.toml files. Empty means
 	// /etc/containerd/certs.d.

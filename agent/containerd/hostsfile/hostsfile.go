@@ -36,7 +36,9 @@ const DefaultDir = "/etc/containerd/certs.d"
 // Hosts returns containerd's own reader of hosts.toml files, but returns an error
 // for an invalid file. containerd only logs the error and uses the registry itself. That
 // may run another image than the mirror's, or fail in a closed network.
-func Hosts(ctx context.Context, options config.HostOptions) docker.RegistryHosts {
+//
+// For a file that is not plain UTF-8, it writes a temporary copy below tempDir. Empty means [os.TempDir].
+func Hosts(ctx context.Context, tempDir string, options config.HostOptions) docker.RegistryHosts {
 	return func(registry string) ([]docker.RegistryHost, error) {
 		path := ""
 		if dir, err := options.HostDir(registry); err == nil {
@@ -47,7 +49,7 @@ func Hosts(ctx context.Context, options config.HostOptions) docker.RegistryHosts
 		}
 		hosts, fault, err := configureHosts(ctx, options, registry)
 		if err == nil && fault != nil {
-			return decodedHosts(ctx, options, registry, path, fault)
+			return decodedHosts(ctx, tempDir, options, registry, path, fault)
 		}
 		return hosts, err
 	}
@@ -56,7 +58,7 @@ func Hosts(ctx context.Context, options config.HostOptions) docker.RegistryHosts
 // Direct returns the transport for requests to a registry itself, not to its mirrors, according to the files in dir.
 // plain is true if they allow HTTP without TLS for it, which is the default on loopback addresses.
 func Direct(ctx context.Context, dir, registry string) (transport http.RoundTripper, plain bool, err error) {
-	hosts, err := Hosts(ctx, config.HostOptions{HostDir: config.HostDirFromRoot(dir)})(registry)
+	hosts, err := Hosts(ctx, "", config.HostOptions{HostDir: config.HostDirFromRoot(dir)})(registry)
 	if err != nil {
 		return nil, false, err
 	}
@@ -83,7 +85,7 @@ func configureHosts(ctx context.Context, options config.HostOptions, registry st
 
 // decodedHosts lets containerd read a hosts.toml in which it found a fault once more, if
 // internal/textfile decodes the file to another text. Otherwise it returns the fault.
-func decodedHosts(ctx context.Context, options config.HostOptions, registry, path string, fault error) ([]docker.RegistryHost, error) {
+func decodedHosts(ctx context.Context, tempDir string, options config.HostOptions, registry, path string, fault error) ([]docker.RegistryHost, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -95,7 +97,7 @@ func decodedHosts(ctx context.Context, options config.HostOptions, registry, pat
 	if bytes.Equal(text, bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))) {
 		return nil, hostsFault(path, text, fault)
 	}
-	root, err := os.MkdirTemp("", "skep-hosts-")
+	root, err := os.MkdirTemp(tempDir, "skep-hosts-")
 	if err != nil {
 		return nil, fmt.Errorf("decode %s: %w", path, err)
 	}

@@ -25,7 +25,7 @@ func mirrorOf(t *testing.T, data string) (host, path string, err error) {
 	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(data), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	hosts, err := Hosts(t.Context(), config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
+	hosts, err := Hosts(t.Context(), "", config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
 	if err != nil {
 		return "", path, err
 	}
@@ -89,7 +89,7 @@ func TestDecodedHostsFileFindsCertificates(t *testing.T) {
 			if err := os.WriteFile(filepath.Join(dir, Name), v.Data, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			hosts, err := Hosts(t.Context(), config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
+			hosts, err := Hosts(t.Context(), "", config.HostOptions{HostDir: config.HostDirFromRoot(root)})("registry.test")
 			if name == "missing.pem" {
 				if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%q", filepath.Join(dir, name))) {
 					t.Errorf("%s, %s: %v; want an error with its path", v.Name, name, err)
