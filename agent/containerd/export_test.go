@@ -38,3 +38,6 @@ func (r *Runtime) RemoveImageForTest(ctx context.Context, name string) error {
 	_, err := r.removeImage(ctx, &localv1.Image{Name: name})
 	return err
 }
+
+// RemoveFormerLoads calls removeFormerLoads.
+func (r *Runtime) RemoveFormerLoads(ctx context.Context) error { return r.removeFormerLoads(ctx) }

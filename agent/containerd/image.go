@@ -104,7 +104,7 @@ func imageError(ref string, err error) error {
 
 // pull downloads and unpacks an image. Its attempts share one lease, so each continues where the last one has stopped.
 func (r *Runtime) pull(ctx context.Context, ref string, creds credentials, snapshotter string) error {
-	ctx, release, err := r.lease(ctx)
+	ctx, release, err := r.lease(ctx, nil)
 	if err != nil {
 		return imageError(ref, err)
 	}
@@ -146,8 +146,12 @@ func (r *Runtime) pullOnce(ctx context.Context, progress *download, creds creden
 	return err
 }
 
-// leaseTimeout limits the deletion of a lease.
-const leaseTimeout = 5 * time.Second
+const (
+	// leaseTimeout limits the deletion of a lease.
+	leaseTimeout = 5 * time.Second
+	// leaseLifetime is the time after which containerd ends a lease itself. Until then, the pull after a crash finds the layers again.
+	leaseLifetime = 24 * time.Hour
+)
 
 // lease returns a context in which containerd keeps all layers until the caller calls
 // release. The lease of client.Pull itself stays for a day after a cancelled pull,
@@ -155,8 +159,8 @@ const leaseTimeout = 5 * time.Second
 //
 // A cancelled ctx does not interrupt the creation: containerd could have created the lease
 // already, and nothing would delete it.
-func (r *Runtime) lease(ctx context.Context) (leased context.Context, release func(...leases.DeleteOpt), err error) {
-	created, _, err := r.client.WithLease(context.WithoutCancel(ctx))
+func (r *Runtime) lease(ctx context.Context, labels map[string]string) (leased context.Context, release func(...leases.DeleteOpt), err error) {
+	created, _, err := r.client.WithLease(context.WithoutCancel(ctx), leases.WithRandomID(), leases.WithLabels(labels), leases.WithExpiration(leaseLifetime))
 	if err != nil {
 		return nil, nil, err
 	}

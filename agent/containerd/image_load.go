@@ -37,6 +37,9 @@ const (
 	diskInterval = 50 * time.Millisecond
 )
 
+// thisProcess distinguishes the loads of this daemon from those of a former one.
+var thisProcess = id.New().String()
+
 // LoadImages stores and unpacks the images of a tar archive in the format of OCI or of "docker save", which may be compressed. It
 // replaces images with the same names, but none unless all can run on this host. The automatic cleanup keeps loaded images,
 // because no registry may have them.
@@ -61,7 +64,7 @@ func (r *Runtime) loadImages(ctx context.Context, file io.Reader, space func() (
 	if err := hasSpace(); err != nil {
 		return nil, err
 	}
-	ctx, release, err := r.lease(ctx)
+	ctx, release, err := r.lease(ctx, map[string]string{labelLoadOwner: r.cfg.StateDir, labelLoadProcess: thisProcess})
 	if err != nil {
 		return nil, r.wrapError("load images", err)
 	}
@@ -84,6 +87,31 @@ func (r *Runtime) loadImages(ctx context.Context, file io.Reader, space func() (
 		loaded = append(loaded, exec.LoadedImage{Name: img.Name, Digest: img.Target.Digest.String()})
 	}
 	return loaded, nil
+}
+
+// removeFormerLoads frees the files of the loads during which a former daemon was killed. No load can continue with them.
+func (r *Runtime) removeFormerLoads(ctx context.Context) error {
+	ctx, stop := context.WithTimeout(r.withNamespace(ctx), leaseTimeout)
+	defer stop()
+	all, err := r.client.LeasesService().List(ctx)
+	for _, l := range all {
+		if l.Labels[labelLoadOwner] == r.cfg.StateDir && l.Labels[labelLoadProcess] != thisProcess {
+			err = errors.Join(err, ignoreNotFound(r.client.LeasesService().Delete(ctx, l, leases.SynchronousDelete)))
+		}
+	}
+	return r.wrapError("remove the files of interrupted loads", err)
+}
+
+// keepRemovingFormerLoads repeats removeFormerLoads until it succeeds, because containerd may not answer yet.
+func (r *Runtime) keepRemovingFormerLoads(ctx context.Context) {
+	for err := r.removeFormerLoads(ctx); err != nil; err = r.removeFormerLoads(ctx) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(leaseTimeout):
+			r.cfg.Log.DebugContext(ctx, "removing the files of interrupted loads failed, retrying", slog.Any("err", err))
+		}
+	}
 }
 
 // unpackArchive stores and unpacks the images of an archive, and returns them without storing their names.

@@ -7,12 +7,14 @@ import (
 	"context"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
@@ -175,4 +177,36 @@ func TestALoadStopsBeforeTheDiskIsFullAndLeavesNothing(t *testing.T) {
 		unfinished, err := c.ContentStore().ListStatuses(ctx)
 		return err == nil && len(unfinished) == 0
 	})
+}
+
+func TestTheNextDaemonEndsTheLeaseOfAKilledLoad(t *testing.T) {
+	th := newTestHost(t)
+	c, own := th.containerd()
+	list := func() []leases.Lease {
+		found, err := c.LeasesService().List(own)
+		th.must(err)
+		return found
+	}
+	ctx, stop := context.WithCancel(th.ctx)
+	archive, sender := io.Pipe()
+	var running sync.WaitGroup
+	defer func() { stop(); sender.Close(); running.Wait() }()
+	running.Go(func() { _, _ = th.runtime.LoadImages(ctx, archive) })
+	th.eventually("the load has a lease", func() bool { return len(list()) == 1 })
+	current := list()[0]
+	for name, changed := range map[string]map[string]string{
+		"killed":         {"skep.load-process": "former"},
+		"another-daemon": {"skep.load-process": "other", "skep.load-owner": "/other"},
+	} {
+		_, err := c.LeasesService().Create(own, leases.WithID(name), leases.WithLabels(current.Labels), leases.WithLabels(changed))
+		th.must(err)
+	}
+	running.Go(func() { _ = th.runtime.Run(ctx) })
+	th.eventually("the lease of the killed load has ended", func() bool {
+		return !slices.ContainsFunc(list(), func(l leases.Lease) bool { return l.ID == "killed" })
+	})
+	th.must(th.runtime.RemoveFormerLoads(th.ctx)) // Run may not have finished
+	if left := list(); len(left) != 2 {
+		t.Errorf("got the leases %v, want those of the running load and of the other daemon", left)
+	}
 }

@@ -42,6 +42,14 @@ const (
 	labelServices = "skep.services"
 )
 
+// Labels of the leases of loads.
+const (
+	// labelLoadOwner is the state directory of the daemon, because several daemons can share a containerd.
+	labelLoadOwner = "skep.load-owner"
+	// labelLoadProcess is the thisProcess of the daemon.
+	labelLoadProcess = "skep.load-process"
+)
+
 // exitLabels returns the labels that store an exit.
 func exitLabels(e exec.Exit) map[string]string {
 	l := map[string]string{labelCode: strconv.Itoa(int(e.Code)), labelAt: ""}

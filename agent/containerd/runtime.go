@@ -201,12 +201,13 @@ func (r *Runtime) Close() error {
 	return err
 }
 
-// Run ends the programs that users ran through a former daemon. It enforces the size limit of the
+// Run ends the programs that users ran through a former daemon, and frees the files of its loads. It enforces the size limit of the
 // tasks' logs and the usage limit of the image disk until ctx ends.
 func (r *Runtime) Run(ctx context.Context) error {
 	var cleanup sync.WaitGroup
 	defer cleanup.Wait()
 	cleanup.Go(func() { r.endFormerProcesses(ctx) })
+	cleanup.Go(func() { r.keepRemovingFormerLoads(ctx) })
 	cleanup.Go(func() { r.cleanUpImages(ctx) })
 	cleanup.Go(func() { r.refreshProfile(ctx) })
 	tick := time.NewTicker(5 * time.Second)
