@@ -56,15 +56,15 @@ func (s *Server) RaiseFeatureLevel(ctx context.Context, _ *controlv1.RaiseFeatur
 }
 
 // putRevision stores a revision with the feature level that its agents need. It returns
-// an error if the cluster has not reached that level.
+// an error if the level of the cluster is too low for the template.
 func putRevision(tx *store.Tx, service id.ID, number uint64, tpl *modelv1.TaskTemplate) error {
-	needs, has := featurelevel.OfTemplate(tpl), tx.FeatureLevel()
+	needs, has := featurelevel.ForStoring(tpl), tx.FeatureLevel()
 	if needs > has {
 		return request.RefuseLevel("the service needs", needs, has)
 	}
 	r := &modelv1.Revision{Service: service.Bytes(), Number: number, Template: tpl}
-	if needs > featurelevel.First {
-		r.FeatureLevel = needs
+	if ofAgents := featurelevel.OfTemplate(tpl); ofAgents > featurelevel.First && has > featurelevel.First { // the first level lacks the field
+		r.FeatureLevel = ofAgents
 	}
 	return tx.PutRevision(r)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skep-project/skep/manager/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestAConditionInAPlaceholderWaitsForTheFourthLevelAndItsAgents(t *testing.T) {
@@ -24,5 +25,25 @@ func TestAConditionInAPlaceholderWaitsForTheFourthLevelAndItsAgents(t *testing.T
 	w.Create(req)
 	if got := w.Snapshot().Revision(idOf(w.View("web").GetService().GetId()), 1).GetFeatureLevel(); got != featurelevel.Fourth {
 		t.Errorf("the revision needs agents of level %d, want 4", got)
+	}
+}
+
+func TestSettingsThatVersion01AcceptsAreStoredBelowTheFourthLevelAndWaitForTheirAgents(t *testing.T) {
+	t.Parallel()
+	for name, set := range map[string]func(*modelv1.ContainerSpec){
+		"host-gateway":        func(c *modelv1.ContainerSpec) { c.Hosts = []string{"host-gateway gw"} },
+		"an empty entrypoint": func(c *modelv1.ContainerSpec) { c.Command = []string{""} },
+	} {
+		w := newWorld(t, 1)
+		w.Do(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Third}}})
+		req := web()
+		set(req.GetTemplate().GetContainer())
+		if got := w.Snapshot().FeatureLevel(); got != featurelevel.Third {
+			t.Fatalf("the swarm is at level %d, want 3", got)
+		}
+		service := w.Create(req)
+		if got := w.Snapshot().Revision(service, 1).GetFeatureLevel(); got != featurelevel.Fourth {
+			t.Errorf("%s: the revision needs agents of level %d, want 4", name, got)
+		}
 	}
 }

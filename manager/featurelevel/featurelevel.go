@@ -54,6 +54,15 @@ func OfTemplate(t *modelv1.TaskTemplate) uint32 {
 	if FourthLevelSetting(t) != "" {
 		return Fourth
 	}
+	return ForStoring(t)
+}
+
+// ForStoring returns the lowest level of a cluster that accepts t. It can be lower than [OfTemplate], because version 0.1
+// accepts host-gateway and an empty entrypoint, although its agents cannot run them.
+func ForStoring(t *modelv1.TaskTemplate) uint32 {
+	if slices.ContainsFunc(expandedTexts(t), hasCondition) {
+		return Fourth
+	}
 	// no_new_privileges needs no level: older agents always apply it.
 	if t.GetDefaults() > 1 || slices.ContainsFunc(t.GetContainer().GetMounts(), (*modelv1.Mount).GetCheckOptions) {
 		return Third
