@@ -50,7 +50,7 @@ func dockerSocketWarnings(name string, tpl *modelv1.TaskTemplate) []string {
 		if m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND && slices.Contains(dockerSockets, path.Clean(m.GetSource())) {
 			return []string{fmt.Sprintf("service %s mounts %s, the socket of Docker, which the swarm does not create; for Docker's API of this swarm, start the "+
 				"managers' daemons with --docker-socket /run/skep/docker/docker.sock,role=discovery and mount the directory /run/skep/docker; "+
-				"see docs/how-to/docker-command.md", name, m.GetSource())}
+				"see docs/how-to/docker-command.md, and docs/how-to/portainer.md for Portainer", name, m.GetSource())}
 		}
 	}
 	return nil

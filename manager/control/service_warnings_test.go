@@ -16,7 +16,7 @@ func TestAMountOfDockersSocketGetsAHintToTheSocketWithARole(t *testing.T) {
 		check := func(what string, warnings []string, err error, want bool) {
 			t.Helper()
 			text := strings.Join(warnings, "\n")
-			if got := strings.Contains(text, "service proxy mounts "+source) && strings.Contains(text, "--docker-socket"); err != nil || got != want {
+			if got := strings.Contains(text, "service proxy mounts "+source) && strings.Contains(text, "--docker-socket") && strings.Contains(text, "portainer.md"); err != nil || got != want {
 				t.Errorf("%s with %s: warnings %q, error %v; want a hint: %t", what, source, warnings, err, want)
 			}
 		}
