@@ -60,7 +60,7 @@ func (c *Conn) finishRenewal(ctx context.Context, h Host, refusal error) error {
 	}
 	issued, err := c.requestIssued(ctx, h, csr)
 	switch {
-	case errdefs.IsUnavailable(err) || errors.Is(err, context.DeadlineExceeded):
+	case errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errors.Is(err, context.DeadlineExceeded):
 		return &unreachableError{path: h.String(), why: "finish the renewal of the certificate: " + err.Error(), err: err}
 	case err != nil:
 		return refusal

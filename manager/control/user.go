@@ -281,10 +281,17 @@ func (s *Server) RenewUser(ctx context.Context, msg *controlv1.RenewUserRequest)
 	return &controlv1.RenewUserResponse{Issued: issued}, err
 }
 
+// fetchRate, per second, and fetchBurst limit FetchUserCertificate for all callers together, because anyone can make the leader
+// check a signature with it. Further calls are refused.
+const fetchRate, fetchBurst = 10, 100
+
 // FetchUserCertificate returns the current certificate of a user to the holder of its key, who needs no other certificate. It
 // changes nothing, so it refuses under an external CA, where each signature extends the certificate.
 // All refusals of a well-formed request are equal, so that a caller without the key learns nothing about users.
 func (s *Server) FetchUserCertificate(ctx context.Context, msg *controlv1.FetchUserCertificateRequest) (*controlv1.FetchUserCertificateResponse, error) {
+	if !s.fetches.Allow() {
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "fetch a user's certificate: too many requests"), "try again in a few seconds")
+	}
 	x, idErr := id.FromBytes(msg.GetUser())
 	key, keyErr := ca.ParseCSR(msg.GetCsr())
 	if err := cmp.Or(idErr, keyErr); err != nil {

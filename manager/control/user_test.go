@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ecdsa"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -175,6 +176,26 @@ func TestAUserRenewsOnlyTheNewestCertificate(t *testing.T) {
 	_, csr = w.newKeyAndCSR()
 	_, err = w.RenewUser(as(w.Context(), who), &controlv1.RenewUserRequest{RequestId: newRequestID(), Csr: csr})
 	w.WantRefusal(err, errdefs.IsUnauthorized, "replaced by a newer one", "ctl user renew alice")
+}
+
+func TestFetchesOfCertificatesAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		served := func() (n int) {
+			for range 2 * fetchBurst {
+				if _, err := w.FetchUserCertificate(w.Context(), &controlv1.FetchUserCertificateRequest{}); !errdefs.IsResourceExhausted(err) {
+					n++
+				}
+			}
+			return n
+		}
+		first := served()
+		time.Sleep(time.Second)
+		if later := served(); first != fetchBurst || later != fetchRate {
+			t.Errorf("%d calls were served at once and %d a second later, want %d and %d", first, later, fetchBurst, fetchRate)
+		}
+	})
 }
 
 func TestOnlyTheHolderOfTheRecordedKeyFetchesAValidCertificate(t *testing.T) {
