@@ -70,7 +70,7 @@ func TestCompromisedShowsUnlockKeyOnce(t *testing.T) {
 	s := withAutolock(withRootViews(views()...))
 	r := clitest.Run(t, s, "node", "rm", "--compromised", "--force", "--deadline", "1h", "dev02", "dev03")
 	check(t, r, 0, "All keys and tokens that dev02 knew were replaced.\n", "compromised manager dev02: removing it from the managers\n", "compromised manager dev02: replacing the data key\n",
-		"compromised manager dev02: unlock key replaced, replacing the root\n", "  renewed certificates: 1/4\n")
+		"compromised manager dev02: unlock key replaced, replacing the root\n", "  renewed certificates: 1/4\n", `save a new one with "ctl swarm backup"`)
 	if n := strings.Count(r.Out+r.Err, "SKEPKEY-1-"); n != 1 || !strings.Contains(r.Out, "    SKEPKEY-1-") {
 		t.Errorf("the unlock key is shown %d times, want once:\n%s%s", n, r.Out, r.Err)
 	}

@@ -27,6 +27,9 @@ const CompromisedHelp = "--compromised is for a manager that an attacker may con
 	"If the command is interrupted, the managers continue; run it again to follow the progress. " +
 	"Without --force, the command only prints what it would do. The exit codes are those of \"ctl swarm ca --rotate\"."
 
+// NewBackupText follows each replacement of the root.
+const NewBackupText = `earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`
+
 // CompromisedFlags returns the flags that --compromised adds to a command.
 func CompromisedFlags() []cli.Flag {
 	return []cli.Flag{
@@ -110,6 +113,9 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	}
 	if code := iostreams.Code(err); err != nil && code != iostreams.ExitPartial && code != iostreams.ExitDeadline {
 		return err
+	}
+	if iostreams.Code(err) != iostreams.ExitDeadline && !cc.json && !cc.quiet {
+		api.Streams().Info(NewBackupText)
 	}
 	return cmp.Or(err, r.showSecrets(ctx, p.last, limit))
 }

@@ -235,7 +235,7 @@ func (c *caCommand) run(ctx context.Context, _ *cli.Context, api *conn.Conn, lim
 	api.Background("ctl swarm ca")
 	err = r.Follow(ctx, v, limit)
 	if ended := err == nil || iostreams.Code(err) == iostreams.ExitPartial; ended && c.rotate != nil && !c.quiet && !c.json {
-		api.Streams().Info(`earlier backups contain the previous root: save a new one with "ctl swarm backup", unless a schedule does that`)
+		api.Streams().Info(keys.NewBackupText)
 	}
 	return err
 }
