@@ -46,6 +46,15 @@ func TestHostsOfTwoKindsAreUpgradedWithTwoFiles(t *testing.T) {
 	})
 }
 
+func TestAnAbsentNodeIsComparedWithTheVersionOfTheFile(t *testing.T) {
+	inWorld(t, "m1 w1 w2", func(w *world) {
+		w.must(w.upgrade(w.file(release.OneFile, v2), "m1", "w1"))
+		w.stop("w1")
+		w.must(w.upgrade(w.file(release.OneFile, v2)))
+		wantError(t, w.upgrade(w.file(release.OneFile, v3)), "skipped: node w1 is Unknown")
+	})
+}
+
 func TestAnUnfitSingleFileLeavesNothingOnAHost(t *testing.T) {
 	for want, src := range map[string]func(w *world) *source{
 		"use --unsigned":                   func(w *world) *source { s := w.file(release.Deb, v1); s.trust = release.Trust{}; return s },

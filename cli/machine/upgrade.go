@@ -64,12 +64,17 @@ func (u *upgrade) upgrade(ctx context.Context, refs []string) error {
 		}
 	}
 	hosts, all, err := u.findHosts(ctx, refs)
-	var skipped []error
-	if err == nil && len(refs) == 0 {
-		hosts, skipped, err = u.wholeSwarm(ctx, all)
-	}
 	if err != nil {
 		return err
+	}
+	var absent []absentNode
+	if len(refs) == 0 {
+		hosts, absent = u.wholeSwarm(ctx, all)
+	}
+	if u.source.file == nil { // the version is known, so the command can fail before ssh asks for anything
+		if _, err := u.skip(absent); err != nil {
+			return err
+		}
 	}
 	if sortForRestart(hosts, u.back); u.print {
 		return u.printUpgrade(hosts)
@@ -77,7 +82,14 @@ func (u *upgrade) upgrade(ctx context.Context, refs []string) error {
 	end, err := u.connect(ctx, hosts)
 	defer end()
 	if err == nil {
-		hosts, err = u.prepare(ctx, hosts, all, len(refs) == 0)
+		hosts, err = u.inspectHosts(ctx, hosts, len(refs) == 0)
+	}
+	var skipped []error
+	if err == nil {
+		skipped, err = u.skip(absent)
+	}
+	if err == nil {
+		hosts, err = u.prepare(hosts, all)
 	}
 	if err == nil {
 		err = u.replace(ctx, hosts)
@@ -88,29 +100,44 @@ func (u *upgrade) upgrade(ctx context.Context, refs []string) error {
 	return errors.Join(skipped...)
 }
 
-// wholeSwarm returns the hosts of all nodes. It skips workers that are away or have no address, and returns an error for each
-// that needs the upgrade.
-func (u *upgrade) wholeSwarm(ctx context.Context, all []*node) (hosts []*host, skipped []error, _ error) {
+// An absentNode is a node whose host the command does not try, with the reason.
+type absentNode struct {
+	node *node
+	err  error
+}
+
+// wholeSwarm returns the hosts of all nodes, except of workers that are away and of nodes without an address.
+func (u *upgrade) wholeSwarm(ctx context.Context, all []*node) (hosts []*host, absent []absentNode) {
 	for _, n := range all {
 		h, err := u.hostOf(ctx, n, all)
 		if err == nil && !inRaft(n) && !ready(n) && !u.print {
 			err = iostreams.WithHint(fmt.Errorf("node %s is %s", h.name, formatter.NodeState(n.GetNode())), "name it to try its host all the same")
 		}
-		switch {
-		case err == nil:
+		if err == nil {
 			hosts = append(hosts, h)
-		case !u.toKept() && versionOf(n) == u.source.version:
-		case inRaft(n):
-			return nil, nil, err
-		default:
-			skipped = append(skipped, partial(fmt.Errorf("skipped: %w", err)))
+		} else {
+			absent = append(absent, absentNode{n, err})
 		}
 	}
-	return hosts, skipped, nil
+	return hosts, absent
 }
 
-// prepare checks all hosts before one of them changes, and returns those that need another version.
-func (u *upgrade) prepare(ctx context.Context, hosts []*host, all []*node, whole bool) (_ []*host, err error) {
+// skip returns an error for each absent worker that needs the upgrade. It fails if a member of the raft group needs it.
+func (u *upgrade) skip(absent []absentNode) (skipped []error, _ error) {
+	for _, a := range absent {
+		switch {
+		case !u.toKept() && u.source.version != "" && versionOf(a.node) == u.source.version:
+		case inRaft(a.node):
+			return nil, a.err
+		default:
+			skipped = append(skipped, partial(fmt.Errorf("skipped: %w", a.err)))
+		}
+	}
+	return skipped, nil
+}
+
+// inspectHosts reads what the hosts have, and chooses their payloads. After it, the version of the source is known.
+func (u *upgrade) inspectHosts(ctx context.Context, hosts []*host, whole bool) (_ []*host, err error) {
 	err = u.inspectNodes(ctx, hosts, func(h *host) error {
 		if err := requireInstalled(h); err != nil || u.toKept() {
 			return err
@@ -123,9 +150,11 @@ func (u *upgrade) prepare(ctx context.Context, hosts []*host, all []*node, whole
 	case err == nil && whole:
 		hosts, err = withNewest(hosts)
 	}
-	if err != nil {
-		return nil, err
-	}
+	return hosts, err
+}
+
+// prepare checks all hosts before one of them changes, and returns those that need another version.
+func (u *upgrade) prepare(hosts []*host, all []*node) ([]*host, error) {
 	var left []*host
 	next := map[string]string{}
 	for _, h := range hosts {
