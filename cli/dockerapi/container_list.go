@@ -76,7 +76,7 @@ func (f filters) matchContainer(c container.Summary, names filter.Names, v *cont
 	}
 	var volumes []string
 	for _, m := range c.Mounts {
-		volumes = append(volumes, m.Name, v.GetNodeName()+"/"+m.Name, m.Destination)
+		volumes = append(volumes, m.Name, nameWithNode(v.GetNodeName(), v.GetTask().GetNode(), m.Name), m.Destination)
 	}
 	return f.hasPrefix("id", c.ID) && (names.Match(c.Names[0]) || names.Match(strings.TrimPrefix(c.Names[0], "/"))) && f.hasLabels("label", c.Labels) && f.has("status", string(c.State)) &&
 		(len(f["exited"]) == 0 || c.State == container.StateExited && f.has("exited", strconv.Itoa(int(v.GetTask().GetStatus().GetExitCode())))) &&

@@ -67,7 +67,7 @@ func (s *Server) pruneVolumes(r *http.Request) (response, error) {
 		case err == nil:
 			name := from.GetName()
 			if !s.ownVolumes {
-				name = v.GetNodeName() + "/" + name
+				name = nameWithNode(v.GetNodeName(), v.GetNode(), name)
 			}
 			out.VolumesDeleted = append(out.VolumesDeleted, name)
 			out.SpaceReclaimed += uint64(max(0, from.GetSize()))

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -49,10 +50,16 @@ func listedNames(all []*controlv1.VolumeView) []string {
 	names := make([]string, len(all))
 	for i, v := range all {
 		if names[i] = v.GetVolume().GetName(); nodes[names[i]] > 1 {
-			names[i] = v.GetNodeName() + "/" + names[i]
+			names[i] = nameWithNode(v.GetNodeName(), v.GetNode(), names[i])
 		}
 	}
 	return names
+}
+
+// nameWithNode returns "NODE/VOLUME". Clients send it back and scripts pass it to a shell, so it has the id of a node whose
+// name is not plain.
+func nameWithNode(nodeName string, node []byte, name string) string {
+	return shell.NodeRef(nodeName, idText(node)) + "/" + name
 }
 
 // exactRef returns the reference to a volume that can mean no volume of another node.
@@ -117,6 +124,9 @@ func (s *Server) volumeToRemove(ctx context.Context, ref string) (string, error)
 	switch {
 	case err != nil:
 		return "", err
+	case v.GetFault() != "" && !bytes.Equal(v.GetNode(), s.own.Info().GetNode()): // its node can be gone, so NODE/VOLUME may not help
+		return "", rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", v.GetVolume().GetName(), v.GetFault()),
+			"if its data is lost for good, end the pin: ctl volume unpin "+v.GetVolume().GetName())
 	case !bytes.Equal(v.GetNode(), s.own.Info().GetNode()):
 		return "", rpc.Refuse(rpc.Errorf(errdefs.ErrConflict, "volume %s is not removed: its data is on node %s, not on the node of this socket", v.GetVolume().GetName(), v.GetNodeName()),
 			"to delete the data there: docker volume rm "+exactRef(v))

@@ -98,6 +98,23 @@ func TestASocketRemovesTheVolumeOfAnotherNodeOnlyWithItsNode(t *testing.T) {
 	c.hasVolumes("", "data")
 }
 
+func TestAVolumeIsListedWithTheIDOfANodeWhoseNameIsNotPlain(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"self", "a b;c", "dev01/x"} {
+		s := withVolumes()
+		s.Volumes[2].NodeName = name
+		newClient(t, s).hasVolumes("", "cache", "dev01/data", id.ID(clitest.ID("dev02")).String()+"/data", "db")
+	}
+}
+
+func TestTheRemovalOfAVolumeOfARemovedNodeNamesTheEndOfItsPin(t *testing.T) {
+	t.Parallel()
+	s := withVolumes()
+	s.Volumes[3].Pinned, s.Volumes[3].Fault = true, "its node was removed from the swarm"
+	c := atManager(t, s)
+	c.refused(c.send("DELETE", "/volumes/db", "", nil), 400, "its node was removed from the swarm\nhint: if its data is lost for good, end the pin: ctl volume unpin db")
+}
+
 func TestOutsideOfADaemonAPlainNameRemovesTheVolumeOfAnyNode(t *testing.T) {
 	t.Parallel()
 	c := newClient(t, withVolumes())
