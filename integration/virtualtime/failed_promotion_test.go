@@ -52,6 +52,22 @@ func TestAPromotionThatCannotSucceedShowsItsReasonUntilItEnds(t *testing.T) {
 	})
 }
 
+func TestAPromotionThatFailsAfterTheManagersHaveAgreedShowsItsReason(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		w := c.workers(1, m)[0]
+		fault := func() string { return m.nodes()[w.name].GetNode().GetDescription().GetPromotionFault() }
+		listens := 0 // the first one is for the request to join
+		c.net.change(func() { c.net.stacks[w.addr].isTaken = func() bool { listens++; return listens > 1 } })
+		if err := m.update(w, asManager, 0); err != nil {
+			t.Fatal(err)
+		}
+		c.until(time.Minute, "the reason in the node's record", func() bool { return strings.Contains(fault(), "free the port") })
+		c.net.change(func() { c.net.stacks[w.addr].isTaken = nil })
+		c.until(time.Minute, "a manager without a fault", func() bool { return fault() == "" && m.nodes()[w.name].GetManager().GetVoter() })
+	})
+}
+
 func TestAJoinAsAManagerThatCannotSucceedEndsWithItsReason(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m, h := c.managers(1, nil)[0], c.host("late")

@@ -95,6 +95,8 @@ type stack struct {
 	host  string
 	dead  bool
 	ports map[string]*listener
+	// isTaken reports whether another program has the port that this process opens next. May be nil.
+	isTaken func() bool
 }
 
 // stack returns the stack of a new process on a host. The previous process must be dead.
@@ -155,7 +157,7 @@ func (s *stack) listen(address string) (net.Listener, error) {
 	if _, ok := s.net.movedAddress[s.host]; ok && !filepath.IsAbs(address) {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: os.NewSyscallError("bind", syscall.EADDRNOTAVAIL)}
 	}
-	if s.ports[address] != nil {
+	if s.ports[address] != nil || s.isTaken != nil && s.isTaken() {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Err: os.NewSyscallError("bind", syscall.EADDRINUSE)}
 	}
 	l := &listener{stack: s, address: addr(address), arrived: make(chan struct{}, 1), ended: make(chan struct{})}

@@ -86,8 +86,14 @@ func (pingServer) Ping(context.Context, *raftv1.PingRequest) (*raftv1.PingRespon
 }
 
 // finishJoin runs the installed member and has the leader add it as a learner. It can run
-// again after a crash, because the leader adds a raft id only once.
-func (mem *member) finishJoin(ctx context.Context, ms managerState) error {
+// again after a crash, because the leader adds a raft id only once. An error before the node is a member is the fault of
+// its promotion.
+func (mem *member) finishJoin(ctx context.Context, ms managerState) (err error) {
+	defer func() {
+		if ms.Member == 0 && ctx.Err() == nil {
+			mem.reportPromotion(err)
+		}
+	}()
 	m, listener, err := mem.openManager(ctx, ms)
 	if err != nil {
 		return err
@@ -97,6 +103,7 @@ func (mem *member) finishJoin(ctx context.Context, ms managerState) error {
 		if ms.Member, err = mem.becomeLearner(ctx, m.RaftID(), false); err != nil {
 			return err
 		}
+		mem.reportPromotion(nil)
 		if err := ms.write(mem.node.state, managerStateFile); err != nil {
 			return err
 		}
