@@ -56,11 +56,20 @@ func (p *planner) leaving(n Node) Prospect {
 	return p.Leaving(n.ID)
 }
 
-// drainGoesFirst reports whether the tasks that must leave their nodes get the turns. An update keeps them while none of
-// these tasks finds a node, because it can be the operator's remedy for that.
+// drainGoesFirst reports whether the tasks that must leave their nodes get the turns. An update keeps them while the
+// drain cannot advance, because the update can be the operator's remedy for that.
 func (p *planner) drainGoesFirst() bool {
-	return !p.global() && slices.ContainsFunc(p.wanted, func(s *slot) bool {
-		return s.incumbent.leaves() && (!p.updating() || s.successor.placed() || p.prospect(s.incumbent) == HasNode)
+	switch {
+	case p.global() || !slices.ContainsFunc(p.wanted, func(s *slot) bool { return s.incumbent.leaves() }):
+		return false
+	case !p.updating():
+		return true
+	case slices.ContainsFunc(p.wanted, func(s *slot) bool { return p.outdated(s) && s.incumbent.preparing() }):
+		return false
+	}
+	return slices.ContainsFunc(p.wanted, func(s *slot) bool {
+		failed := p.outdated(s) && s.attempt.endedByItself() && s.attempt.Revision != p.svc.GetTarget()
+		return s.incumbent.leaves() && !failed && (s.successor.placed() || p.prospect(s.incumbent) == HasNode)
 	})
 }
 
@@ -74,6 +83,8 @@ func (p *planner) drainProgress(s *slot) progress {
 	case t.leaves():
 		return waiting
 	case t.runs() && !p.pausesAfter(t.RanAt), t.live() && !t.placed(), t.endedByItself():
+		return done
+	case t.preparing() && p.successorRole() != roleIncumbent: // so it is no successor, and its pull can hang
 		return done
 	}
 	return inProgress

@@ -65,16 +65,13 @@ func (s *slot) failures(revision uint64) (all []*modelv1.TaskFailures) {
 	return lastOf(last, maxFailedNodes)
 }
 
-// A failureSite is a revision on a node.
-type failureSite struct {
-	revision uint64
-	node     id.ID
-}
-
-// A failureTally sums the failures of all slots at one site.
+// A failureTally sums the failures of one revision in all slots.
 type failureTally struct {
-	count          uint32
-	at, rejectedAt int64
+	// count has the number of recent failures by node, without rejections. failedAt and rejectedAt have the last times.
+	count                map[id.ID]uint32
+	failedAt, rejectedAt map[id.ID]int64
+	// overflow is the last node of a slot that cannot remember all nodes that have rejected it, or zero.
+	overflow id.ID
 }
 
 // lastChoices returns, by revision, the nodes that get a task only if no other one does, each with the time of its last
@@ -83,71 +80,70 @@ func (p *planner) lastChoices() map[uint64]map[id.ID]int64 {
 	if p.global() {
 		return nil
 	}
-	tallies := make(map[failureSite]failureTally)
+	tallies := make(map[uint64]*failureTally)
 	for i := range p.slots {
 		p.tallyFailures(&p.slots[i], tallies)
 	}
-	if len(tallies) == 0 {
-		return nil
-	}
-	for i := range p.slots {
-		if t := p.slots[i].incumbent; t.runs() {
-			if site := (failureSite{t.Revision, t.Node}); tallies[site].rejectedAt <= t.RanAt { // the node is mended
-				tallies[site] = failureTally{count: tallies[site].count, at: tallies[site].at}
-			}
+	for i := 0; i < len(p.slots) && len(tallies) > 0; i++ {
+		if t := p.slots[i].incumbent; t.runs() && tallies[t.Revision] != nil && tallies[t.Revision].rejectedAt[t.Node] <= t.RanAt {
+			delete(tallies[t.Revision].rejectedAt, t.Node) // the node is mended
 		}
 	}
 	choices := make(map[uint64]map[id.ID]int64)
-	for site, tally := range tallies {
-		if tally.rejectedAt == 0 && tally.count < failureLimit {
-			continue
+	for revision, tally := range tallies {
+		nodes := p.goRound(tally.overflow)
+		maps.Copy(nodes, tally.rejectedAt)
+		for node, count := range tally.count {
+			if count >= failureLimit {
+				nodes[node] = max(nodes[node], tally.failedAt[node])
+			}
 		}
-		if choices[site.revision] == nil {
-			choices[site.revision] = make(map[id.ID]int64)
+		if len(nodes) > 0 {
+			choices[revision] = nodes
 		}
-		choices[site.revision][site.node] = max(tally.at, tally.rejectedAt)
 	}
 	return choices
 }
 
 // tallyFailures adds the failures of s that still count.
-func (p *planner) tallyFailures(s *slot, tallies map[failureSite]failureTally) {
-	var done uint64
+func (p *planner) tallyFailures(s *slot, tallies map[uint64]*failureTally) {
+	var counted []uint64
 	for _, t := range [...]*Task{s.successor, s.attempt, s.incumbent} {
-		if t == nil || t.Revision == done || t.Memory == nil && !t.endedByItself() {
+		if t == nil || t.Memory == nil && !t.endedByItself() || slices.Contains(counted, t.Revision) {
 			continue
 		}
-		done = t.Revision
-		searching := t.RanAt == 0 && t.wanted() && t.Observed != taskstate.Complete
-		failures := s.failures(t.Revision)
+		counted = append(counted, t.Revision)
+		if tallies[t.Revision] == nil {
+			tallies[t.Revision] = &failureTally{count: make(map[id.ID]uint32), failedAt: make(map[id.ID]int64), rejectedAt: make(map[id.ID]int64)}
+		}
+		tally, failures := tallies[t.Revision], s.failures(t.Revision)
+		hasNotRun := t.RanAt == 0 && t.wanted() && t.Observed != taskstate.Complete
 		for _, f := range failures {
 			node, _ := id.FromBytes(f.GetNode()) // a zero id matches no node
-			site := failureSite{t.Revision, node}
-			switch tally, recent := tallies[site], !expired(f, p.now); {
-			case f.GetRejected() && (recent || searching):
-				tallies[site] = failureTally{tally.count, tally.at, max(tally.rejectedAt, f.GetAt())}
+			switch recent := !expired(f, p.now); {
+			case f.GetRejected() && (recent || hasNotRun):
+				tally.rejectedAt[node] = max(tally.rejectedAt[node], f.GetAt())
 			case recent:
-				tallies[site] = failureTally{tally.count + f.GetCount(), max(tally.at, f.GetAt()), tally.rejectedAt}
+				tally.count[node], tally.failedAt[node] = tally.count[node]+f.GetCount(), max(tally.failedAt[node], f.GetAt())
 			}
 		}
-		if last := lastOf(failures, 1); len(failures) == maxFailedNodes && last[0].GetRejected() && t.endedByItself() && searching {
-			p.goRound(t, tallies)
+		if len(failures) == maxFailedNodes && t.wanted() && t.Observed == taskstate.Rejected {
+			tally.overflow = t.Node
 		}
 	}
 }
 
-// goRound is for a slot that cannot remember all nodes that have rejected it. It ranks the nodes without a known
-// rejection by their ids, beginning after the node of t. So the slot reaches each of them.
-func (p *planner) goRound(t *Task, tallies map[failureSite]failureTally) {
-	if tallies[failureSite{revision: t.Revision}].at != 0 { // another slot has ranked them
-		return
+// goRound makes all nodes last choices in the order of their ids, beginning at the given one, so that a slot reaches each. Their
+// times are earlier than any real failure. With a zero id, the result is empty.
+func (p *planner) goRound(from id.ID) map[id.ID]int64 {
+	times := make(map[id.ID]int64)
+	if from.IsZero() {
+		return times
 	}
-	tallies[failureSite{revision: t.Revision}] = failureTally{at: 1}
 	nodes := slices.SortedFunc(maps.Keys(p.Nodes), id.Compare)
-	at, _ := slices.BinarySearchFunc(nodes, t.Node, id.Compare)
-	for rank, node := range slices.Concat(nodes[at:], nodes[:at]) {
-		if site := (failureSite{t.Revision, node}); tallies[site].rejectedAt == 0 {
-			tallies[site] = failureTally{rejectedAt: int64(rank + 1)}
-		}
+	at, _ := slices.BinarySearchFunc(nodes, from, id.Compare)
+	for i, node := range slices.Concat(nodes[at:], nodes[:at]) {
+		times[node] = int64(i + 1)
 	}
+	return times
 }

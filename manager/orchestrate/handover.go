@@ -47,18 +47,23 @@ func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
 // handOver takes the next step in a slot with a successor: it stops the incumbent, or lets the successor take over.
 func (p *planner) handOver(s *slot, plan *SlotPlan) {
 	old, next := s.incumbent, s.successor
-	mustWait := func() bool { return next.held() && s.stopping }
-	if old.live() && !mustWait() && p.prepared(next) {
+	if old.live() && p.prepared(next) && !p.mustWait(s) {
 		p.stopIncumbent(s)
 	}
 	switch {
-	case old.live(), mustWait(), next.inferred:
-	case p.prepared(next) || next.Revision == p.restartRevision(s):
+	case old.live(), p.mustWait(s):
+	case next.inferred: // the next plan infers that it has taken over
+	case p.prepared(next), next.Revision == p.restartRevision(s):
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running})
 		s.incumbent, s.successor = next, nil
-	case !next.placed(): // it may never get a node
+	default: // the successor may never be prepared
 		p.restart(s, plan)
 	}
+}
+
+// mustWait reports whether the successor of s is held, and cannot be released because another container may still run.
+func (p *planner) mustWait(s *slot) bool {
+	return s.successor.held() && (s.stopping || p.AwaitsLeases)
 }
 
 // prepared reports whether the incumbent can stop for the successor t.
@@ -104,16 +109,25 @@ func (p *planner) successorRevision(s *slot) uint64 {
 func (p *planner) needsSuccessor(s *slot) bool {
 	old, next := s.incumbent, s.successor
 	switch {
-	case !next.placed():
+	case !next.placed(): // nothing is lost with it, so it must be exactly what the slot would get now
 		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole()
-	case old.live() && next.held() && (p.successorRole() != roleHeld || p.skipped(s) || p.Nodes[next.Node].paused()):
+	case old.live() && next.held() && !p.mayRelease(s):
 		return false
-	case next.Revision == p.svc.GetTarget() && p.outdated(s):
+	case p.outdated(s) && next.Revision == p.svc.GetTarget(): // of the update
 		return true
-	case next.Revision != p.restartRevision(s) && (old == nil || next.Revision != old.Revision):
+	case next.Revision != p.restartRevision(s) && (old == nil || next.Revision != old.Revision): // of an earlier update
 		return false
+	case !old.live(), next.runs(): // the slot has nothing better
+		return true
+	case old.leaves(): // of a drain; it leaves its room to a later task of the service that has no node
+		return p.drains && next.CreatedIndex >= p.newestUnplaced
 	}
-	return !old.live() || old.leaves() || old == s.moved || next.runs()
+	return old == s.moved
+}
+
+// mayRelease reports whether the settings of the service and of the node still allow the held successor of s to start.
+func (p *planner) mayRelease(s *slot) bool {
+	return p.successorRole() == roleHeld && !p.skipped(s) && !p.Nodes[s.successor.Node].paused()
 }
 
 // abandonSuccessor evicts the successor of s.

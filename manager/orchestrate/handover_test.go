@@ -117,8 +117,10 @@ func TestASlotKeepsItsRevisionUntilTheUpdateIsProven(t *testing.T) {
 			tasks: []Task{newTask(1, 1), newTask(2, 2, on(2)), newTask(3, 1, waits)}},
 		{name: "a crash beside a successor without a node", svc: svc(1, updating()), want: "1: make r1, stop 1",
 			tasks: []Task{newTask(1, 1, observed(taskstate.Failed)), newTask(3, 1, waits)}},
-		{name: "a crash beside a successor that its node prepares", svc: svc(1, updating()),
+		{name: "a crash beside a successor that its node prepares", svc: svc(1, updating()), want: "1: make r1, stop 1",
 			tasks: []Task{newTask(1, 1, observed(taskstate.Failed)), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
+		{name: "never in a rollback", svc: svc(2, updating(), func(s *modelv1.Service) { s.Update.State = modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED }),
+			tasks: []Task{newTask(1, 1), newTask(2, 2, observed(taskstate.Failed)), newTask(3, 1, waits)}, want: "2: make r2, stop 2"},
 		{name: "a drain in a paused update", svc: svc(1, pausedUpdate), want: "1: make r1",
 			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, failedAttempt, replaced, func(t *Task) { t.Role = roleOverlapping })}},
 	} {

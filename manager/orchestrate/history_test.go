@@ -92,11 +92,13 @@ func (h *history) plan() bool {
 		h.checkEvidence(r.Service)
 		h.Service = r.Service
 	}
-	drained := false
+	drained, serving := 0, h.count(h.serves)
 	for _, plan := range r.Slots {
 		h.checkRevision(plan)
 		for _, u := range plan.Updates {
-			drained = h.checkUpdate(*h.task(u.Task), u) || drained
+			if h.checkUpdate(*h.task(u.Task), u) {
+				drained++
+			}
 		}
 		for _, u := range plan.Updates {
 			t := h.task(u.Task)
@@ -111,7 +113,7 @@ func (h *history) plan() bool {
 			h.create(plan)
 		}
 	}
-	if drained && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 && h.count(h.serves) == 0 {
+	if drained > 0 && drained == serving && h.Service.GetSpec().GetReplicated().GetReplicas() > 1 {
 		h.t.Fatalf("a drain stops the last task that serves: %s", show(r))
 	}
 	return r.Service != nil || len(r.Slots) > 0
@@ -299,7 +301,7 @@ func TestEachStepOfAHistoryKeepsTheInvariants(t *testing.T) {
 		h.settle()
 		h.revise(0)
 		h.settle()
-		want := max(int(h.Service.GetSpec().GetReplicated().GetReplicas()), 0)
+		want := int(h.Service.GetSpec().GetReplicated().GetReplicas())
 		if h.Service.GetSpec().GetGlobal() != nil {
 			want = len(h.Nodes)
 		}

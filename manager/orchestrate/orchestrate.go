@@ -117,7 +117,9 @@ type planner struct {
 	drains bool
 	// serving is the number of slots that still serve after the stops that the plan has so far.
 	serving int
-	result  Result
+	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.
+	newestUnplaced uint64
+	result         Result
 }
 
 func newPlanner(s Situation) *planner {

@@ -29,17 +29,24 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 	p.create(s, plan, revision, roleIncumbent)
 }
 
-// restartRevision returns the revision for a slot that has lost its task. The slot keeps its own while the update is
-// paused. It also does until the update is proven, because the target may be unable to run, unless its own revision could
-// start without the data that the update pins.
+// restartRevision returns the revision for a slot that has lost its task.
 func (p *planner) restartRevision(s *slot) uint64 {
-	switch old := s.incumbent; {
-	case p.paused() && old == nil:
+	switch {
+	case s.incumbent != nil && (p.paused() || p.doubtsTarget(s)):
+		return s.incumbent.Revision
+	case p.paused():
 		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
-	case p.paused(), p.updating() && p.outdated(s) && !p.proven && (p.PinsAnew == nil || !p.PinsAnew(old.Revision)):
-		return old.Revision
 	}
 	return p.svc.GetTarget()
+}
+
+// doubtsTarget reports whether an outdated slot restarts with its own revision, because the target has not run yet or has failed
+// in the slot. It never does in a rollback, or if its own revision could start without the data that the update pins.
+func (p *planner) doubtsTarget(s *slot) bool {
+	if !p.outdated(s) || p.rollingBack() || p.PinsAnew != nil && p.PinsAnew(s.incumbent.Revision) {
+		return false
+	}
+	return p.updating() && !p.proven || len(s.failures(p.svc.GetTarget())) > 0
 }
 
 // RestartTime returns when the slot with the given tasks, oldest first, gets its next one. The last task

@@ -42,6 +42,8 @@ type Situation struct {
 	Remembers bool
 	// Holds is true if the nodes can hold a successor. Otherwise stop-first stops a task before its successor exists.
 	Holds bool
+	// AwaitsLeases is true if no container of the exclusive service can start, because unknown ones may run.
+	AwaitsLeases bool
 	// KeptRuns is the cluster setting for the number of ended runs of a job that are kept.
 	// Zero means the default; a negative value keeps as many as possible.
 	KeptRuns int

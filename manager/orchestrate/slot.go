@@ -85,20 +85,28 @@ func (p *planner) readSlot(s *slot) {
 
 // add gives t, which is newer than the tasks before, its part in s.
 func (s *slot) add(t *Task) {
-	switch old := s.incumbent; {
+	switch {
 	case t.Desired == taskstate.Remove:
 		return
 	case t.Role != roleIncumbent && t.live():
-		s.successor = t
+		if s.successor = t; s.attempt != nil && s.attempt.Revision != t.Revision {
+			return
+		}
 	case t.Role != roleIncumbent:
 		s.attempt = t
 		return
-	case old == nil || t.Run != 0 || t.wanted() || !old.wanted() && t.DesiredAt >= old.DesiredAt:
+	case s.incumbent == nil || t.Run != 0 || !s.incumbent.outlasts(t):
 		s.incumbent = t
 	}
 	if s.attempt != nil && !s.attempt.wanted() { // t remembers it
 		s.attempt = nil
 	}
+}
+
+// outlasts reports whether t was shut down after the newer task o, or not at all although o was. That is so if t has waited as a
+// successor while o was the incumbent.
+func (t *Task) outlasts(o *Task) bool {
+	return !o.wanted() && (t.wanted() || t.DesiredAt > o.DesiredAt)
 }
 
 func compareSlots(a, b SlotPlan) int {

@@ -45,7 +45,7 @@ const (
 	roleOverlapping = modelv1.TaskRole_TASK_ROLE_OVERLAPPING
 )
 
-// taskClass is the planner's classification of a task.
+// taskClass is the planner's classification of a task. A plan shuts a task down by changing its class to evicted.
 type taskClass uint8
 
 const (
@@ -64,9 +64,10 @@ func (t *Task) held() bool  { return t.Role == roleHeld }
 
 // The following methods are false for nil.
 
-func (t *Task) live() bool   { return t != nil && t.class == live }
-func (t *Task) placed() bool { return t.live() && !t.Node.IsZero() }
-func (t *Task) runs() bool   { return t.live() && t.Observed == taskstate.Running }
+func (t *Task) live() bool      { return t != nil && t.class == live }
+func (t *Task) placed() bool    { return t.live() && !t.Node.IsZero() }
+func (t *Task) runs() bool      { return t.live() && t.Observed == taskstate.Running }
+func (t *Task) preparing() bool { return t.placed() && t.Observed < taskstate.Ready }
 
 // leaves reports whether t runs until it has a successor on another node.
 func (t *Task) leaves() bool { return t.live() && t.stopReason != "" }

@@ -21,11 +21,15 @@ const (
 func (p *planner) giveTurns() {
 	p.drains = p.drainGoesFirst()
 	for _, s := range p.wanted {
+		if t := s.incumbent; p.serves(t) {
+			p.serving++
+		} else if t.live() && !t.placed() {
+			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
+		}
+	}
+	for _, s := range p.wanted {
 		if s.successor != nil && !p.needsSuccessor(s) {
 			s.abandonSuccessor()
-		}
-		if p.serves(s.incumbent) {
-			p.serving++
 		}
 	}
 	switch {

@@ -39,12 +39,9 @@ func (p *planner) rollingBack() bool {
 	return s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || s == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
 }
 
-// replacesOldTasks reports whether tasks of other revisions get successors of the target revision.
-// For a global service, this continues after the update for nodes that accepted no tasks during
-// it. They do not change the update status.
-func (p *planner) replacesOldTasks() bool {
-	return p.updating() && len(p.svc.GetMoves()) == 0 || p.global() && !p.paused()
-}
+// replacesOldTasks reports whether tasks of other revisions get successors of the target revision. This continues after an update,
+// for the slots that it has skipped or in which it has tolerated a failure. They do not change the update status.
+func (p *planner) replacesOldTasks() bool { return !p.paused() && len(p.svc.GetMoves()) == 0 }
 
 // outdated reports whether the update has yet to give s the target revision.
 func (p *planner) outdated(s *slot) bool {

@@ -105,14 +105,17 @@ func (p *planner) setStatus(state modelv1.UpdateState, message string) {
 // complete ends the update when it has handled every slot, and the monitoring time of the last new task is over. Without
 // evidence, the update lasts while a task can still give it, and then fails.
 func (p *planner) complete() {
-	var last int64
+	var last, behind int64
 	var failure *Task
 	for _, s := range p.wanted {
 		if failure = cmp.Or(failure, s.failure); p.skipped(s) {
 			continue
 		}
-		if p.updateProgress(s) != done {
+		if now := p.updateProgress(s); now != done && (now != postponed || !p.proven) {
 			return
+		}
+		if p.outdated(s) {
+			behind++
 		}
 		last = max(last, p.triedAt(s))
 	}
@@ -122,10 +125,21 @@ func (p *planner) complete() {
 	case !p.proven && failure != nil:
 		p.fail(failure)
 	case p.rollingBack():
-		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed")
+		p.end(modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED, "rollback completed"+describeBehind(behind))
 	default:
-		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed")
+		p.end(modelv1.UpdateState_UPDATE_STATE_COMPLETED, "update completed"+describeBehind(behind))
 	}
+}
+
+// describeBehind describes the slots that still have their old task after a tolerated failure.
+func describeBehind(slots int64) string {
+	switch slots {
+	case 0:
+		return ""
+	case 1:
+		return ", but 1 task has the former version because its successor has failed"
+	}
+	return fmt.Sprintf(", but %d tasks have the former version because their successors have failed", slots)
 }
 
 // mayProve reports whether a slot that the update has handled or skipped can still get a task of the target revision that runs.

@@ -25,7 +25,7 @@ import (
 
 // A testCluster is a test cluster: a store that applies each proposal at once. It must be used under synctest.
 type testCluster struct {
-	t     *testing.T
+	t     testing.TB
 	store *store.Store
 	db    *store.DB
 
@@ -80,9 +80,9 @@ func (tc *testCluster) Propose(_ context.Context, tx []byte) (uint64, error) {
 }
 
 // newTestCluster returns a world at the newest feature level.
-func newTestCluster(t *testing.T) *testCluster { return newTestClusterAt(t, version.FeatureLevel) }
+func newTestCluster(t testing.TB) *testCluster { return newTestClusterAt(t, version.FeatureLevel) }
 
-func newTestClusterAt(t *testing.T, featureLevel uint32) *testCluster {
+func newTestClusterAt(t testing.TB, featureLevel uint32) *testCluster {
 	tc := &testCluster{t: t, store: store.New()}
 	tc.db = store.NewDB(tc.store, tc)
 	tc.write(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: &modelv1.Cluster{Id: idN(1, 1).Bytes(), FeatureLevel: featureLevel}}})
@@ -247,6 +247,8 @@ type fakeAgents struct {
 	crash func(*store.Task) bool
 	// reject, if set, reports whether the node of a task cannot prepare it.
 	reject func(*store.Task) bool
+	// hang, if set, reports whether the preparation of a task does not end.
+	hang func(*store.Task) bool
 	// complete, if set, reports whether a running task ends with exit code 0.
 	complete func(*store.Task) bool
 }
@@ -290,6 +292,8 @@ func (f *fakeAgents) next(t *store.Task) (taskstate.State, bool) {
 		return taskstate.Shutdown, true
 	case t.Observed < taskstate.Preparing:
 		return taskstate.Preparing, true
+	case f.hang != nil && t.Observed == taskstate.Preparing && f.hang(t):
+		return 0, false
 	case f.reject != nil && t.Observed == taskstate.Preparing && f.reject(t):
 		return taskstate.Rejected, true
 	case t.Held():

@@ -51,6 +51,7 @@ func (sp *servicePlanner) placeOnOwnNode(plan orchestrate.SlotPlan, o *outcome) 
 	var old *schedule.Predecessor
 	if isHeld(plan) {
 		old = sp.predecessor(sp.id, slotKey{node: plan.Node}, true)
+		sp.vacate(sp.group(revision{sp.id, plan.Create}), old)
 	}
 	p := sp.placeOn(plan.Create, plan.Node, old, o)
 	if p.node.IsZero() {

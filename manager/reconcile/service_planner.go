@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"log/slog"
 	"maps"
 	"slices"
@@ -182,7 +183,9 @@ func (sp *servicePlanner) placeRevision(number uint64, requests []placementReque
 	var at []int // index in requests for each of rest
 	for i, r := range requests {
 		if node, named := sp.named[r.slot]; named && sp.accepts(number, node) {
-			places[i] = sp.placeOn(number, node, sp.predecessorOf(g, r), o)
+			old := sp.predecessorOf(g, r)
+			sp.vacate(g, old)
+			places[i] = sp.placeOn(number, node, old, o)
 		} else {
 			rest, at = append(rest, r), append(at, i)
 		}
@@ -209,24 +212,44 @@ func (sp *servicePlanner) predecessorOf(g *schedule.Group, r placementRequest) *
 	return sp.predecessor(sp.id, slotKey{slot: r.slot}, r.held)
 }
 
-// placeGroup places tasks of one revision with the requirements of g, as if their predecessors had ended. That takes one
-// pass over the nodes for each task, but only if the tasks need room.
+// maxSearches limits the tasks of a revision for which one round searches all nodes one by one.
+const maxSearches = 50
+
+// placeGroup places tasks of one revision with the requirements of g, as if their predecessors had ended. If the tasks need room,
+// that takes one pass over the nodes for each. After maxSearches, or after a task has found no node, the others get
+// the node of their predecessor or are placed together.
 func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
-	olds, together := make([]*schedule.Predecessor, len(requests)), true
+	olds := make([]*schedule.Predecessor, len(requests))
 	for i, r := range requests {
 		olds[i] = sp.predecessorOf(g, r)
 		sp.vacate(g, olds[i])
-		together = together && (olds[i] == nil || !g.NeedsRoom())
 	}
-	if together {
+	if !g.NeedsRoom() || cmp.Or(olds...) == nil {
 		return sp.placeTogether(g, number, requests, o)
 	}
-	places := make([]placement, len(requests))
-	for i := range requests {
-		sp.inPlaceOf(g, olds[i], func() id.ID {
-			places[i] = sp.placeTogether(g, number, requests[i:i+1], o)[0]
-			return places[i].node
-		})
+	places, searches := make([]placement, len(requests)), maxSearches
+	var rest []placementRequest
+	var at []int // index in requests for each of rest
+	for i, old := range olds {
+		if searches > 0 {
+			sp.inPlaceOf(g, old, func() id.ID {
+				places[i] = sp.placeTogether(g, number, requests[i:i+1], o)[0]
+				return places[i].node
+			})
+			if searches--; places[i].node.IsZero() {
+				searches = 0
+			}
+			continue
+		}
+		if old != nil {
+			places[i] = sp.placeOn(number, old.Node, old, o)
+		}
+		if places[i].node.IsZero() {
+			rest, at = append(rest, requests[i]), append(at, i)
+		}
+	}
+	for i, p := range sp.placeTogether(g, number, rest, o) {
+		places[at[i]] = p
 	}
 	return places
 }
@@ -273,14 +296,13 @@ func (o *outcome) wakeAt(t time.Time) {
 	}
 }
 
-// placeOn places a new task of a revision on a node, in the room of old unless that is nil.
+// placeOn places a new task of a revision on a node, in the room of old unless that is nil. The caller has vacated old.
 func (sp *servicePlanner) placeOn(number uint64, node id.ID, old *schedule.Predecessor, o *outcome) placement {
 	g, networks := sp.group(revision{sp.id, number}), sp.templateNetworks(number)
 	if n, shortage := sp.attachable(networks, 1, o); n == 0 {
 		return placement{reason: shortage}
 	}
 	var p placement
-	sp.vacate(g, old)
 	sp.inPlaceOf(g, old, func() id.ID {
 		out := sp.scheduler().PlaceOn(g, node)
 		if o.addRefusal(out); len(out.Nodes) == 0 {

@@ -46,7 +46,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	target := revision{sp.id, sp.service.GetTarget()}
 	return orchestrate.Situation{
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),
-		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(),
+		Remembers: sp.snap.FeatureLevel() >= featurelevel.Fourth, Holds: sp.holds(), AwaitsLeases: sp.awaitsLeases(),
 		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
@@ -73,7 +73,7 @@ func belongsToSlot(m *modelv1.Mount) bool { return strings.Contains(m.GetSource(
 
 // holds reports whether the service can have held tasks. An agent below feature level 4 attaches their volumes.
 func (sp *servicePlanner) holds() bool {
-	if sp.snap.FeatureLevel() < featurelevel.Fourth || sp.awaitsLeases() {
+	if sp.snap.FeatureLevel() < featurelevel.Fourth {
 		return false
 	}
 	if sp.hasOldAgents {
