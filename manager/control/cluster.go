@@ -95,6 +95,9 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if has := tx.FeatureLevel(); msg.GetSpec().GetExclusiveGrace() != 0 && has < featurelevel.Second {
 			return request.RefuseLevel("the exclusive grace period needs", featurelevel.Second, has)
 		}
+		if has := tx.FeatureLevel(); msg.GetSpec().GetDrainDeadline() != 0 && has < featurelevel.Fourth {
+			return request.RefuseLevel("a deadline for drains needs", featurelevel.Fourth, has)
+		}
 		c = proto.CloneOf(c)
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
@@ -175,6 +178,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 		"exclusive grace %v: want %v to %v", grace, clusterspec.MinExclusiveGrace, clusterspec.MaxExclusiveGrace)
 	f.Check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
 	f.Labels("label", spec.GetLabels())
+	validateDrainDeadline(&f, "drain deadline", spec.GetDrainDeadline())
 	validateNetworkSettings(&f, spec.GetNetworks())
 	validateBackupSchedule(&f, spec.GetBackup())
 	return f.Err("swarm")

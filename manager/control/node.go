@@ -101,12 +101,21 @@ func (s *Server) UpdateNode(ctx context.Context, msg *controlv1.UpdateNodeReques
 	}
 	var warnings []string
 	var unchanged bool
+	var before *store.Snapshot
+	var changed *modelv1.Node
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
 		warnings, unchanged, err = s.editNode(tx, x, msg)
+		before, changed = tx.Base(), proto.CloneOf(tx.Base().Node(x))
+		if err == nil {
+			changed.Spec = tx.Node(x).GetSpec()
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
+	}
+	if changed != nil { // nil for a repeated request
+		warnings = append(warnings, strandedWarnings(before, changed)...)
 	}
 	snap := s.snapshot()
 	n := snap.Node(a.Object)
@@ -128,13 +137,14 @@ func checkNodeUpdate(msg *controlv1.UpdateNodeRequest) error {
 		f.Check(known && msg.GetAvailability() != 0, "availability: want active, pause or drain")
 	}
 	f.Labels("label", msg.GetLabelsAdd())
+	validateDrainDeadline(&f, "deadline", msg.GetDeadline())
 	if msg.GetName() != "" {
 		f.Name("name", msg.GetName())
 	}
 	return f.Err("node " + msg.GetRef())
 }
 
-// editNode stores the new spec of a node. unchanged is true if the request asks only for
+// editNode stores the new spec and deadline of a node. unchanged is true if the request asks only for
 // a role or the witness, and the spec already has it.
 func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeRequest) (warnings []string, unchanged bool, err error) {
 	old := tx.Node(x)
@@ -149,8 +159,12 @@ func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeReques
 		n.Spec = &modelv1.NodeSpec{Role: n.GetRole()}
 	}
 	editNodeSpec(n.Spec, msg)
+	n.LeaveBy = leaveBy(tx.Base(), n, msg)
 	if proto.Equal(n.GetSpec(), old.GetSpec()) && !msg.GetRevoke() {
-		return nil, msg.Role != nil || msg.Witness != nil, nil
+		if n.GetLeaveBy() != old.GetLeaveBy() {
+			err = tx.PutNode(n)
+		}
+		return nil, msg.Role != nil || msg.Witness != nil, err
 	}
 	if msg.GetRevoke() {
 		if warnings, err = revokeCerts(tx, n, msg.GetRef()); err != nil {

@@ -38,7 +38,7 @@ func (s *Server) PreviewService(_ context.Context, msg *controlv1.PreviewService
 	return &controlv1.PreviewServiceResponse{Effects: effectsOf(after, []id.ID{x}, func(reconcile.Step) bool { return true })}, nil
 }
 
-// PreviewNode returns what another availability of a node would do to tasks.
+// PreviewNode returns what another availability of a node would do to tasks, by the end of any deadline.
 func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequest) (*controlv1.PreviewNodeResponse, error) {
 	update := &controlv1.UpdateNodeRequest{Ref: msg.GetRef(), Availability: msg.GetAvailability().Enum()}
 	if err := checkNodeUpdate(update); err != nil {
@@ -67,34 +67,53 @@ func (s *Server) PreviewNode(ctx context.Context, msg *controlv1.PreviewNodeRequ
 // An outcome is what becomes of a task. one and many follow the names of the tasks.
 type outcome struct {
 	one, many string
-	problem   bool
+	// obstacle is the reason why the task gets no node; empty if it gets one or needs none.
+	obstacle string
 }
+
+func (o outcome) problem() bool { return o.obstacle != "" }
 
 // maxEffects limits the sentences of a preview. The last one counts the tasks of the others.
 const maxEffects = 12
 
 // effectsOf returns a sentence for each outcome of the selected steps, the problems first.
-func effectsOf(snap *store.Snapshot, services []id.ID, selects func(reconcile.Step) bool) (effects []*controlv1.Effect) {
-	var outcomes []outcome
-	tasks, preview := map[outcome][]string{}, reconcile.NewPreview(snap)
+func effectsOf(snap *store.Snapshot, services []id.ID, selects func(reconcile.Step) bool) []*controlv1.Effect {
+	var all sentences
+	preview := reconcile.NewPreview(snap)
 	for _, x := range services {
 		for _, step := range preview.Steps(x) {
-			if !selects(step) {
-				continue
-			}
-			o := outcomeOf(snap, preview, step)
-			if tasks[o] = append(tasks[o], stepName(snap, step)); len(tasks[o]) == 1 {
-				outcomes = append(outcomes, o)
+			if selects(step) {
+				all.add(outcomeOf(snap, preview, step), stepName(snap, step))
 			}
 		}
 	}
-	problems := slices.DeleteFunc(slices.Clone(outcomes), func(o outcome) bool { return !o.problem })
+	return all.effects()
+}
+
+// sentences collects the names of tasks by their outcome. The zero value is ready to use.
+type sentences struct {
+	outcomes []outcome
+	tasks    map[outcome][]string
+}
+
+func (s *sentences) add(o outcome, task string) {
+	if s.tasks == nil {
+		s.tasks = make(map[outcome][]string)
+	}
+	if s.tasks[o] = append(s.tasks[o], task); len(s.tasks[o]) == 1 {
+		s.outcomes = append(s.outcomes, o)
+	}
+}
+
+// effects returns a sentence for each outcome, the problems first.
+func (s *sentences) effects() (effects []*controlv1.Effect) {
+	problems := slices.DeleteFunc(slices.Clone(s.outcomes), func(o outcome) bool { return !o.problem() })
 	more := 0
-	for i, o := range append(problems, slices.DeleteFunc(outcomes, func(o outcome) bool { return o.problem })...) {
+	for i, o := range append(problems, slices.DeleteFunc(slices.Clone(s.outcomes), outcome.problem)...) {
 		if i < maxEffects {
-			effects = append(effects, &controlv1.Effect{Text: rpc.OneLine(o.sentence(tasks[o]), display.MaxText), Problem: o.problem})
+			effects = append(effects, &controlv1.Effect{Text: rpc.OneLine(o.sentence(s.tasks[o]), display.MaxText), Problem: o.problem()})
 		} else {
-			more += len(tasks[o])
+			more += len(s.tasks[o])
 		}
 	}
 	if more > 0 {
@@ -104,7 +123,9 @@ func effectsOf(snap *store.Snapshot, services []id.ID, selects func(reconcile.St
 }
 
 func outcomeOf(snap *store.Snapshot, preview *reconcile.Preview, step reconcile.Step) outcome {
-	noNode := func(reason string) outcome { return outcome{"waits: " + reason, "wait: " + reason, true} }
+	noNode := func(reason string) outcome {
+		return outcome{"waits: " + reason, "wait: " + reason, cmp.Or(reason, "no suitable node")}
+	}
 	switch {
 	case step.Starts && step.Node.IsZero():
 		return noNode(step.Reason)

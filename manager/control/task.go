@@ -36,7 +36,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		return nil, err
 	}
 	resp, p := &controlv1.ListTasksResponse{Now: now(snap)}, pager{page: msg.GetPage()}
-	candidates, ahead := f.candidates(snap), display.LogTimeAhead(snap)
+	candidates, ahead, evictions := f.candidates(snap), display.LogTimeAhead(snap), display.NewEvictions(snap)
 	preview := sync.OnceValue(func() *reconcile.Preview { return reconcile.NewPreview(snap) })
 	if p.page != nil && len(f.services)+len(f.nodes)+len(f.networks) > 0 {
 		candidates = slices.Values(slices.SortedFunc(candidates, func(a, b *store.Task) int { return id.Compare(a.ID, b.ID) }))
@@ -50,6 +50,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 			continue
 		}
 		v.StateSince, v.NextAt = stateSince(v.GetTask().GetStatus(), resp.GetNow(), ahead), display.NextTaskAt(snap, t, preview)
+		v.MustLeave = evictions.MustLeave(t)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {

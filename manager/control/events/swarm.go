@@ -132,6 +132,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	length("heartbeat", old.GetHeartbeatPeriod(), now.GetHeartbeatPeriod())
 	length("lease", old.GetLease(), now.GetLease())
 	length("exclusivegrace", old.GetExclusiveGrace(), now.GetExclusiveGrace())
+	addChange(out, "draindeadline", drainDeadline(old), drainDeadline(now))
 	length("certexpiry", old.GetCertExpiry(), now.GetCertExpiry())
 	length("managercertexpiry", old.GetManagerCertExpiry(), now.GetManagerCertExpiry())
 	length("expiredgrace", old.GetExpiredGrace(), now.GetExpiredGrace())
@@ -155,6 +156,10 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "containerdefaults", decimal(uint64(clusterspec.ContainerDefaults(old))), decimal(uint64(clusterspec.ContainerDefaults(now))))
 	addLabelChanges(out, old.GetLabels(), now.GetLabels())
 	return out
+}
+
+func drainDeadline(spec *modelv1.ClusterSpec) string {
+	return clusterspec.FormatDrainDeadline(time.Duration(spec.GetDrainDeadline()))
 }
 
 func witnessMode(spec *modelv1.ClusterSpec) string {

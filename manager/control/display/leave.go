@@ -1,0 +1,49 @@
+package display
+
+import (
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Evictions finds the tasks that must leave their nodes. It must not be used concurrently.
+type Evictions struct {
+	snap   *store.Snapshot
+	groups map[*modelv1.Revision]*schedule.Group
+}
+
+// NewEvictions returns the evictions of a snapshot.
+func NewEvictions(snap *store.Snapshot) *Evictions {
+	return &Evictions{snap, make(map[*modelv1.Revision]*schedule.Group)}
+}
+
+// MustLeave reports whether t has not ended, and its node is drained or violates its constraints.
+func (e *Evictions) MustLeave(t *store.Task) bool {
+	return !t.Terminal() && e.evicts(e.snap.Node(t.Node), t)
+}
+
+// Staying returns the tasks that must leave n and that no plan has stopped yet. n can be a changed copy of the stored node.
+func (e *Evictions) Staying(n *modelv1.Node) (tasks []*store.Task) {
+	for t := range e.snap.TasksByNode(idOf(n.GetId())) {
+		if t.HoldsReplica() && e.evicts(n, t) {
+			tasks = append(tasks, t)
+		}
+	}
+	return tasks
+}
+
+func (e *Evictions) evicts(n *modelv1.Node, t *store.Task) bool {
+	if n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN {
+		return true
+	}
+	rev := e.snap.Revision(t.Service, t.Revision)
+	if n == nil || len(rev.GetTemplate().GetPlacement().GetConstraints()) == 0 {
+		return false
+	}
+	if e.groups[rev] == nil {
+		g, _ := schedule.GroupOf(t.Service, rev) // a constraint that this version cannot read evicts no task
+		e.groups[rev] = &g
+	}
+	node := schedule.NodeOf(n)
+	return e.groups[rev].EvictingConstraint(&node) != ""
+}
