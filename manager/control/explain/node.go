@@ -1,15 +1,19 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
+	"math"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -40,6 +44,7 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	case modelv1.Availability_AVAILABILITY_DRAIN:
 		e.add(rankStopped, name+": it gets no tasks, because it is drained", "ctl node update --availability active "+ref, whoChanged(ref))
 	}
+	e.leavingTasks(n)
 	if status := n.GetStatus(); len(status.GetTwinBoot()) > 0 {
 		e.add(rankStopped, name+": it gets no new tasks, because another machine uses its identity", "ctl node inspect --pretty "+ref,
 			"the other machine has connected from "+status.GetTwinAddress())
@@ -57,6 +62,26 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 			"version "+n.GetDescription().GetVersion())
 	}
 	e.withoutTasks(n)
+}
+
+// leavingTasks adds the tasks that must leave a node, and their deadline.
+func (e *explainer) leavingTasks(n *modelv1.Node) {
+	evictions := display.NewEvictions(e.snap)
+	tasks := slices.DeleteFunc(slices.Collect(e.snap.TasksByNode(idOf(n.GetId()))), func(t *store.Task) bool { return !evictions.MustLeave(t) })
+	if len(tasks) == 0 || lookup.IsDown(n) {
+		return
+	}
+	slices.SortFunc(tasks, func(a, b *store.Task) int {
+		return cmp.Compare(display.TaskName(e.snap, a), display.TaskName(e.snap, b))
+	})
+	command, deadline := "ctl node ps "+e.nodeRef(idOf(n.GetId())), "all of them are being stopped"
+	if i, left := slices.IndexFunc(tasks, (*store.Task).HoldsReplica), n.GetLeaveBy()-e.snap.Now().UnixNano(); i >= 0 && left > 0 {
+		command, deadline = "ctl explain "+e.snap.Service(tasks[i].Service).GetSpec().GetName(), "they wait for their successors without a deadline"
+		if n.GetLeaveBy() != math.MaxInt64 {
+			deadline = fmt.Sprintf("they wait for their successors until %s, for %v more", formatTime(n.GetLeaveBy()), time.Duration(left).Round(time.Second))
+		}
+	}
+	e.add(rankWaiting, fmt.Sprintf("%s: these tasks must leave it: %s", display.NodeName(n), display.TaskNames(e.snap, tasks)), command, deadline)
 }
 
 // onMachine is the evidence for a command that works only on the machine of the node.
