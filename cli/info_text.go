@@ -132,6 +132,9 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	if c.AutoBalance {
 		field(2, "Automatic Balance", c.AutoBalance)
 	}
+	if c.DrainDeadline != 0 {
+		field(2, "Drain Deadline", clusterspec.FormatDrainDeadline(c.DrainDeadline))
+	}
 	b.WriteString(" Raft:\n")
 	field(2, "Snapshot Interval", c.SnapshotInterval)
 	field(2, "Number of Old Snapshots to Retain", c.OldSnapshots)

@@ -111,6 +111,10 @@ type Swarm struct {
 	// DemotionPolls is the number of polls for which a demoted manager remains in the raft
 	// group.
 	DemotionPolls int
+	// NodeUpdate is the last request of UpdateNode.
+	NodeUpdate *controlv1.UpdateNodeRequest
+	// TasksListed is called with the lock after each list of tasks. It may be nil.
+	TasksListed func()
 	// Calls lists the called methods in order.
 	Calls []string
 	// Auth is the registry login of the last created or updated service.

@@ -171,6 +171,7 @@ func (s *Swarm) UpdateNode(_ context.Context, q *controlv1.UpdateNodeRequest) (*
 	if err != nil {
 		return nil, err
 	}
+	s.NodeUpdate = q
 	resp := &controlv1.UpdateNodeResponse{Unchanged: q.Role != nil && n.Node.Role == q.GetRole() && !n.GetManager().GetWitness()}
 	if q.GetWitness() {
 		n.Node.Spec.Witness = true

@@ -241,6 +241,9 @@ func (s *Swarm) ListTasks(_ context.Context, q *controlv1.ListTasksRequest) (*co
 		}
 	}
 	resp.Tasks, resp.NextPage = onePage(q.GetPage(), resp.Tasks)
+	if s.TasksListed != nil {
+		s.TasksListed()
+	}
 	return resp, s.recordCall("ListTasks")
 }
 

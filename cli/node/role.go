@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -82,7 +83,7 @@ func (c roleChange) apply(ctx context.Context, api *conn.Conn, ref string, detac
 	api.Waiting(c.waitingFor, ref)
 	self := c.answeringNode(ctx, api)
 	resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateNode,
-		&controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: ref, Role: c.to.Enum()})
+		&controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: ref, Role: c.to.Enum(), Deadline: new(int64(clusterspec.WaitingDrainDeadline))})
 	if err != nil {
 		return c.explainNotManager(err, ref, !conn.OutcomeUnknown(err))
 	}

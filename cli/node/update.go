@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,28 +18,56 @@ func update(s *iostreams.Streams) *cli.Command {
 		Name:      "update",
 		Usage:     "change a node",
 		ArgsUsage: "NODE",
+		Description: "After a drain or a change of labels, the command waits until the tasks that must leave the node have ended. " +
+			"Each one serves until its successor is prepared, or until the deadline. With --deadline never, the command fails at its timeout.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "availability", Usage: "active, pause or drain"},
 			&cli.StringSliceFlag{Name: "label-add", KeepSpace: true, Usage: "add or change the label `KEY=VALUE`"},
 			&cli.StringSliceFlag{Name: "label-rm", KeepSpace: true, Usage: "remove the label `KEY`"},
 			&cli.StringFlag{Name: "role", Usage: "worker or manager"},
 			&cli.BoolFlag{Name: "revoke", Usage: "revoke all certificates of the node; it gets a new one after \"ctl node accept\""},
-			conn.TimeoutFlag(conn.AnswerTimeout),
+			conn.DeadlineFlag(),
+			&cli.BoolFlag{Name: "detach", Aliases: []string{"d"}, Usage: "do not wait until the tasks have left the node"},
+			&cli.DurationFlag{Name: "timeout", Value: conn.AnswerTimeout, DefaultText: "30s for an answer, and 10m more than the deadline for tasks",
+				Usage: "give up waiting after `TIME`; also shortens the deadline"},
 		},
-		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			req, err := updateRequest(c)
-			if err != nil {
-				return err
-			}
-			api.Waiting("node %s to be changed", req.GetRef())
-			resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateNode, req)
-			if err != nil {
-				return err
-			}
-			s.Warnings(resp.GetWarnings())
-			return s.Println("%s", req.GetRef())
-		}),
+		Action: conn.With(s, updateNode),
 	}
+}
+
+func updateNode(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	req, err := updateRequest(c)
+	if err != nil {
+		return err
+	}
+	api.Waiting("node %s to be changed", req.GetRef())
+	if err := conn.NeedDeadline(ctx, c, api); err != nil {
+		return err
+	}
+	resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateNode, req)
+	if err != nil {
+		return err
+	}
+	api.Streams().Warnings(resp.GetWarnings())
+	if n := resp.GetNode().GetNode(); !c.Bool("detach") && evictsTasks(req, n) {
+		d := drain{api: api, ref: req.GetRef(), node: n, deadline: time.Duration(req.GetDeadline()), waitedFor: map[string]bool{}}
+		if d.limit = max(0, d.deadline) + conn.TaskTimeout; c.IsSet("timeout") {
+			d.limit = c.Duration("timeout")
+		}
+		// The time counts from the answer, so that the deadline has passed at its end.
+		if err := d.wait(c.Context); err != nil {
+			return err
+		}
+	}
+	return api.Streams().Println("%s", req.GetRef())
+}
+
+// evictsTasks reports whether tasks can have to leave n because of the request. A new label does not wait for an earlier drain.
+func evictsTasks(req *controlv1.UpdateNodeRequest, n *modelv1.Node) bool {
+	if n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN {
+		return req.Availability != nil
+	}
+	return len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0 && n.GetLeaveBy() != 0
 }
 
 func updateRequest(c *cli.Context) (*controlv1.UpdateNodeRequest, error) {
@@ -70,5 +99,20 @@ func updateRequest(c *cli.Context) (*controlv1.UpdateNodeRequest, error) {
 		}
 		req.Role = modelv1.Role(r).Enum()
 	}
-	return req, nil
+	return req, setDeadline(c, req)
+}
+
+// setDeadline adds the deadline to a request that can make tasks leave the node.
+func setDeadline(c *cli.Context, req *controlv1.UpdateNodeRequest) error {
+	deadline, err := conn.Deadline(c)
+	switch {
+	case err != nil:
+		return err
+	case req.GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN, req.Role != nil, len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0:
+		req.Deadline = new(int64(deadline))
+	case c.IsSet("deadline") && req.Availability == nil:
+		return iostreams.WithHint(iostreams.UsageError("--deadline needs a change that makes tasks leave the node"),
+			"to change the deadline of a drain, repeat it: ctl node update --availability drain --deadline TIME "+req.GetRef())
+	}
+	return nil
 }

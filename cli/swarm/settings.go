@@ -57,6 +57,12 @@ var settings = []setting{
 		s.ExclusiveGrace, err = duration(text, clusterspec.MinExclusiveGrace, clusterspec.MaxExclusiveGrace)
 		return err
 	}},
+	{"drain-deadline", "let tasks wait for their successors for at most `TIME` after a drain by docker or another client that returns at once (never: without a limit)", "0, so they stop at once",
+		func(s *modelv1.ClusterSpec, text string) error {
+			d, err := clusterspec.ParseDrainDeadline(text)
+			s.DrainDeadline = int64(d)
+			return err
+		}},
 	{"mass-failure-guard", "on or off: wait one more lease before replacing tasks when most nodes are lost at once", "on", func(s *modelv1.ClusterSpec, text string) error {
 		s.MassExpiryGuardOff = text == "off"
 		return want(text == "on" || text == "off", "on or off")

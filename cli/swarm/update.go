@@ -130,6 +130,9 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 
 // checkSettingsLevel returns an error if the flags change settings that some managers may not know.
 func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old, spec *modelv1.ClusterSpec) error {
+	if old.GetDrainDeadline() != spec.GetDrainDeadline() {
+		return conn.NeedFeatureLevel(ctx, api, "--drain-deadline", featurelevel.Fourth)
+	}
 	if !proto.Equal(old.GetBackup(), spec.GetBackup()) {
 		return conn.NeedFeatureLevel(ctx, api, "a schedule for backups", featurelevel.Third)
 	}

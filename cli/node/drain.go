@@ -1,0 +1,121 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/internal/taskstate"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A drain is the wait for the tasks that must leave a changed node, because of its availability or its labels.
+type drain struct {
+	api  *conn.Conn
+	ref  string
+	node *modelv1.Node // after the change
+	// deadline is that of the request, negative for never. limit is the time for the wait, and not shorter.
+	deadline, limit time.Duration
+
+	// waitedFor has the ids of all tasks that had to leave.
+	waitedFor map[string]bool
+	// left are those that were still there at the last look, and late those that the deadline has stopped.
+	left, late []*controlv1.TaskView
+}
+
+// wait returns when the tasks have left. Scripts cut the power after it, so it succeeds only when the managers stop or have
+// stopped all of them. That is certain after the deadline, so then a stuck task or a lost manager only causes a warning.
+func (d *drain) wait(ctx context.Context) error {
+	s := d.api.Streams()
+	unfinished := d.follow(ctx)
+	if len(d.late) > 0 {
+		s.Warn("stopped at the deadline, without a prepared successor: " + taskNames(d.late))
+	}
+	hint := fmt.Sprintf("the tasks continue to leave; %q shows what they wait for", "ctl explain "+d.ref)
+	switch {
+	case unfinished == "":
+	case ctx.Err() != nil:
+		return iostreams.WithHint(fmt.Errorf("interrupted while waiting for %s", unfinished), hint)
+	case d.deadline < 0:
+		return iostreams.WithHint(fmt.Errorf("gave up after %v waiting for %s", d.limit, unfinished), hint)
+	default:
+		s.Warn("the deadline has passed and all tasks are being stopped, no longer waiting for " + unfinished)
+	}
+	return nil
+}
+
+// follow shows the progress on a terminal. It returns "" when the tasks have left, or else what it has waited for.
+func (d *drain) follow(ctx context.Context) (unfinished string) {
+	ctx, stop := context.WithTimeout(ctx, d.limit)
+	defer stop()
+	screen := progress.Screen{W: d.api.Streams().Err}
+	screen.Width, _ = d.api.Streams().Terminal()
+	defer screen.Draw(nil)
+	unfinished = "the tasks to leave node " + d.ref
+	for began := time.Now(); ; {
+		switch err := d.look(ctx); {
+		case err == nil && len(d.left) == 0, errdefs.IsNotFound(err): // the tasks of a removed node are replaced
+			return ""
+		case err == nil:
+			unfinished = fmt.Sprintf("%s to leave node %s: %s", formatter.Count(uint64(len(d.left)), "task"), d.ref, taskNames(d.left))
+		case ctx.Err() == nil:
+			unfinished = fmt.Sprintf("the tasks to leave node %s: %v", d.ref, err)
+			if d.deadline >= 0 && time.Since(began) >= d.deadline {
+				return unfinished
+			}
+		}
+		if screen.Width > 0 {
+			screen.Draw([]progress.Line{{Text: "waiting for " + unfinished}})
+		}
+		if d.api.Pause(ctx) != nil {
+			return unfinished
+		}
+	}
+}
+
+// look reads the tasks of the node.
+func (d *drain) look(ctx context.Context) error {
+	tasks, _, err := conn.ListTasks(ctx, d.api, &controlv1.Filter{Nodes: []string{formatter.ID(d.node.GetId())}}, false)
+	if err != nil {
+		return err
+	}
+	d.left, d.late = nil, nil
+	for _, v := range tasks {
+		t := v.GetTask()
+		stopped := t.GetDesired() > taskstate.Running
+		// A node without contact reports no end.
+		silent := v.GetUnknownSince() != 0 || d.node.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY
+		if v.GetMustLeave() && (!stopped || !silent) {
+			d.left, d.waitedFor[string(t.GetId())] = append(d.left, v), true
+		}
+		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0
+		if by := d.node.GetLeaveBy(); needsSuccessor && stopped && by != 0 && t.GetDesiredAt() >= by {
+			d.late = append(d.late, v)
+		}
+	}
+	return nil
+}
+
+// maxNamedTasks limits the names in a message. It counts the others.
+const maxNamedTasks = 5
+
+func taskNames(tasks []*controlv1.TaskView) string {
+	var names []string
+	for _, t := range tasks {
+		names = append(names, formatter.TaskName(t))
+	}
+	slices.SortFunc(names, formatter.CompareNatural)
+	if more := len(names) - maxNamedTasks; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamedTasks], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
