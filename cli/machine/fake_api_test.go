@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
@@ -121,7 +122,11 @@ func (w *world) UpdateNode(ctx context.Context, q *controlv1.UpdateNodeRequest, 
 		default:
 			n.Node.Spec.Labels = q.GetLabelsAdd()
 		}
-		return nil, w.event(hostnameOf(n) + " " + change)
+		resp := &controlv1.UpdateNodeResponse{}
+		if change == "drain" {
+			w.drainedWith, resp.Warnings = time.Duration(q.GetDeadline()), w.stranded
+		}
+		return resp, w.event(hostnameOf(n) + " " + change)
 	})
 }
 

@@ -55,6 +55,9 @@ type world struct {
 	events []string
 	// after runs once after an event, and returns its error.
 	after map[string]func() error
+	// drainedWith is the deadline of the last drain, and stranded are the warnings of each one.
+	drainedWith time.Duration
+	stranded    []string
 	// lines has every command line that a host has got.
 	lines []string
 }

@@ -26,6 +26,8 @@ type host struct {
 	// payload is the file to install. It is nil if the host has it.
 	payload *payload
 	status  status
+	// stranded has the warnings about tasks that find no other node when the host is drained.
+	stranded []string
 }
 
 // connect opens the shells of all hosts, one after the other. The caller calls end, also after an error.

@@ -42,6 +42,8 @@ type job struct {
 	ssh   connector
 	// limit is the time for one step on one host.
 	limit time.Duration
+	// deadline is the time for which the tasks of a node that is removed wait for their successors; negative for never.
+	deadline time.Duration
 	// parallel is the number of hosts that run a step at the same time.
 	parallel int
 	// print means that the job prints its commands instead of running them.

@@ -142,7 +142,8 @@ func (j *job) inspectNodes(ctx context.Context, hosts []*host, check func(*host)
 
 // demote makes a node a worker, and waits until the raft group has removed it.
 func (j *job) demote(ctx context.Context, h *host, id string) error {
-	if _, err := j.api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: id, Role: modelv1.Role_ROLE_WORKER.Enum()}); err != nil {
+	req := &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: id, Role: modelv1.Role_ROLE_WORKER.Enum(), Deadline: new(int64(j.deadline))}
+	if _, err := j.api.UpdateNode(ctx, req); err != nil {
 		return err
 	}
 	return j.await(ctx, h, func() (string, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
@@ -26,15 +27,32 @@ func rmCommand(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "NODE...",
 		Description: "One node after the other is demoted and drained. When its tasks run elsewhere, it leaves the swarm. The command stops at the first error, and can be repeated. " +
 			`For a host that is gone, use "ctl node rm".`,
-		Flags:  jobFlags(&cli.BoolFlag{Name: "purge", Usage: "also delete the volumes, images, logs and settings on the hosts"}),
+		Flags:  jobFlags(&cli.BoolFlag{Name: "purge", Usage: "also delete the volumes, images, logs and settings on the hosts"}, conn.DeadlineFlag()),
 		Before: needNodes,
 		Action: inSwarm(s, func(c *cli.Context, j *job) error {
+			deadline, err := conn.Deadline(c)
+			if err != nil {
+				return err
+			}
+			j.setDeadline(deadline, c.IsSet("timeout"))
 			if err := requireAdmin(c, s); err != nil {
+				return err
+			}
+			if err := conn.With(s, conn.NeedDeadline)(c); err != nil {
 				return err
 			}
 			return j.remove(c.Context, c.Args().Slice(), c.Bool("purge"))
 		}),
 	}
+}
+
+// setDeadline leaves half of a step for the tasks that stop at the deadline, and for their successors. It shortens the
+// deadline if the limit is fixed, and otherwise extends the limit.
+func (j *job) setDeadline(deadline time.Duration, fixedLimit bool) {
+	if !fixedLimit {
+		j.limit = max(j.limit, 2*deadline)
+	}
+	j.deadline = min(deadline, j.limit/2)
 }
 
 func (j *job) remove(ctx context.Context, refs []string, purge bool) error {
@@ -168,7 +186,8 @@ func (j *job) removeOne(ctx context.Context, h *host, all []*host, purge bool) e
 	}
 	// The node is last, because its label is the way to the host for a repeated command.
 	steps = append(steps, step{name: "remove the node", do: func(ctx context.Context) error { return j.removeNode(ctx, id) }})
-	if err := j.one(ctx, h, steps...); err != nil {
+	err := j.one(ctx, h, steps...)
+	if j.s.Warnings(h.stranded); err != nil {
 		return alsoHint(err, unfinishedHint(all[slices.Index(all, h):], member))
 	}
 	if purge && h.facts.format != "" {
@@ -214,20 +233,20 @@ func (j *job) drain(ctx context.Context, h *host, all []*host) error {
 	before, err := j.workload(ctx, h.node)
 	for _, later := range all[slices.Index(all, h)+1:] {
 		if err == nil && later.node.GetNode().GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_ACTIVE {
-			err = j.setAvailability(ctx, later.node, modelv1.Availability_AVAILABILITY_PAUSE)
+			_, err = j.api.UpdateNode(ctx, availabilityRequest(later.node, modelv1.Availability_AVAILABILITY_PAUSE))
 		}
 	}
 	if err == nil {
-		err = j.setAvailability(ctx, h.node, modelv1.Availability_AVAILABILITY_DRAIN)
+		err = j.beginDrain(ctx, h)
 	}
-	if err == nil && h.facts.hasNode() && ready(h.node) { // otherwise it reports no end of a task
+	if err == nil && reportsTasks(h) {
 		err = j.await(ctx, h, func() (string, error) {
 			tasks, err := j.tasksOf(ctx, h.node)
 			tasks = slices.DeleteFunc(tasks, func(t *controlv1.TaskView) bool { return !taskstate.Active(t.GetTask().GetStatus().GetState()) })
 			if len(tasks) == 0 {
 				return "", err
 			}
-			return "the node still has " + formatter.Count(uint64(len(tasks)), "task"), nil
+			return strings.Join(slices.Concat([]string{"the node still has " + formatter.Count(uint64(len(tasks)), "task")}, h.stranded), "; "), nil
 		})
 	}
 	if err != nil {
@@ -236,7 +255,19 @@ func (j *job) drain(ctx context.Context, h *host, all []*host) error {
 	return j.awaitWorkload(ctx, h, before)
 }
 
-func (j *job) setAvailability(ctx context.Context, n *node, to modelv1.Availability) error {
-	_, err := j.api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: idOf(n), Availability: to.Enum()})
+// beginDrain drains the node of a host. A node that reports no end of a task gets no deadline, because drain does not wait for it.
+func (j *job) beginDrain(ctx context.Context, h *host) error {
+	req := availabilityRequest(h.node, modelv1.Availability_AVAILABILITY_DRAIN)
+	if req.Deadline = new(int64(0)); reportsTasks(h) {
+		req.Deadline = new(int64(j.deadline))
+	}
+	resp, err := j.api.UpdateNode(ctx, req)
+	h.stranded = resp.GetWarnings()
 	return err
+}
+
+func reportsTasks(h *host) bool { return h.facts.hasNode() && ready(h.node) }
+
+func availabilityRequest(n *node, to modelv1.Availability) *controlv1.UpdateNodeRequest {
+	return &controlv1.UpdateNodeRequest{RequestId: conn.RequestID(), Ref: idOf(n), Availability: to.Enum()}
 }
