@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -121,6 +122,9 @@ func nodeChanges(old *modelv1.NodeSpec, want swarm.NodeSpec) (*controlv1.UpdateN
 			}
 			req.LabelsAdd[key] = value
 		}
+	}
+	if want.Availability == swarm.NodeAvailabilityDrain && proto.Size(req) == 0 { // a repeated drain, which can end a deadline
+		req.Availability = modelv1.Availability_AVAILABILITY_DRAIN.Enum()
 	}
 	return req, nil
 }

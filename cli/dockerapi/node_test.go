@@ -45,3 +45,17 @@ func TestANodeHasItsGenericResources(t *testing.T) {
 		t.Errorf("resources (-want +got):\n%s", diff)
 	}
 }
+
+func TestARepeatedDrainReachesTheManagersWithoutADeadline(t *testing.T) {
+	t.Parallel()
+	old := &modelv1.NodeSpec{Availability: modelv1.Availability_AVAILABILITY_DRAIN}
+	for name, want := range map[string]*controlv1.UpdateNodeRequest{
+		"":    {Availability: modelv1.Availability_AVAILABILITY_DRAIN.Enum()},
+		"box": {Name: new("box")},
+	} {
+		got, err := nodeChanges(old, swarm.NodeSpec{Annotations: swarm.Annotations{Name: name}, Availability: swarm.NodeAvailabilityDrain})
+		if diff := cmp.Diff(want, got, protocmp.Transform()); err != nil || diff != "" {
+			t.Errorf("name %q: %v, request (-want +got):\n%s", name, err, diff)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
@@ -43,9 +44,11 @@ func availability(label, name, value string, to modelv1.Availability, effects fu
 			return p, nil
 		},
 		Do: func(ctx context.Context, api controlv1.ControlClient, t Target, f Form) ([]string, error) {
-			resp, err := api.UpdateNode(ctx, &controlv1.UpdateNodeRequest{
-				RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum(),
-			})
+			req := &controlv1.UpdateNodeRequest{RequestId: f.RequestID, Ref: formatter.ID(t.Node.GetNode().GetId()), Version: f.Version, Availability: to.Enum()}
+			if to == modelv1.Availability_AVAILABILITY_DRAIN {
+				req.Deadline = new(int64(clusterspec.WaitingDrainDeadline))
+			}
+			resp, err := api.UpdateNode(ctx, req)
 			return resp.GetWarnings(), err
 		},
 	}
@@ -73,7 +76,7 @@ func drainEffects(n *state.Node) (effects []Effect) {
 	if global = slices.Compact(global); len(global) > 0 {
 		effects = append(effects, Effect{Fact, summary.List(global) + summary.Verb(len(global), " stops", " stop") + " on " + n.Name + "."})
 	}
-	return append(effects, Effect{Fact, n.Name + " gets no tasks until you activate it."})
+	return append(effects, Effect{Fact, n.Name + " gets no tasks until you activate it. Wait until it has none before you shut it down."})
 }
 
 // removeNode is offered only for workers: a manager must be demoted first, which changes the quorum.

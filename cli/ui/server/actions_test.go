@@ -33,9 +33,6 @@ func TestEachActionSendsItsChangeWithTheIDAndVersionOfItsForm(t *testing.T) {
 	was := uitest.Failing().Service("shop_web")
 	scaled, forced := proto.CloneOf(was.GetService().GetSpec()), proto.CloneOf(was.GetTemplate())
 	scaled.GetReplicated().Replicas, forced.Force = 15, 1
-	node := func(to modelv1.Availability) proto.Message {
-		return &controlv1.UpdateNodeRequest{Ref: w01, Version: 7, Availability: to.Enum()}
-	}
 	withOldNode := func() *uitest.Swarm {
 		s := uitest.Failing()
 		s.AddNode("old").Node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
@@ -55,8 +52,9 @@ func TestEachActionSendsItsChangeWithTheIDAndVersionOfItsForm(t *testing.T) {
 			{"/services/shop_web/restart", "/services/shop_web", nil, &controlv1.UpdateServiceRequest{Ref: web, Version: 42, Spec: was.GetService().GetSpec(), Template: forced}},
 			{"/services/shop_web/rollback", "/services/shop_web", nil, &controlv1.UpdateServiceRequest{Ref: web, Version: 42, Rollback: true}},
 			{"/services/shop_web/remove", "/", []string{"name", "shop_web"}, &controlv1.RemoveServiceRequest{Ref: web}},
-			{"/nodes/w01/drain", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_DRAIN)},
-			{"/nodes/w01/pause", "/nodes/w01", nil, node(modelv1.Availability_AVAILABILITY_PAUSE)},
+			{"/nodes/w01/drain", "/nodes/w01", nil, &controlv1.UpdateNodeRequest{
+				Ref: w01, Version: 7, Availability: modelv1.Availability_AVAILABILITY_DRAIN.Enum(), Deadline: new(int64(2 * time.Minute))}},
+			{"/nodes/w01/pause", "/nodes/w01", nil, &controlv1.UpdateNodeRequest{Ref: w01, Version: 7, Availability: modelv1.Availability_AVAILABILITY_PAUSE.Enum()}},
 			{"/nodes/old/activate", "/nodes/old", nil, &controlv1.UpdateNodeRequest{Ref: old, Version: 7, Availability: modelv1.Availability_AVAILABILITY_ACTIVE.Enum()}},
 			{"/nodes/old/remove", "/", []string{"name", "old"}, &controlv1.RemoveNodeRequest{Ref: old}},
 			{"/balance", "/nodes", nil, &controlv1.BalanceServicesRequest{MaxMoves: 1}},
