@@ -74,6 +74,8 @@ type Config struct {
 	ResolveImage control.ImageResolver
 	// ImagePlatforms asks an image's registry for its platforms. If nil, they are unknown.
 	ImagePlatforms control.PlatformLister
+	// Observer receives every change of the state, so that a test can check each one. May be nil.
+	Observer store.Observer
 	// Log receives log records.
 	Log *slog.Logger
 }
@@ -112,7 +114,7 @@ func Open(cfg Config) (*Manager, error) {
 		cfg: cfg, store: store.New(), events: &events.Buffer{}, transport: &transport{},
 		consensusDone: make(chan struct{}), peerConns: newPeerConns(cfg.Credential, rpc.WithDialer(cfg.Dial)),
 	}
-	m.store.Observe(m.events)
+	m.store.Observe(withObserver(m.events, cfg.Observer))
 	clocks := &clockCheck{
 		// The role of the raft core, not Leadership: the first entry of a term also has a time.
 		now: m.store.Now, ahead: m.store.ClockAhead, isLeader: func() bool { return m.raft.Status().Leading },

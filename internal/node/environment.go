@@ -7,10 +7,11 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/store"
 )
 
 // Environment replaces the network, the unix socket and the container runtime of a node.
-// Tests use it to run whole nodes in one process. Every field is required.
+// Tests use it to run whole nodes in one process. Every function is required.
 type Environment struct {
 	// Listen opens the port for other nodes.
 	Listen func(address string) (net.Listener, error)
@@ -23,6 +24,8 @@ type Environment struct {
 	Interfaces func() (map[string][]netip.Addr, error)
 	// Runtime returns the container runtime of a node.
 	Runtime func(cluster, node id.ID) exec.Runtime
+	// Observer receives every change of the state while the node is a manager. May be nil.
+	Observer store.Observer
 }
 
 func (e *Environment) listen(address string) (net.Listener, error) {
@@ -43,6 +46,14 @@ func (e *Environment) dial() func(ctx context.Context, address string) (net.Conn
 		return nil
 	}
 	return e.Dial
+}
+
+// observer returns nil outside of tests.
+func (e *Environment) observer() store.Observer {
+	if e == nil {
+		return nil
+	}
+	return e.Observer
 }
 
 // runtime is a container runtime with background work. Run must run as long as the
