@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/node"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -30,6 +31,8 @@ type cluster struct {
 	log   *logRecorder
 	// repairs end the faults of disks. A daemon cannot close its log before.
 	repairs []func()
+	// observer receives the changes of the state from each manager that starts later. May be nil.
+	observer store.Observer
 }
 
 // A host is a machine with a disk, containers, an address and the daemon.
@@ -115,7 +118,7 @@ func (h *host) start() {
 	cfg := node.Config{
 		StateDir: filepath.Join(h.disk, "state"), RunDir: filepath.Join(h.disk, "run"),
 		Hostname: h.name, BootIDFile: filepath.Join(h.disk, "boot_id"), FIPS: h.fips, BackupCommand: h.backupCommand,
-		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime},
+		Environment: &node.Environment{Listen: s.listen, ListenUnix: s.listen, Dial: s.dial, Interfaces: s.interfaces, Runtime: h.runtime, Observer: h.c.observer},
 		HostDown:    h.down, Log: h.c.log.loggerOf(h.name),
 	}
 	go func() { h.ended <- node.Run(ctx, cfg, func() { close(began) }) }()

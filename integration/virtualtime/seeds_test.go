@@ -14,7 +14,7 @@ var (
 // historyFrom and historyCount select the random histories of services.
 var (
 	historyFrom  = flag.Uint64("history-from", 1, "first seed of the random changes of services")
-	historyCount = flag.Uint64("history-count", 2, "number of seeds")
+	historyCount = flag.Uint64("history-count", 3, "number of seeds")
 )
 
 func chaosSeeds() []uint64 {

@@ -5,29 +5,45 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/exec/exectest"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// historySteps is the number of random changes in one history.
-const historySteps = 40
+// A history has historyRounds rounds of historySteps random changes. The swarm comes to rest after each round.
+const historyRounds, historySteps = 2, 25
 
-// TestServicesConvergeAfterARandomHistory changes services as operators do, in an order chosen from a seed, while hosts are lost
-// and return. Then all hosts are back, and each service gets an update that works. Exactly its tasks must run with that,
-// no rotation of a secret may hang, and a backup must be fit for a restore.
+// TestServicesConvergeAfterARandomHistory changes services and nodes as operators do, in an order chosen from a seed, while
+// hosts fail and return. A judge checks each committed change, and the swarm at rest. Then all faults end, and each service
+// gets an update that works. Exactly its tasks must run with that, no rotation of a secret may hang, and a backup must be fit
+// for a restore.
+//
+// The seed fixes the steps. Ids and the order of goroutines differ between runs, so a failure can need several runs.
 func TestServicesConvergeAfterARandomHistory(t *testing.T) {
 	for seed := *historyFrom; seed < *historyFrom+*historyCount; seed++ {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
-			inBubble(t, func(t *testing.T, c *cluster) {
-				ms := c.managers(3, nil)
-				h := &serviceHistory{c: c, ms: ms, ws: c.workers(4, ms[0]), rng: rand.New(rand.NewPCG(seed, 3))}
+			withJudge(t, func(t *testing.T, c *cluster, j *judge) {
+				defer func() {
+					if t.Failed() {
+						t.Logf("repeat with: go test ./integration/virtualtime -run ServicesConverge -history-from %d -history-count 1", seed)
+					}
+				}()
+				h := &serviceHistory{c: c, judge: j, rng: rand.New(rand.NewPCG(seed, 3))}
+				h.ms = c.managers(3, &modelv1.ClusterSpec{TaskHistory: oneOf[int64](h.rng, 1, 2, 5)})
+				h.ws = c.workers(4, h.ms[0])
 				h.create()
-				for h.changes = range historySteps {
-					h.step()
-					time.Sleep(time.Duration(h.rng.IntN(12000)) * time.Millisecond)
+				for range historyRounds {
+					for range historySteps {
+						h.step()
+						time.Sleep(time.Duration(h.rng.IntN(12000)) * time.Millisecond)
+						j.review()
+					}
+					j.checkRest(h.anyManager(), h.works)
 				}
 				h.heal()
 				h.finish()
@@ -40,13 +56,17 @@ func TestServicesConvergeAfterARandomHistory(t *testing.T) {
 // A serviceHistory is one run.
 type serviceHistory struct {
 	c       *cluster
+	judge   *judge
 	ms, ws  []*host
 	rng     *rand.Rand
-	lost    *host // a host whose daemon and containers were killed, or nil
+	lost    *host // a host whose daemon does not run, or nil
 	changes int
+	// rejections has a rejection for each service that a worker cannot start.
+	rejections sync.Map
 }
 
-// The services and secrets of each history. "global" has one task on each worker, the others have three.
+// The services and secrets of each history. At its start and end, "global" has one task on each worker, and the others have
+// three. The further service "filler" takes the memory of nodes.
 var (
 	historyServices = []string{"web", "api", "db", "global"}
 	historySecrets  = []string{"key", "cert"}
@@ -58,10 +78,6 @@ const (
 	rollsBack, pauses     = modelv1.FailureAction_FAILURE_ACTION_ROLLBACK, modelv1.FailureAction_FAILURE_ACTION_PAUSE
 	startFirst, stopFirst = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST, modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST
 )
-
-func (h *serviceHistory) logf(format string, args ...any) {
-	h.c.t.Logf("t=%v HISTORY %s", time.Since(h.c.log.began), fmt.Sprintf(format, args...))
-}
 
 func (h *serviceHistory) create() {
 	h.c.t.Helper()
@@ -76,17 +92,24 @@ func (h *serviceHistory) create() {
 	if _, err := m.control().CreateNetwork(ctx, &controlv1.CreateNetworkRequest{RequestId: requestID(), Spec: &modelv1.NetworkSpec{Name: "front"}}); err != nil {
 		h.c.t.Fatal(err)
 	}
+	for _, w := range h.ws {
+		w.containers.SetScript(func(s exec.Spec) exectest.Script { return h.script(w.name, s.ServiceName, s.Template) })
+	}
+	h.heal()
 	for _, name := range historyServices {
 		spec, tpl := replicated(name, 3), template(name+":1")
 		spec.Update = &modelv1.UpdateConfig{Parallelism: 1 + h.rng.Uint64N(2), Monitor: int64(2 * time.Second), Order: stopFirst, FailureAction: rollsBack}
+		tpl.Reservations = memory(1)
 		for _, secret := range historySecrets {
 			tpl.Secrets = append(tpl.Secrets, &modelv1.FileReference{Name: secret})
 		}
 		switch name {
 		case "web":
-			spec.Update.Order = startFirst
+			spec.Update.Order, spec.Update.FailureAction = startFirst, oneOf(h.rng, rollsBack, pauses)
+			tpl.Placement.Constraints = []string{onWorkers, onSSD}
 		case "api":
 			spec.Update.FailureAction, tpl.Secrets = pauses, tpl.GetSecrets()[:1]
+			tpl.HostPorts = []*modelv1.PublishedPort{{Published: 8080, Target: 80}}
 		case "db":
 			spec.Exclusive = true
 		case "global":
@@ -96,98 +119,42 @@ func (h *serviceHistory) create() {
 			h.c.t.Fatal(err)
 		}
 	}
+	filler := template("filler:1")
+	filler.Reservations = memory(4)
+	m.createFrom(replicated("filler", 0), filler)
 }
 
-// step makes one random change. The managers can refuse it.
-func (h *serviceHistory) step() {
-	name, via := historyServices[h.rng.IntN(len(historyServices))], h.anyManager()
-	image := fmt.Sprintf("%s:%d", name, h.changes+2)
-	edit := func(what string, change func(*controlv1.UpdateServiceRequest)) {
-		h.logf("%s %s through %s: %v", what, name, via.name, via.edit(name, change))
-	}
-	switch h.rng.IntN(12) {
-	case 0, 1:
-		edit("update", func(q *controlv1.UpdateServiceRequest) { q.Template.Container.Image = image })
-	case 2:
-		edit("update to a program that fails", func(q *controlv1.UpdateServiceRequest) {
-			q.Template.Container.Image, q.Template.Container.Command = image, []string{"exit", "1"}
-		})
-	case 3:
-		edit("update to a missing image", func(q *controlv1.UpdateServiceRequest) { q.Template.Container.Image = "missing:1" })
-	case 4:
-		replicas := h.rng.Uint64N(5)
-		edit("scale", func(q *controlv1.UpdateServiceRequest) {
-			if r := q.GetSpec().GetReplicated(); r != nil {
-				r.Replicas = replicas
-			}
-		})
-	case 5:
-		edit("roll back", func(q *controlv1.UpdateServiceRequest) { q.Rollback, q.Spec, q.Template = true, nil, nil })
-	case 6, 7:
-		h.rotate(via, historySecrets[h.rng.IntN(len(historySecrets))])
-	case 8:
-		ctx, stop := h.c.within(10 * time.Second)
-		defer stop()
-		_, err := via.control().BalanceServices(ctx, &controlv1.BalanceServicesRequest{RequestId: requestID()})
-		h.logf("balance: %v", err)
-	case 9:
-		w, a := h.ws[h.rng.IntN(len(h.ws))], []modelv1.Availability{activeNode, pausedNode, drainedNode}[h.rng.IntN(3)]
-		h.logf("%s %v: %v", w.name, a, via.update(w, 0, a))
-	case 10, 11:
-		h.loseOrStart()
-	}
-}
-
-func (h *serviceHistory) anyManager() *host {
-	up := slices.DeleteFunc(slices.Clone(h.ms), func(m *host) bool { return m == h.lost })
-	return up[h.rng.IntN(len(up))]
-}
-
-func (h *serviceHistory) rotate(via *host, secret string) {
-	ctx, stop := h.c.within(10 * time.Second)
-	defer stop()
-	_, err := via.control().RotateSecret(ctx, &controlv1.RotateSecretRequest{RequestId: requestID(), Ref: secret, Data: []byte(fmt.Sprint(h.changes))})
-	h.logf("rotate %s: %v", secret, err)
-}
-
-// loseOrStart starts the lost host, or kills one.
-func (h *serviceHistory) loseOrStart() {
-	if h.lost != nil {
-		h.logf("start %s", h.lost.name)
-		h.lost.start()
-		h.lost = nil
-		return
-	}
-	all := slices.Concat(h.ms, h.ws)
-	h.lost = all[h.rng.IntN(len(all))]
-	h.logf("kill %s", h.lost.name)
-	h.lost.kill()
-}
-
-// heal starts the lost host and lets every worker run tasks.
+// heal starts the lost host and lets every worker run every task.
 func (h *serviceHistory) heal() {
 	h.c.t.Helper()
+	h.judge.notef("end all faults")
 	if h.lost != nil {
 		h.loseOrStart()
 	}
+	h.rejections.Clear()
 	h.c.until(time.Minute, "every worker active", func() bool {
-		return !slices.ContainsFunc(h.ws, func(w *host) bool { return h.ms[0].update(w, 0, activeNode) != nil })
+		return !slices.ContainsFunc(h.ws, func(w *host) bool {
+			return h.ms[0].changeNode(w, &controlv1.UpdateNodeRequest{Availability: activeNode.Enum(), LabelsAdd: ssdLabel}) != nil
+		})
 	})
 }
 
-// finish waits for the updates and rotations that are in progress, and then updates each service to a program that works.
+// finish updates each service to a program that works and has room, and then rotates each secret.
 func (h *serviceHistory) finish() {
 	h.c.t.Helper()
+	h.ms[0].mustEdit("filler", scaleTo(0))
+	for _, name := range historyServices {
+		h.ms[0].mustEdit(name, func(q *controlv1.UpdateServiceRequest) {
+			q.Template.Container.Image, q.Template.Reservations, q.Template.Placement.Constraints = name+":good", memory(1), []string{onWorkers}
+			scaleTo(3)(q)
+		})
+	}
+	// A rotation of the history can still roll these updates back.
 	h.settle("the updates and rotations of the history")
 	for _, name := range historyServices {
-		if err := h.ms[0].edit(name, func(q *controlv1.UpdateServiceRequest) {
-			q.Template.Container.Image, q.Template.Container.Command = name+":last", nil
-			if r := q.GetSpec().GetReplicated(); r != nil {
-				r.Replicas = 3
-			}
-		}); err != nil {
-			h.c.t.Fatalf("the last update of %s: %v", name, err)
-		}
+		h.ms[0].mustEdit(name, func(q *controlv1.UpdateServiceRequest) {
+			q.Template.Container.Image, q.Template.Reservations, q.Template.Placement.Constraints = name+":last", memory(1), []string{onWorkers}
+		})
 	}
 	h.settle("the last updates")
 	for _, secret := range historySecrets {
@@ -202,7 +169,7 @@ func (h *serviceHistory) settle(what string) {
 	for began := time.Now(); h.busy(); time.Sleep(10 * time.Second) {
 		if time.Since(began) > 20*time.Minute {
 			for _, name := range historyServices {
-				h.ms[0].logState(name)
+				h.judge.logTrace(name)
 			}
 			h.c.t.Fatalf("%s have not ended after 20 minutes", what)
 		}
@@ -262,7 +229,7 @@ func (h *serviceHistory) check() {
 		good := h.ms[0].tasks(name, func(t *taskView) bool { return isRunning(t) && t.GetTask().GetRevision() == v.GetService().GetTarget() })
 		if image := v.GetTemplate().GetContainer().GetImage(); len(good) != want || !strings.HasSuffix(image, "/"+name+":last") {
 			h.c.t.Errorf("%s: %d tasks run the target revision with the image %s, want %d with %s:last; update %v", name, len(good), image, want, name, v.GetService().GetUpdate())
-			h.ms[0].logState(name)
+			h.judge.logTrace(name)
 		}
 	}
 	for _, w := range h.ws {
