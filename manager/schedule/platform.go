@@ -3,6 +3,8 @@ package schedule
 import (
 	"slices"
 	"strings"
+
+	"github.com/skep-project/skep/internal/clusterspec"
 )
 
 // platformFilter keeps a task from the nodes that cannot run its image.
@@ -19,6 +21,5 @@ var platformFilter = &filter{
 
 // runsOn reports whether n can run an image for a platform such as "linux/arm64". A node that has not reported its own can.
 func runsOn(platform string, n *Node) bool {
-	os, architecture, _ := strings.Cut(platform, "/")
-	return n.Architecture == "" || os == n.OS && architecture == n.Architecture
+	return n.Architecture == "" || clusterspec.RunsOn([]string{platform}, n.OS, n.Architecture)
 }

@@ -19,6 +19,8 @@ func TestATaskGoesOnlyToAPlatformOfItsImage(t *testing.T) {
 	}{
 		{want: []int{1, 2}},
 		{platforms: []string{"windows/amd64", "linux/arm64"}, want: []int{2, 2}},
+		{platforms: []string{"linux/386"}, want: []int{1, 1}},
+		{platforms: []string{"linux/arm"}, want: []int{2, 2}},
 		{platforms: []string{"linux/s390x"}, reason: "no suitable node among 2 (2 have another platform than the image (linux/s390x))"},
 	} {
 		g := must(t, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Platforms: tt.platforms}}, web)
