@@ -176,8 +176,21 @@ func TestResolveImageReturnsCurrentDigest(t *testing.T) {
 			t.Errorf("%s: platforms %q, %v; want linux/arm/v7", image, got, err)
 		}
 	}
+	if err := remote.WriteIndex(ref, mutate.AppendManifests(all, mutate.IndexAddendum{Add: index})); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := r.ImagePlatforms(t.Context(), "tags.test/all:1", nil); err != nil || got != nil {
+		t.Errorf("an index with an entry for any platform: platforms %q, %v; want none", got, err)
+	}
 	if _, err := r.ResolveImage(t.Context(), "tags.test/other", nil); err == nil || !strings.Contains(err.Error(), "no such image tags.test/other:latest") {
 		t.Errorf("ResolveImage of a missing image: %v, want an error", err)
+	}
+	pinned := "tags.test/one:1@" + containerdtest.Push(t, server, "one:1", img)
+	for _, when := range []string{"at first", "without the registry"} {
+		if got, err := r.ImagePlatforms(t.Context(), pinned, nil); err != nil || len(got) != 1 {
+			t.Errorf("%s: an image with a digest has the platforms %q, %v; want one", when, got, err)
+		}
+		server.Close()
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"sync"
 
 	"github.com/containerd/containerd/v2/core/remotes"
 	"github.com/containerd/errdefs"
@@ -14,6 +16,7 @@ import (
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,12 +49,16 @@ func (r *Runtime) ResolveImage(ctx context.Context, image string, auth *modelv1.
 }
 
 // ImagePlatforms asks the image's registry for the platforms of an image, such as "linux/arm64". auth may be nil.
+// The caller must not change the result.
 func (r *Runtime) ImagePlatforms(ctx context.Context, image string, auth *modelv1.RegistryAuth) ([]string, error) {
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
 		return nil, fmt.Errorf("image %q: %w: %w", image, errdefs.ErrInvalidArgument, err)
 	}
 	ref := reference.TagNameOnly(named).String()
+	if known := r.platforms.of(ref); known != nil {
+		return known, nil
+	}
 	ctx = r.withNamespace(ctx)
 	var out []string
 	err = r.askRegistry(ctx, ref, auth, func(creds credentials) error {
@@ -67,7 +74,42 @@ func (r *Runtime) ImagePlatforms(ctx context.Context, image string, auth *modelv
 		out, err = readPlatforms(ctx, registry, found)
 		return err
 	})
+	if _, fixed := named.(reference.Digested); fixed && err == nil {
+		r.platforms.add(ref, out)
+	}
 	return out, err
+}
+
+const (
+	// maxKnownImages limits the images in knownPlatforms. One more empties it.
+	maxKnownImages = 256
+	// maxKnownPlatform limits a platform there, in bytes. An image with a longer one, or with too many for a service, is not kept.
+	maxKnownPlatform = 100
+)
+
+// knownPlatforms has the platforms of images with a digest, which never change. Registries count each question as a pull, and
+// the update of each service with an image can ask again.
+type knownPlatforms struct {
+	mu      sync.Mutex // guards byImage
+	byImage map[string][]string
+}
+
+func (k *knownPlatforms) of(image string) []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.byImage[image]
+}
+
+func (k *knownPlatforms) add(image string, platforms []string) {
+	if len(platforms) > clusterspec.MaxPlatforms || slices.ContainsFunc(platforms, func(p string) bool { return len(p) > maxKnownPlatform }) {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.byImage == nil || len(k.byImage) >= maxKnownImages {
+		k.byImage = make(map[string][]string)
+	}
+	k.byImage[image] = platforms
 }
 
 // askRegistry runs a question about the image ref that downloads no layers, with the logins and attempts of a pull. auth may be nil.
@@ -75,7 +117,8 @@ func (r *Runtime) askRegistry(ctx context.Context, ref string, auth *modelv1.Reg
 	return retry(ctx, nil, func() error { return r.withLogin(ctx, ref, credentialsFor(ref, auth), ask) })
 }
 
-// readPlatforms reads the platforms of an index, or that of a single image from its configuration.
+// readPlatforms reads the platforms of an index, or that of a single image from its configuration. It returns none if
+// the index does not name them all.
 func readPlatforms(ctx context.Context, registry remotes.Fetcher, image imagespec.Descriptor) (out []string, err error) {
 	var manifest struct { // of an index, or of an image
 		Manifests []imagespec.Descriptor `json:"manifests"`
@@ -85,7 +128,10 @@ func readPlatforms(ctx context.Context, registry remotes.Fetcher, image imagespe
 		return nil, err
 	}
 	for _, m := range manifest.Manifests {
-		if m.Platform != nil && m.Platform.OS != "unknown" { // the platform of data about the image, such as its signature
+		if m.Platform == nil { // a pull takes it on any host
+			return nil, nil
+		}
+		if m.Platform.OS != "unknown" { // the platform of data about the image, such as its signature
 			out = append(out, platforms.Format(*m.Platform))
 		}
 	}

@@ -148,6 +148,7 @@ type Runtime struct {
 	helpers    chan struct{} // has an element for each running credential helper
 	launches   fairSlots
 	limits     rateLimits
+	platforms  knownPlatforms
 	images     imageLocks
 	started    broadcaster
 	detached   sync.WaitGroup // of the goroutines that wait for detached processes
