@@ -98,7 +98,8 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 			return err
 		}
 		spec.Name = name
-		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), templateWarnings(name, tpl))
+		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), templateWarnings(name, tpl),
+			platformWarnings(tx.Snapshot, name, tpl))
 		return createService(tx, x, spec, tpl, msg)
 	})
 	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
@@ -126,6 +127,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	}
 	tpl.Defaults = swarmDefaults(tx.Snapshot)
 	omitNoNewPrivileges(tx.FeatureLevel(), tpl, nil)
+	choosePlatforms(tx.FeatureLevel(), tpl, nil)
 	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, svc, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
 	}
@@ -147,16 +149,18 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
 // also roll back to the previous revision.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
+	checked := msg
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		svc, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
 			err = s.CheckOptions(ctx, snap, svc, templateToCheck(snap, svc, msg))
+			checked = s.withoutFormerPlatforms(ctx, snap, svc, msg)
 		}
 		return idOf(svc.GetId()), err
 	}
 	var changed, warnings []string
 	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
-		changed, warnings, err = applyUpdate(tx, x, msg)
+		changed, warnings, err = applyUpdate(tx, x, checked)
 		return err
 	})
 	if err != nil {
@@ -191,7 +195,8 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (ch
 	changed = changesSince(defaultsOf(tx, old), defaultsOf(tx, svc))
 	warnings = slices.Concat(restartWarnings(msg.GetSpec().GetRestart()), disconnectWarnings(tx.Snapshot, old, msg.GetNetworksRm()), defaultsWarnings(tx, svc, msg))
 	if svc.GetTarget() != old.GetTarget() {
-		warnings = append(warnings, templateWarnings(svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate())...)
+		name, tpl := svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate()
+		warnings = slices.Concat(warnings, templateWarnings(name, tpl), platformWarnings(tx.Snapshot, name, tpl))
 		warnings = append(warnings, oldRunWarnings(svc)...)
 	}
 	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil || proto.Equal(svc, old) {
@@ -258,6 +263,7 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 		return err
 	}
 	omitNoNewPrivileges(tx.FeatureLevel(), next, running)
+	choosePlatforms(tx.FeatureLevel(), next, running)
 	same, old := proto.Equal(svc.GetSpec(), spec), svc.GetSpec()
 	svc.Spec = spec
 	if next == nil || proto.Equal(running, next) {

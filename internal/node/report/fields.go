@@ -18,7 +18,7 @@ var (
 		NodeDescription.devices NodeDescription.routes NodeDescription.data_address ManagerStatus.address
 		ServiceSpec.name Schedule.cron Schedule.timezone ContainerSpec.image ContainerSpec.user ContainerSpec.groups ContainerSpec.stop_signal
 		ContainerSpec.cap_add ContainerSpec.cap_drop DNSConfig.nameservers Ulimit.name Mount.target Mount.propagation Mount.volume_driver
-		Device.source Device.target LogDriver.name Placement.spread NetworkMembership.aliases FileReference.name NetworkSummary.name
+		Device.source Device.target LogDriver.name Placement.spread Placement.platforms NetworkMembership.aliases FileReference.name NetworkSummary.name
 		TaskView.service_name TaskView.node_name TaskView.image NetworkSpec.name Network.subnets
 		InfoResponse.hostname InfoResponse.address InfoResponse.manager_addresses InfoResponse.version InfoResponse.runtime
 		InfoResponse.unreachable_managers InfoResponse.state_dir InfoResponse.fips_module ExplainResponse.object Event.type Event.action Event.name`)

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/schedule"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -50,8 +51,22 @@ func (f *findings) template(t *modelv1.TaskTemplate) {
 		_, err := schedule.ParseSpread(p)
 		f.Check(err == nil, "%v", err)
 	}
+	f.platforms(t.GetPlacement())
 	size := proto.Size(t)
 	f.Check(size <= maxTemplateBytes, "the template takes %d bytes: at most %d", size, maxTemplateBytes)
+}
+
+// platforms validates the platforms of a placement, which may be nil, and gives them their stored form.
+func (f *findings) platforms(p *modelv1.Placement) {
+	all := p.GetPlatforms()
+	if len(all) == 0 {
+		return
+	}
+	f.Check(len(all) <= clusterspec.MaxPlatforms, "%d platforms: at most %d", len(all), clusterspec.MaxPlatforms)
+	if i := slices.IndexFunc(all, func(text string) bool { return !clusterspec.IsPlatform(text) }); i >= 0 {
+		f.Check(false, "platform %q: want OS/ARCHITECTURE, such as linux/arm64", faults.Truncate(all[i]))
+	}
+	p.Platforms = clusterspec.Platforms(all)
 }
 
 func (f *findings) container(c *modelv1.ContainerSpec) {
