@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
@@ -71,7 +72,7 @@ func (s *Server) getImage(r *http.Request) (response, error) {
 		return response{}, err
 	}
 	out := imageOf(newest)
-	out.Architecture = architecture(host.GetArchitecture())
+	out.Architecture = clusterspec.Architecture(host.GetArchitecture())
 	return response{body: out}, nil
 }
 

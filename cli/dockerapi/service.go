@@ -81,7 +81,7 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	cluster, err := s.checkManagers(r.Context(), "service create")
+	cluster, err := s.prepareService(r.Context(), "service create", want)
 	if err != nil {
 		return response{}, err
 	}
@@ -92,16 +92,25 @@ func (s *Server) createService(r *http.Request) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	warnings = slices.Concat(resp.GetWarnings(), warnings, s.platformWarnings(r.Context(), sent))
+	warnings = slices.Concat(resp.GetWarnings(), warnings)
 	return response{status: http.StatusCreated, body: swarm.ServiceCreateResponse{ID: idText(resp.GetId()), Warnings: warnings}}, nil
+}
+
+// prepareService does what checkManagers does, and removes the platforms from want while a manager does not know them.
+func (s *Server) prepareService(ctx context.Context, what string, want serviceSpec) (*modelv1.Cluster, error) {
+	resp, err := s.checkManagers(ctx, what)
+	if resp.GetFeatureLevel().GetAvailable() < platformsLevel {
+		clusterspec.SetPlatforms(want.template, nil)
+	}
+	return resp.GetCluster(), err
 }
 
 // checkManagers returns the cluster, or an error while a manager can run the first version, during an upgrade. As the leader,
 // it would silently ignore the settings that it does not know, such as networks and published ports.
-func (s *Server) checkManagers(ctx context.Context, what string) (*modelv1.Cluster, error) {
+func (s *Server) checkManagers(ctx context.Context, what string) (*controlv1.GetClusterResponse, error) {
 	resp, err := s.api.GetCluster(ctx, &controlv1.GetClusterRequest{})
 	if err != nil || resp.GetFeatureLevel().GetAvailable() >= completeLevel {
-		return resp.GetCluster(), err
+		return resp, err
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a manager runs an older version, which would ignore a part of the request", what), "upgrade all managers first")
 }
@@ -145,42 +154,6 @@ func readService(r *http.Request, now *controlv1.ServiceView) (swarm.ServiceSpec
 	return whole.spec(), out, err
 }
 
-// platformWarnings returns a warning for each node that cannot run an image for the platforms of a spec.
-// Docker keeps its tasks from such nodes; the managers of Skep ignore the platforms of images.
-func (s *Server) platformWarnings(ctx context.Context, spec swarm.ServiceSpec) (warnings []string) {
-	platforms := valueOr(spec.TaskTemplate.Placement, swarm.Placement{}).Platforms
-	if len(platforms) == 0 {
-		return nil
-	}
-	nodes, err := s.nodes(ctx)
-	if err != nil {
-		return []string{"the platforms of the image were not compared with those of the nodes: " + err.Error()}
-	}
-	for _, n := range nodes {
-		d := n.GetNode().GetDescription()
-		if d.GetArchitecture() != "" && !slices.ContainsFunc(platforms, func(p swarm.Platform) bool { return runsOn(p, d) }) {
-			warnings = append(warnings, "the image is not available for node "+d.GetHostname()+" ("+d.GetOs()+"/"+d.GetArchitecture()+
-				"); a constraint such as node.platform.arch keeps tasks from it")
-		}
-	}
-	return warnings
-}
-
-func runsOn(p swarm.Platform, d *modelv1.NodeDescription) bool {
-	return (p.OS == "" || p.OS == d.GetOs()) && (p.Architecture == "" || architecture(p.Architecture) == architecture(d.GetArchitecture()))
-}
-
-// architecture returns Go's name of an architecture. Some clients use the kernel's.
-func architecture(name string) string {
-	switch name {
-	case "x86_64":
-		return "amd64"
-	case "aarch64":
-		return "arm64"
-	}
-	return name
-}
-
 func (s *Server) updateService(r *http.Request) (response, error) {
 	version, err := readVersion(r)
 	if err != nil {
@@ -221,12 +194,12 @@ func (s *Server) readUpdate(r *http.Request, req *controlv1.UpdateServiceRequest
 		return nil, err
 	}
 	keepReplicas(want.spec, sent.Mode, now.GetService().GetSpec())
-	cluster, err := s.checkManagers(r.Context(), "service update")
+	cluster, err := s.prepareService(r.Context(), "service update", want)
 	if err != nil {
 		return nil, err
 	}
 	req.DockerSpelling, warnings = newSpelling(sent, cluster, now).encode()
-	return append(warnings, s.platformWarnings(r.Context(), sent)...), fillUpdate(req, now, want)
+	return warnings, fillUpdate(req, now, want)
 }
 
 func (s *Server) removeService(r *http.Request) (response, error) {

@@ -219,10 +219,10 @@ func restartToDocker(p *modelv1.RestartPolicy) *swarm.RestartPolicy {
 }
 
 func placementFromDocker(p *swarm.Placement) *modelv1.Placement {
-	if p == nil || len(p.Constraints)+len(p.Preferences) == 0 && p.MaxReplicas == 0 {
+	if p == nil || len(p.Constraints)+len(p.Preferences)+len(platformsFromDocker(p.Platforms)) == 0 && p.MaxReplicas == 0 {
 		return nil
 	}
-	out := &modelv1.Placement{Constraints: p.Constraints, MaxReplicasPerNode: p.MaxReplicas}
+	out := &modelv1.Placement{Constraints: p.Constraints, MaxReplicasPerNode: p.MaxReplicas, Platforms: platformsFromDocker(p.Platforms)}
 	for _, over := range p.Preferences {
 		if over.Spread != nil {
 			out.Spread = append(out.Spread, over.Spread.SpreadDescriptor)
@@ -232,7 +232,7 @@ func placementFromDocker(p *swarm.Placement) *modelv1.Placement {
 }
 
 func placementToDocker(p *modelv1.Placement) *swarm.Placement {
-	out := &swarm.Placement{Constraints: p.GetConstraints(), MaxReplicas: p.GetMaxReplicasPerNode()}
+	out := &swarm.Placement{Constraints: p.GetConstraints(), MaxReplicas: p.GetMaxReplicasPerNode(), Platforms: platformsToDocker(p.GetPlatforms())}
 	for _, label := range p.GetSpread() {
 		out.Preferences = append(out.Preferences, swarm.PlacementPreference{Spread: &swarm.SpreadOver{SpreadDescriptor: label}})
 	}

@@ -28,6 +28,7 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
 	mergeChanges(req.GetTemplate().ProtoReflect(), shown.template.ProtoReflect(), want.template.ProtoReflect())
 	keepMaxDelay(req.GetSpec(), v.GetService().GetSpec().GetRestart())
+	clusterspec.SetPlatforms(req.GetTemplate(), platformsAfter(v.GetTemplate(), shown.template, want.template))
 	req.NetworksRm, req.NetworksAdd = networkChanges(v, want.networks)
 	ignoreNoNewPrivileges(req, v.GetTemplate())
 	return nil

@@ -161,7 +161,7 @@ var accepted = map[string]func(asked, have any) bool{
 	"TaskTemplate.ContainerSpec.Mounts.Consistency": always, // has no effect on Linux
 	"TaskTemplate.LogDriver.Options.max-size":       sameSize,
 	"TaskTemplate.Networks.Target":                  func(asked, have any) bool { return asked == bridgeNetwork && have == clusterspec.IsolatedNetwork },
-	"TaskTemplate.Placement.Platforms":              always, // see platformWarnings
+	"TaskTemplate.Placement.Platforms":              always, // see platformsFromDocker
 }
 
 func always(any, any) bool { return true }
