@@ -1,5 +1,5 @@
 // Package resolver prepares the images of services for a request: it finds the digest that a tag has
-// now, and the credentials for the registry.
+// now, the platforms of that image, and the credentials for the registry.
 //
 // Registries are asked by the managers, not by this package.
 //
@@ -39,11 +39,14 @@ type Resolver struct {
 	auths   map[string]*modelv1.RegistryAuth
 	// refused lists, for each image without a digest, the services for which it was tried.
 	refused map[string][]string
+	// platforms has the stored form, by the image with its digest.
+	platforms map[string][]string
 }
 
 // New returns a resolver that asks the managers through api.
 func New(api *conn.Conn) *Resolver {
-	return &Resolver{api: api, digests: make(map[string]string), auths: make(map[string]*modelv1.RegistryAuth), refused: make(map[string][]string)}
+	return &Resolver{api: api, digests: make(map[string]string), auths: make(map[string]*modelv1.RegistryAuth), refused: make(map[string][]string),
+		platforms: make(map[string][]string)}
 }
 
 // Credentials returns the credentials for an image's registry from the user's Docker configuration.
@@ -91,8 +94,8 @@ func (r *Resolver) Pin(ctx context.Context, image, service string, auth *modelv1
 		return "", err
 	}
 	if err == nil {
-		r.digests[image] = answer
-		return answer, nil
+		r.digests[image] = answer.GetImage()
+		return answer.GetImage(), nil
 	}
 	if len(tried) == 0 {
 		r.warn(image, err)
@@ -114,7 +117,7 @@ func (r *Resolver) warn(image string, err error) {
 }
 
 // resolve asks a manager for the image with its digest.
-func (r *Resolver) resolve(ctx context.Context, req *controlv1.ResolveImageRequest) (string, error) {
+func (r *Resolver) resolve(ctx context.Context, req *controlv1.ResolveImageRequest) (*controlv1.ResolveImageResponse, error) {
 	ctx, stop := context.WithTimeoutCause(ctx, answerTimeout, errLate)
 	defer stop()
 	r.api.Waiting("the registry of image %s", req.GetImage())
@@ -124,13 +127,13 @@ func (r *Resolver) resolve(ctx context.Context, req *controlv1.ResolveImageReque
 	}
 	switch {
 	case err == nil:
-		return resp.GetImage(), nil
+		return resp, nil
 	case ctx.Err() != nil:
-		return "", context.Cause(ctx)
+		return nil, context.Cause(ctx)
 	case errdefs.IsNotImplemented(err):
-		return "", fmt.Errorf("the manager does not resolve images")
+		return nil, fmt.Errorf("the manager does not resolve images")
 	}
-	return "", err
+	return nil, err
 }
 
 // isGeneralRefusal reports whether err is about the caller or the managers and not about the

@@ -42,7 +42,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			if err := images.pin(ctx, template, "", auth); err != nil {
+			if err := images.pin(ctx, template, nil, "", auth); err != nil {
 				return err
 			}
 			api.Waiting("the swarm to accept the service")

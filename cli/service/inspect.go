@@ -74,6 +74,7 @@ func prettyPlacement(d *formatter.Details, p *modelv1.Placement) {
 	}
 	d.Field("Preferences", strings.Join(spread, ", "))
 	d.Field("Max Replicas Per Node", number(int64(p.GetMaxReplicasPerNode())))
+	d.Field("Platforms", strings.Join(p.GetPlatforms(), ", "))
 }
 
 func prettyUpdate(d *formatter.Details, name string, c *modelv1.UpdateConfig) {

@@ -115,7 +115,10 @@ type placement struct {
 	Constraints []string     `json:",omitempty"`
 	Preferences []preference `json:",omitempty"`
 	MaxReplicas uint64       `json:",omitempty"`
+	Platforms   []platform   `json:",omitempty"`
 }
+
+type platform struct{ Architecture, OS string }
 
 type preference struct{ Spread spread }
 
@@ -195,6 +198,10 @@ func newTemplate(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) taskTemplate {
 		LogDriver:     newLogDriver(t.GetLogDriver()),
 		ForceUpdate:   t.GetForce(),
 		Runtime:       "container",
+	}
+	for _, text := range t.GetPlacement().GetPlatforms() {
+		system, architecture, _ := strings.Cut(text, "/")
+		out.Placement.Platforms = append(out.Placement.Platforms, platform{Architecture: architecture, OS: system})
 	}
 	for _, over := range t.GetPlacement().GetSpread() {
 		out.Placement.Preferences = append(out.Placement.Preferences, preference{spread{over}})

@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/resolver"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -53,7 +54,7 @@ func (f imageFlags) pinUpdate(ctx context.Context, own *modelv1.TaskTemplate, re
 	if req.Template == nil {
 		req.Template = proto.CloneOf(own)
 	}
-	if err := f.pin(ctx, req.GetTemplate(), req.GetRef(), req.GetRegistryAuth()); err != nil {
+	if err := f.pin(ctx, req.GetTemplate(), own, req.GetRef(), req.GetRegistryAuth()); err != nil {
 		return err
 	}
 	if proto.Equal(req.GetTemplate(), own) {
@@ -62,16 +63,21 @@ func (f imageFlags) pinUpdate(ctx context.Context, own *modelv1.TaskTemplate, re
 	return nil
 }
 
-// pin adds the digest to the image of a template, unless --no-resolve-image is set. service is empty
-// for a new one.
-func (f imageFlags) pin(ctx context.Context, t *modelv1.TaskTemplate, service string, auth *modelv1.RegistryAuth) error {
-	if f.c.Bool("no-resolve-image") {
-		return nil
+// pin adds the digest to the image of a template, and gives a new image its platforms. With --no-resolve-image, it has
+// neither. own is the template that the service has; for a new service, it is nil and service is empty.
+func (f imageFlags) pin(ctx context.Context, t, own *modelv1.TaskTemplate, service string, auth *modelv1.RegistryAuth) (err error) {
+	resolves := !f.c.Bool("no-resolve-image")
+	if resolves {
+		if t.Container.Image, err = f.resolver.Pin(ctx, t.GetContainer().GetImage(), service, auth); err != nil {
+			return err
+		}
 	}
-	image, err := f.resolver.Pin(ctx, t.GetContainer().GetImage(), service, auth)
-	if err != nil {
-		return err
+	switch {
+	case resolver.SameImage(t, own):
+	case resolves:
+		clusterspec.SetPlatforms(t, f.resolver.Platforms(ctx, t.GetContainer().GetImage(), service, auth))
+	default:
+		clusterspec.SetPlatforms(t, nil)
 	}
-	t.Container.Image = image
 	return nil
 }

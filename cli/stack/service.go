@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
+	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/control"
@@ -39,7 +40,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		return action{}, err
 	}
 	if old == nil {
-		all := settingsOf(s.Spec).with(settingsOf(s.Template), refSettings(s.Networks))
+		all := settingsOf(s.Spec).with(templateSettings(s.Template), refSettings(s.Networks))
 		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, auth) }}
 		return action{step: create, sign: "+", object: "service " + name, differences: compare(nil, all)}, nil
 	}
@@ -58,7 +59,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	return a, nil
 }
 
-// pinImage replaces the image of a service by the one that it should run, with its digest, and returns the
+// pinImage replaces the image of a service by the one that it should run, with its digest and platforms, and returns the
 // credentials for its registry. An image that the service has already keeps its digest if it cannot be resolved, or
 // should not be.
 func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
@@ -73,7 +74,8 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 	if !same || strings.Contains(stored, "@") { // to add a digest to an unchanged image would replace the tasks
 		service = old.GetService().GetSpec().GetName()
 	}
-	if mode := d.c.String("resolve-image"); mode == resolveAlways || mode == resolveChanged && !same {
+	mode := d.c.String("resolve-image")
+	if mode == resolveAlways || mode == resolveChanged && !same {
 		if image, err = d.images.Pin(ctx, typed, service, auth); err != nil {
 			return nil, err
 		}
@@ -82,6 +84,9 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		image = stored
 	}
 	s.Template.Container.Image = image
+	if mode != resolveNever && !resolver.SameImage(s.Template, old.GetTemplate()) {
+		clusterspec.SetPlatforms(s.Template, d.images.Platforms(ctx, image, service, auth))
+	}
 	return auth, nil
 }
 
@@ -170,7 +175,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if a, b, err := control.CheckService(was, was, wasTemplate); err == nil { // fills in what an older version has not stored
 		completeSpec, completeTemplate = a, b
 	}
-	before, after := networks.with(settingsOf(completeTemplate)), wantedNetworks.with(settingsOf(template))
+	before, after := networks.with(templateSettings(completeTemplate)), wantedNetworks.with(templateSettings(template))
 	ignoreNoNewPrivileges(before, after, wasTemplate.GetDefaults())
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
@@ -192,6 +197,13 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	u.goal.Update = paused || awaited || u.hasPassword || !maps.Equal(before, after)
 	u.goal.NoRun = spec.GetSchedule() != nil
 	return u, nil
+}
+
+// templateSettings returns the settings of a template without its platforms, which change only with the image.
+func templateSettings(t *modelv1.TaskTemplate) settings {
+	all := settingsOf(t)
+	delete(all, "deploy.placement.platforms")
+	return all
 }
 
 // keepReplicas gives a spec the number of tasks that another one has, if both have the same mode.

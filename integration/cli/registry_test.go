@@ -14,7 +14,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// registry answers requests for the digest of a tag, for every registry. It serves no
+// registry answers requests for the digest and the platforms of a tag, for every registry. It serves no
 // images, and the image "missing" does not exist.
 type registry struct {
 	hostsDir string // directory with the hosts.toml that redirects to it
@@ -37,6 +37,10 @@ func newRegistry(t *testing.T) *registry {
 	return r
 }
 
+// imageIndex is the index of every image: two platforms and an attestation.
+const imageIndex = `{"manifests":[{"platform":{"os":"linux","architecture":"amd64"}},{"platform":{"os":"linux","architecture":"arm64","variant":"v8"}},
+	{"platform":{"os":"unknown","architecture":"unknown"}}]}`
+
 // ServeHTTP implements http.Handler.
 func (r *registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	repository, _, found := strings.Cut(strings.TrimPrefix(req.URL.Path, "/v2/"), "/manifests/")
@@ -48,7 +52,8 @@ func (r *registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	defer r.mu.Unlock()
 	w.Header().Set("Content-Type", "application/vnd.oci.image.index.v1+json")
 	w.Header().Set("Docker-Content-Digest", fmt.Sprintf("sha256:%x", sha256.Sum256(fmt.Append(nil, req.URL.Path, r.pushes[repository]))))
-	w.Header().Set("Content-Length", "2")
+	w.Header().Set("Content-Length", fmt.Sprint(len(imageIndex)))
+	fmt.Fprint(w, imageIndex)
 }
 
 // push REPOSITORY: changes the digests of its tags.
