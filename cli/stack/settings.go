@@ -184,7 +184,7 @@ func (s settings) String() string {
 }
 
 // durations lists the fields with nanoseconds.
-var durations = []protoreflect.Name{"delay", "monitor", "window", "interval", "timeout", "start_period", "start_interval", "stop_grace_period", "deadline"}
+var durations = []protoreflect.Name{"delay", "max_delay", "monitor", "window", "interval", "timeout", "start_period", "start_interval", "stop_grace_period", "deadline"}
 
 // valueText formats a value as people write it in a stack file. It does not round, because settings with the
 // same text are equal.

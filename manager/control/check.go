@@ -20,7 +20,8 @@ import (
 // references to other objects.
 
 // CheckService returns copies of spec and template with the defaults that the managers fill in, or
-// one error with all faults. old is the present spec of the service, nil for a new service.
+// one error with all faults. old is the present spec of the service, nil for a new service. The result keeps the
+// settings of old for updates and restarts that stack files do not have.
 func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
 	spec, tpl, err := template.Complete(spec, tpl)
 	if err != nil {
@@ -34,6 +35,7 @@ func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*m
 	if err := fillWaitModes(featurelevel.Second, spec, old); err != nil {
 		return nil, nil, err
 	}
+	keepPolicies(spec, old)
 	keepChosenPorts(old.GetPorts(), spec.GetPorts())
 	return spec, tpl, nil
 }

@@ -17,3 +17,14 @@ func checkPolicyLevel(level uint32, spec *modelv1.ServiceSpec) error {
 	}
 	return nil
 }
+
+// keepPolicies gives a complete spec the settings for updates and restarts that was has and stack files do not. The limit of a
+// growing delay rises with the delay.
+func keepPolicies(spec, was *modelv1.ServiceSpec) {
+	if spec.GetUpdate() != nil { // a job has none
+		spec.Update.NoPrepare, spec.Rollback.NoPrepare = was.GetUpdate().GetNoPrepare(), was.GetRollback().GetNoPrepare()
+	}
+	if limit := was.GetRestart().GetMaxDelay(); limit != 0 {
+		spec.Restart.MaxDelay = max(limit, spec.GetRestart().GetDelay())
+	}
+}
