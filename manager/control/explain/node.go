@@ -76,7 +76,8 @@ func (e *explainer) leavingTasks(n *modelv1.Node) {
 	})
 	command, deadline := "ctl node ps "+e.nodeRef(idOf(n.GetId())), "all of them are being stopped"
 	if i, left := slices.IndexFunc(tasks, (*store.Task).HoldsReplica), n.GetLeaveBy()-e.snap.Now().UnixNano(); i >= 0 && left > 0 {
-		command, deadline = "ctl explain "+e.snap.Service(tasks[i].Service).GetSpec().GetName(), "they wait for their successors without a deadline"
+		service := e.snap.Service(tasks[i].Service).GetSpec().GetName()
+		command, deadline = "ctl explain "+service, "they wait for their successors without a deadline"
 		if n.GetLeaveBy() != math.MaxInt64 {
 			deadline = fmt.Sprintf("they wait for their successors until %s, for %v more", formatTime(n.GetLeaveBy()), time.Duration(left).Round(time.Second))
 		}
