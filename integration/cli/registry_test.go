@@ -15,7 +15,7 @@ import (
 )
 
 // registry answers requests for the digest and the platforms of a tag, for every registry. It serves no
-// images, and the image "missing" does not exist.
+// images, the image "missing" does not exist, and it denies the image "private".
 type registry struct {
 	hostsDir string // directory with the hosts.toml that redirects to it
 
@@ -46,6 +46,11 @@ func (r *registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	repository, _, found := strings.Cut(strings.TrimPrefix(req.URL.Path, "/v2/"), "/manifests/")
 	if !found || repository == "missing" {
 		http.NotFound(w, req)
+		return
+	}
+	if repository == "private" {
+		w.Header().Set("WWW-Authenticate", `Basic realm="registry"`)
+		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
 	r.mu.Lock()
