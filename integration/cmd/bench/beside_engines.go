@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	fleets "github.com/skep-project/skep/integration/internal/cluster"
@@ -25,6 +26,8 @@ type engine struct {
 	inspect   string // the command that shows the services of a network
 	// startDaemon boots a host, and returns when its daemon responds.
 	startDaemon func(context.Context, *fleets.Member) error
+	// shutDown ends the daemon as a shutdown of its host does.
+	shutDown func(context.Context, *fleets.Member) error
 	// namespace returns the file of the network namespace of a service's only container, on its host.
 	namespace func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error)
 }
@@ -36,6 +39,7 @@ var skep = &engine{
 	name: "Skep", variables: "export CTL_HOST=unix:///run/skep/ctl.sock", command: "ctl", image: "alpine",
 	initFlags: "--data-path-encryption off", inspect: "network inspect",
 	startDaemon: func(ctx context.Context, m *fleets.Member) error { return m.Start(ctx) },
+	shutDown:    shutDownSkep,
 	namespace: func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error) {
 		task, err := r.run(ctx, on, "service ps -q --no-trunc "+service)
 		return "/run/skep/netns/" + task, err
@@ -45,11 +49,25 @@ var skep = &engine{
 var docker = &engine{
 	name: "Docker", variables: dockerVariables, command: "docker", image: "registry.lab:5000/library/alpine",
 	initFlags: "--default-addr-pool 172.30.0.0/16", inspect: "network inspect -v", // the default pool contains the hosts
-	startDaemon: startDocker,
+	startDaemon: startDocker, shutDown: shutDownDocker,
 	namespace: func(ctx context.Context, r *rival, on *fleets.Member, service string) (string, error) {
 		file, err := r.run(ctx, on, "inspect -f '{{.NetworkSettings.SandboxKey}}' $(docker ps -q -f name="+service+".1)")
 		return strings.TrimPrefix(file, "/var"), err // the link /var/run leads to the /run of this machine
 	},
+}
+
+func shutDownSkep(ctx context.Context, m *fleets.Member) error {
+	if err := m.Daemon().Signal(ctx, syscall.SIGPWR); err != nil {
+		return err
+	}
+	_, err := m.Daemon().Wait(ctx)
+	return err
+}
+
+// shutDownDocker waits until the daemon has deleted the file with its process id.
+func shutDownDocker(ctx context.Context, m *fleets.Member) error {
+	_, err := m.Run(ctx, "kill $(cat /run/docker.pid) && while [ -e /run/docker.pid ]; do busybox usleep 10000; done")
+	return err
 }
 
 // dockerVariables select Debian's programs, not Skep's containerd or another docker command, and no settings of this machine.

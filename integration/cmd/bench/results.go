@@ -15,10 +15,11 @@ import (
 type target struct {
 	limit float64
 	least bool // limit is a minimum, not a maximum
+	set   bool // tells a limit of 0 from no target
 }
 
-func atMost(v float64) target  { return target{limit: v} }
-func atLeast(v float64) target { return target{limit: v, least: true} }
+func atMost(v float64) target  { return target{limit: v, set: true} }
+func atLeast(v float64) target { return target{limit: v, least: true, set: true} }
 
 func (t target) met(v float64) bool {
 	if t.least {

@@ -59,6 +59,7 @@ type pace struct {
 	idle   time.Duration // how long an idle swarm is measured
 	settle time.Duration // pause before that measurement
 	view   time.Duration // how long viewers of the web page are measured; it contains their slowest call
+	pull   time.Duration // how long the registry delays a slow image
 	ones   int           // number of services with one task
 	trials int           // number of leader losses
 	hosts  int           // number of losses of a host, or of a manager's vote
@@ -68,9 +69,9 @@ type pace struct {
 // together lose the leader twenty times.
 func paces(o options) pace {
 	if o.short {
-		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, view: 200 * time.Millisecond, ones: 2, trials: 1, hosts: 1}
+		return pace{ask: 200 * time.Millisecond, idle: 200 * time.Millisecond, view: 200 * time.Millisecond, pull: time.Second, ones: 2, trials: 1, hosts: 1}
 	}
-	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, view: 45 * time.Second,
+	return pace{ask: 3 * time.Second, idle: 20 * time.Second, settle: 5 * time.Second, view: 45 * time.Second, pull: 20 * time.Second,
 		ones: 20, trials: (20 + o.runs - 1) / o.runs, hosts: 2}
 }
 

@@ -89,6 +89,9 @@ var scenarios = []scenario{
 		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
 	{name: "exec", managers: 1, agents: 1, kind: labHosts, setup: hosts, measure: execs, rows: map[string]target{
 		"ctl exec": none, "ctr task exec": none, "against ctr task exec": atMost(1.5)}},
+	{name: "handover", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: handover(skep), rows: handoverRows(atMost(0)),
+		others: []string{"handover-docker 3m"}},
+	{name: "handover-docker", managers: 3, kind: labHosts, setup: noHosts, slow: true, measure: handover(docker), rows: handoverRows(none)},
 	{name: "docker", managers: 3, replicas: 20, kind: labHosts, setup: noHosts, slow: true, measure: besideDocker, rows: besideRows(),
 		others: []string{"idle 1m 1000 light", "api 1m", "api 3m", "deploy 1m 100 real ×10000", "containers 1m 2 lab hosts ×100"}},
 }
