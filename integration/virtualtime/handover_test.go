@@ -131,7 +131,7 @@ func TestTasksLeaveANodeInTheOrderAndAtThePaceOfTheirService(t *testing.T) {
 				tpl := template("app:1")
 				tpl.Placement.Constraints = []string{onSSD}
 				s.m.mustChangeNode(s.ws[0], &controlv1.UpdateNodeRequest{LabelsAdd: ssdLabel})
-				s.m.createFrom(withPolicy(replicated("web", uint64(tt.replicas)), tt.order, pauses), tpl)
+				s.m.createFrom(withPolicy(replicated("web", uint64(tt.replicas)), tt.order, pauses), tpl) //nolint:gosec // not negative
 				s.awaitServing(tt.replicas, 1)
 				s.m.mustChangeNode(s.ws[1], &controlv1.UpdateNodeRequest{LabelsAdd: ssdLabel})
 				s.m.mustChangeNode(s.ws[0], tt.change)
@@ -220,7 +220,7 @@ func TestAContinuedUpdateMonitorsTheSlotThatFailed(t *testing.T) {
 	for name, replicas := range map[string]int{"one replica": 1, "three replicas": 3} {
 		t.Run(name, func(t *testing.T) {
 			inJudgedSwarm(t, 1, func(t *testing.T, s judgedSwarm) {
-				s.m.mustRun("web", uint64(replicas))
+				s.m.mustRun("web", uint64(replicas)) //nolint:gosec // not negative
 				s.m.mustEdit("web", toImage("app:crashes"))
 				for range 2 {
 					s.awaitUpdate(modelv1.UpdateState_UPDATE_STATE_PAUSED)

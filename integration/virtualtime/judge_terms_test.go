@@ -27,28 +27,28 @@ func slotOf(t *store.Task) slot {
 	return slot{service: t.Service, number: t.Slot}
 }
 
-func (at slot) global() bool { return at.number == 0 }
+func (sl slot) global() bool { return sl.number == 0 }
 
-func (at slot) name(s *store.Snapshot) string {
-	name := s.Service(at.service).GetSpec().GetName()
-	if at.global() {
-		return name + "." + hostnameOf(s, at.node)
+func (sl slot) name(s *store.Snapshot) string {
+	name := s.Service(sl.service).GetSpec().GetName()
+	if sl.global() {
+		return name + "." + hostnameOf(s, sl.node)
 	}
-	return fmt.Sprintf("%s.%d", name, at.number)
+	return fmt.Sprintf("%s.%d", name, sl.number)
 }
 
 // tasks returns the tasks of the slot for which want holds, oldest first.
-func (at slot) tasks(s *store.Snapshot, want func(*store.Snapshot, *store.Task) bool) (found []*store.Task) {
-	for t := range s.TasksBySlot(at.service, at.number) {
-		if slotOf(t) == at && want(s, t) {
+func (sl slot) tasks(s *store.Snapshot, want func(*store.Snapshot, *store.Task) bool) (found []*store.Task) {
+	for t := range s.TasksBySlot(sl.service, sl.number) {
+		if slotOf(t) == sl && want(s, t) {
 			found = append(found, t)
 		}
 	}
 	return found
 }
 
-func (at slot) has(s *store.Snapshot, want func(*store.Snapshot, *store.Task) bool) bool {
-	return len(at.tasks(s, want)) > 0
+func (sl slot) has(s *store.Snapshot, want func(*store.Snapshot, *store.Task) bool) bool {
+	return len(sl.tasks(s, want)) > 0
 }
 
 // slotsOf returns the slots of a service that are not being removed.
