@@ -109,6 +109,10 @@ func (p *planner) successorRevision(s *slot) uint64 {
 func (p *planner) needsSuccessor(s *slot) bool {
 	old, next := s.incumbent, s.successor
 	switch {
+	case p.overtaken(s):
+		return false
+	case !old.live() && next.Revision == p.restartRevision(s): // it is what a restart would create
+		return true
 	case !next.placed(): // nothing is lost with it, so it must be exactly what the slot would get now
 		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole()
 	case old.live() && next.held() && !p.mayRelease(s):
@@ -125,9 +129,19 @@ func (p *planner) needsSuccessor(s *slot) bool {
 	return old == s.moved
 }
 
-// mayRelease reports whether the settings of the service and of the node still allow the held successor of s to start.
+// mayRelease reports whether the service and the node still allow the held successor of s to start. One from before a restore
+// can have addresses that it may not use.
 func (p *planner) mayRelease(s *slot) bool {
-	return p.successorRole() == roleHeld && !p.skipped(s) && !p.Nodes[s.successor.Node].paused()
+	next := s.successor
+	return p.successorRole() == roleHeld && !p.skipped(s) && !p.Nodes[next.Node].paused() && next.CreatedIndex > p.RestoredIndex
+}
+
+// overtaken reports whether the successor of an exclusive slot is about to take over from a newer task. It must not, because
+// its fencing token is the lower one. Until then it pulls the image for the next successor.
+func (p *planner) overtaken(s *slot) bool {
+	old, next := s.incumbent, s.successor
+	return p.Service.GetSpec().GetExclusive() && old != nil && old.CreatedIndex > next.CreatedIndex &&
+		(next.Observed >= taskstate.Ready || next.Revision == p.restartRevision(s))
 }
 
 // abandonSuccessor evicts the successor of s.

@@ -55,12 +55,13 @@ type handoverCase struct {
 	tasks             []Task
 	nodes             map[id.ID]Node
 	prospect, leaving Prospect
+	restored          uint64
 	want              string
 	// state is the state of the update after the plan. Zero means that it is unchanged.
 	state modelv1.UpdateState
 }
 
-func (tt handoverCase) check(t *testing.T) {
+func checkHandover(t *testing.T, tt handoverCase) {
 	t.Helper()
 	for i := range tt.tasks {
 		tt.tasks[i].Role = cmp.Or(tt.tasks[i].Role, roleIncumbent)
@@ -68,7 +69,7 @@ func (tt handoverCase) check(t *testing.T) {
 	if tt.nodes == nil {
 		tt.nodes = nodes()
 	}
-	got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true,
+	got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true, RestoredIndex: tt.restored,
 		Prospect: func(id.ID) Prospect { return cmp.Or(tt.prospect, HasNode) }, Leaving: func(id.ID) Prospect { return tt.leaving }})
 	update, want := cmp.Or(got.Service, tt.svc).GetUpdate(), cmp.Or(tt.state, tt.svc.GetUpdate().GetState())
 	if sorted(show(got)) != sorted(tt.want) || update.GetState() != want {
@@ -100,10 +101,15 @@ func TestAnUpdatePreparesTheSuccessorFirst(t *testing.T) {
 			tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor, nowhere)}, want: "1: stop 1, stop 3"},
 		{name: "start-first takes over when it runs", svc: svc(1, updating(startFirst)), want: "1: stop 1, take 3",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, createdDuringUpdate, revision(2), func(t *Task) { t.Role = roleOverlapping })}},
+		{name: "a pause after the stop gives the slot a successor of its own revision", svc: svc(1, pausedUpdate),
+			tasks: []Task{newTask(1, 1, stoppedJustNow), newTask(3, 1, heldSuccessor)}, want: "1: hold r1, stop 3"},
+		{name: "a successor from before a restore stops no task", svc: svc(1, updating()), restored: 5, tasks: []Task{newTask(1, 1), newTask(3, 1, heldSuccessor)}, want: "1: stop 3"},
+		{name: "an exclusive successor does not follow a newer task", svc: svc(1, exclusive, updating()), want: "1: stop 3",
+			tasks: []Task{newTask(3, 1, mayRun, heldSuccessor), newTask(4, 1, mayRun)}},
 		{name: "an exclusive successor waits for the lease of a lost node", svc: svc(1, exclusive, updating()), nodes: nodes(down),
 			tasks: []Task{newTask(1, 1, mayRun, stoppedJustNow), newTask(3, 1, mayRun, heldSuccessor, on(2))}},
 	} {
-		tt.check(t)
+		checkHandover(t, tt)
 	}
 }
 
@@ -124,7 +130,7 @@ func TestASlotKeepsItsRevisionUntilTheUpdateIsProven(t *testing.T) {
 		{name: "a drain in a paused update", svc: svc(1, pausedUpdate), want: "1: make r1",
 			tasks: []Task{newTask(1, 1, shutDown), newTask(3, 1, failedAttempt, replaced, func(t *Task) { t.Role = roleOverlapping })}},
 	} {
-		tt.check(t)
+		checkHandover(t, tt)
 	}
 }
 
@@ -144,7 +150,7 @@ func TestAnUpdateCompletesOnlyOnEvidence(t *testing.T) {
 		{name: "and pauses if that fails", svc: svc(2, updating(monitored(5))), state: modelv1.UpdateState_UPDATE_STATE_PAUSED,
 			tasks: []Task{newTask(1, 1, ran(4), observed(taskstate.Failed), observedAgo(0)), newTask(2, 2)}},
 	} {
-		tt.check(t)
+		checkHandover(t, tt)
 	}
 }
 
@@ -176,7 +182,7 @@ func TestADrainHandsOverUntilItsDeadline(t *testing.T) {
 		{name: "an update can give a task the room that it lacks", svc: svc(1, updating()), nodes: nodes(drainForEver), prospect: NoRoom, want: "1: hold r2, stop 3",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, nowhere)}},
 	} {
-		tt.check(t)
+		checkHandover(t, tt)
 	}
 }
 

@@ -156,6 +156,9 @@ func (h *history) checkUpdate(t Task, u TaskUpdate) bool {
 		}) {
 			h.t.Fatalf("task %+v is released while another one may run", t)
 		}
+		if h.Service.GetSpec().GetExclusive() && beside(func(o Task) bool { return !o.held() && o.CreatedIndex > t.CreatedIndex }) {
+			h.t.Fatalf("task %+v is released after one with a higher fencing token", t)
+		}
 	case u.Desired == taskstate.Shutdown && h.serves(t) && (!n.drained() || n.LeaveBy > h.Now.UnixNano()) && (t.MayRun || !h.Service.GetSpec().GetExclusive()):
 		if t.Role == roleIncumbent && !beside(func(o Task) bool {
 			return h.serves(o) || o.Desired == taskstate.Ready && o.Observed == taskstate.Ready && h.Nodes[o.Node].ready()

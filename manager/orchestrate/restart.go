@@ -18,15 +18,19 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 	if old != nil && p.refuses(s, revision) {
 		revision = old.Revision
 	}
-	if s.stopping || p.refuses(s, revision) {
-		return
-	}
-	if old.endedByItself() && old.wanted() {
-		if at, again := p.restartTime(old); !again || !p.reached(at) {
-			return
+	switch {
+	case p.refuses(s, revision):
+	case s.stopping:
+		if t := s.attempt; t != nil && t.held() && t.class == evicted && s.successor == nil && p.successorRole() == roleHeld {
+			p.create(s, plan, revision, roleHeld) // the handover was too far advanced to end, and the slot must keep its room
 		}
+	case old.endedByItself() && old.wanted():
+		if at, again := p.restartTime(old); again && p.reached(at) {
+			p.create(s, plan, revision, roleIncumbent)
+		}
+	default:
+		p.create(s, plan, revision, roleIncumbent)
 	}
-	p.create(s, plan, revision, roleIncumbent)
 }
 
 // restartRevision returns the revision for a slot that has lost its task.

@@ -44,6 +44,8 @@ type Situation struct {
 	Holds bool
 	// AwaitsLeases is true if no container of the exclusive service can start, because unknown ones may run.
 	AwaitsLeases bool
+	// RestoredIndex is the index of the log entry at which the swarm was last restored, or 0.
+	RestoredIndex uint64
 	// KeptRuns is the cluster setting for the number of ended runs of a job that are kept.
 	// Zero means the default; a negative value keeps as many as possible.
 	KeptRuns int

@@ -70,8 +70,12 @@ func (s *state) checkExclusive(t *Task) *Conflict {
 		return conflictf(KindCluster, s.cluster.GetId(), "can have containers of exclusive services that it does not know")
 	}
 	for other := range (&Snapshot{state: s}).TasksBySlot(t.Service, t.Slot) {
-		if other.ID != t.ID && !other.Held() && s.mayRun(other) {
+		switch {
+		case other.ID == t.ID, other.Held():
+		case s.mayRun(other):
 			return mayRunConflict(other)
+		case t.Role != modelv1.TaskRole_TASK_ROLE_UNSPECIFIED && t.CreatedIndex != 0 && other.CreatedIndex > t.CreatedIndex && !other.Node.IsZero():
+			return conflictf(KindTask, t.ID.Bytes(), "has a lower fencing token than task %s of its slot", other.ID)
 		}
 	}
 	return nil

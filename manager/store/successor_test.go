@@ -99,3 +99,14 @@ func TestATaskKeepsWhenItRanAndThatItsHostRebooted(t *testing.T) {
 		}
 	}
 }
+
+func TestAnExclusiveTaskIsNotReleasedAfterANewerOne(t *testing.T) {
+	t.Parallel()
+	s, restarted := exclusiveStore(t), num(201)
+	hold(t, s, task2, node2)
+	failed := &modelv1.TaskStatus{State: taskstate.Failed}
+	must(t, s, opReport(task1, node1, failed), opTask(restarted, web, node1, 1), opReport(restarted, node1, failed))
+	if release(s, task2) == nil {
+		t.Error("the task with the lower fencing token was released")
+	}
+}

@@ -3342,7 +3342,7 @@ type ServiceView struct {
 	Completions uint64 `protobuf:"varint,8,opt,name=completions,proto3" json:"completions,omitempty"`
 	// Time at which the schedule starts the next run. 0: the service has no schedule.
 	NextRun int64 `protobuf:"varint,9,opt,name=next_run,json=nextRun,proto3" json:"next_run,omitempty"`
-	// Only with a slot for each node: the part of desired, or of completions, on nodes that get no task now.
+	// Only with a slot for each node: the number of nodes that get no task now, in addition to desired or completions.
 	LeftOut       uint64 `protobuf:"varint,10,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
