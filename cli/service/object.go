@@ -48,6 +48,8 @@ type revision struct{ Current, Previous, Target uint64 }
 type serviceStatus struct {
 	RunningTasks, DesiredTasks uint64
 	CompletedTasks             uint64 `json:",omitempty"`
+	// LeftOutNodes is the number of nodes that should have a task and get none, in addition to DesiredTasks.
+	LeftOutNodes uint64 `json:",omitempty"`
 }
 
 type previousSpec struct{ TaskTemplate taskTemplate }
@@ -151,7 +153,7 @@ func newObject(v *controlv1.ServiceView) object {
 		UpdatedAt:     formatter.Time(svc.GetMeta().GetUpdatedAt()),
 		Spec:          newSpec(svc.GetSpec(), v.GetTemplate()),
 		JobStatus:     newJobStatus(v),
-		ServiceStatus: serviceStatus{v.GetRunning(), formatter.DesiredTasks(v), v.GetCompleted()},
+		ServiceStatus: serviceStatus{v.GetRunning(), v.GetDesired(), v.GetCompleted(), v.GetLeftOut()},
 		Endpoint:      newEndpoint(v),
 		Revision:      revision{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()},
 		Removing:      svc.GetRemoving(),

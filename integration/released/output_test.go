@@ -27,7 +27,7 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 				}
 				continue
 			}
-			was, now := r.read("output", file), []byte(out)
+			was, now := r.corrected(file), []byte(out)
 			for _, fault := range missingKeys(shapeOf(parseJSON(r.T, was)), shapeOf(parseJSON(r.T, now)), varies[file]) {
 				r.Errorf("ctl %s: %s", command, fault)
 			}
@@ -38,6 +38,17 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 			}
 		}
 	})
+}
+
+// corrected returns a file of the released output, with the right results from testdata/corrected-results.tsv.
+func (r release) corrected(file string) []byte {
+	output := r.read("output", file)
+	for _, row := range (release{r.T, "testdata"}).table(5, "corrected-results.tsv") {
+		if row[0] == filepath.Base(r.dir) && row[1] == file {
+			output = bytes.Replace(output, []byte(row[2]), []byte(row[3]), 1)
+		}
+	}
+	return output
 }
 
 // withoutNewMethods removes from roles the methods that the released output does not name in any role. So a role can get a
