@@ -77,6 +77,7 @@ func (j *judge) checkCommit(c commit) {
 	}
 	for svc := range c.after.Services() {
 		j.checkEvidence(c, svc)
+		j.forgetSlotsWithoutNode(c, svc)
 	}
 }
 
@@ -100,6 +101,16 @@ func (j *judge) remember(s *store.Snapshot, changed []*store.Task) {
 	}
 	maps.DeleteFunc(j.emptied, func(at slot, _ bool) bool {
 		return at.has(s, serves) || !at.has(s, isKept) || at.global() && !acceptsTasks(s.Node(at.node))
+	})
+}
+
+// forgetSlotsWithoutNode forgets the empty slots of svc whose task finds no node, if svc has got another target. Such a
+// slot counts for the work that has emptied it, but does not block later updates: it can wait for ever.
+func (j *judge) forgetSlotsWithoutNode(c commit, svc *modelv1.Service) {
+	maps.DeleteFunc(j.emptied, func(at slot, _ bool) bool {
+		return at.service == storedID(svc.GetId()) && at.has(c.after, func(_ *store.Snapshot, t *store.Task) bool {
+			return t.Desired == running && t.Node.IsZero() && t.Revision != svc.GetTarget()
+		})
 	})
 }
 

@@ -143,6 +143,16 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 	return nil
 }
 
+// Incumbent returns the newest task in the slot of t that is no successor, or nil. It can be newer than a successor.
+func (p *Preview) Incumbent(t *store.Task) *store.Task {
+	for _, o := range slices.Backward(slotTasks(p.round.snap, t.Service, slotOf(t))) {
+		if !o.Held() && o.Role != modelv1.TaskRole_TASK_ROLE_OVERLAPPING {
+			return o
+		}
+	}
+	return nil
+}
+
 // Failures returns how many tasks in the slot of t have failed recently, and the last of them.
 func (p *Preview) Failures(t *store.Task) (count int, last *store.Task) {
 	since := p.round.now.Add(-orchestrate.FailureWindow).UnixNano()

@@ -33,6 +33,7 @@ func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
 			if t.Desired <= taskstate.Running {
 				tasks[i] = t
 			}
+		case display.IsSuccessor(tasks[i]) && tasks[i].Desired <= taskstate.Running: // t was restarted beside it
 		case t.HoldsReplica() || !tasks[i].HoldsReplica():
 			tasks[i] = t
 		}

@@ -15,10 +15,7 @@ func (e *explainer) incumbent(t *store.Task) *store.Task {
 	if !display.IsSuccessor(t) {
 		return nil
 	}
-	old := e.preview.Predecessor(t)
-	for old != nil && display.IsSuccessor(old) { // an earlier attempt
-		old = e.preview.Predecessor(old)
-	}
+	old := e.preview.Incumbent(t)
 	if old == nil || old.Terminal() || old.Node.IsZero() {
 		return nil
 	}

@@ -138,7 +138,7 @@ func TestExplainSaysWhyAnUpdateHasNotStoppedTheOldTask(t *testing.T) {
 		},
 		"another platform": {
 			change: func(tpl *modelv1.TaskTemplate) {
-				tpl.Placement = &modelv1.Placement{Platforms: []string{"linux/arm64"}}
+				tpl.Container.Image, tpl.Placement = "web:2", &modelv1.Placement{Platforms: []string{"linux/arm64"}}
 			},
 			want: []string{"its successor waits: no suitable node", "next: ctl node inspect --pretty dev01"},
 		},
@@ -177,4 +177,13 @@ func TestASuccessorInAFullNetworkNamesTheUpdateWithoutPreparation(t *testing.T) 
 		w.Settle(nil)
 		w.wantAnswer("web", "its successor waits: network small has no free address", "next: ctl service update --update-prepare=false web")
 	})
+}
+
+func TestExplainNamesASuccessorThatIsOlderThanTheRestartedTask(t *testing.T) {
+	t.Parallel()
+	w := newHandoverWorld(t, 2)
+	x := w.Create(web())
+	w.TaskWithRole(10, x, 1, 2, modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Preparing)
+	w.TaskWithRole(11, x, 1, 1, modelv1.TaskRole_TASK_ROLE_INCUMBENT, taskstate.Running)
+	w.wantAnswer("web", "web.1: the old task serves, and its successor waits", "the old task runs on dev01")
 }
