@@ -2,7 +2,6 @@ package orchestrate
 
 import (
 	"math"
-	"slices"
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
@@ -36,17 +35,17 @@ func (p *planner) lingers(t *Task, n Node) bool {
 		if p.leaving(n) == NoTask {
 			return false
 		}
-	case n.LeaveBy != math.MaxInt64 && p.prospect(t) == NoNode && p.leaving(n) <= NoNode:
+	case n.LeaveBy != math.MaxInt64 && p.prospect(t, t.Revision) == NoNode && p.leaving(n) <= NoNode:
 		return false
 	}
 	return n.LeaveBy == math.MaxInt64 || !p.reached(n.LeaveBy)
 }
 
-func (p *planner) prospect(t *Task) Prospect {
+func (p *planner) prospect(t *Task, revision uint64) Prospect {
 	if p.Prospect == nil {
 		return HasNode
 	}
-	return p.Prospect(t.ID)
+	return p.Prospect(t.ID, revision)
 }
 
 func (p *planner) leaving(n Node) Prospect {
@@ -56,36 +55,25 @@ func (p *planner) leaving(n Node) Prospect {
 	return p.Leaving(n.ID)
 }
 
-// drainGoesFirst reports whether the tasks that must leave their nodes get the turns. An update keeps them while the
-// drain cannot advance, because the update can be the operator's remedy for that.
-func (p *planner) drainGoesFirst() bool {
-	switch {
-	case p.global() || !slices.ContainsFunc(p.wanted, func(s *slot) bool { return s.incumbent.leaves() }):
-		return false
-	case !p.updating():
-		return true
-	case slices.ContainsFunc(p.wanted, func(s *slot) bool { return p.outdated(s) && s.incumbent.preparing() }):
+// updateHelps reports whether the task of s, which must leave its node, gets the target revision although that is in doubt. The
+// update can be the operator's remedy for a revision that finds no node or is rejected.
+func (p *planner) updateHelps(s *slot) bool {
+	old, target := s.incumbent, p.svc.GetTarget()
+	if !p.outdated(s) || len(s.failures(target)) > 0 || p.prospect(old, target) != HasNode {
 		return false
 	}
-	return slices.ContainsFunc(p.wanted, func(s *slot) bool {
-		failed := p.outdated(s) && s.attempt.endedByItself() && s.attempt.Revision != p.svc.GetTarget()
-		return s.incumbent.leaves() && !failed && (s.successor.placed() || p.prospect(s.incumbent) == HasNode)
-	})
+	return p.prospect(old, old.Revision) != HasNode || s.attempt.endedByItself() && s.attempt.Revision == old.Revision
 }
 
-// drainProgress returns the progress of s while tasks leave their nodes. Each task that is about to serve delays them.
+// drainProgress returns the progress of s while tasks leave their nodes.
 func (p *planner) drainProgress(s *slot) progress {
 	switch t := s.incumbent; {
-	case s.successor != nil:
+	case !t.leaves() && (p.interrupted(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor != nil:
 		return inProgress
-	case t.leaves() && s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
+	case !t.leaves():
+		return done
+	case s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
 		return postponed
-	case t.leaves():
-		return waiting
-	case t.runs() && !p.pausesAfter(t.RanAt), t.live() && !t.placed(), t.endedByItself():
-		return done
-	case t.preparing() && p.successorRole() != roleIncumbent: // so it is no successor, and its pull can hang
-		return done
 	}
-	return inProgress
+	return waiting
 }

@@ -32,15 +32,16 @@ func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
 	if t := s.attempt; t != nil && t.held() && t.wanted() && t.class != dead && !t.Node.IsZero() {
 		return // this plan shuts it down, and the next one can use its room
 	}
+	revision := p.successorRevision(s)
 	if role != roleIncumbent && (old.placed() || !old.live() && p.outdated(s)) { // a task without a node has nothing to lose
-		p.create(s, plan, p.successorRevision(s), role)
+		p.create(s, plan, revision, role)
 		return
 	}
-	if old.live() && (!p.drains || p.prospect(old) == HasNode) {
+	if old.live() && (!old.leaves() || p.prospect(old, revision) == HasNode) {
 		p.stopIncumbent(s)
 	}
 	if !old.live() && !s.stopping {
-		p.create(s, plan, p.successorRevision(s), roleIncumbent)
+		p.create(s, plan, revision, roleIncumbent)
 	}
 }
 
@@ -56,7 +57,7 @@ func (p *planner) handOver(s *slot, plan *SlotPlan) {
 	case p.prepared(next), next.Revision == p.restartRevision(s):
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running})
 		s.incumbent, s.successor = next, nil
-	default: // the successor may never be prepared
+	case !next.placed(), !old.endedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
 		p.restart(s, plan)
 	}
 }
@@ -71,14 +72,14 @@ func (p *planner) prepared(t *Task) bool {
 	return p.serves(t) || t.held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
 }
 
-// stopIncumbent evicts the live incumbent of s, unless it is the last of several that a drain must leave serving.
+// stopIncumbent evicts the live incumbent of s, unless that is one interruption too many.
 func (p *planner) stopIncumbent(s *slot) {
 	old := s.incumbent
 	if p.serves(old) && !s.successor.runs() {
-		if old.leaves() && p.serving == 1 && len(p.wanted) > 1 {
+		if !p.mayInterrupt(s) {
 			return
 		}
-		p.serving--
+		p.serving, p.interruptions = p.serving-1, p.interruptions+1
 	}
 	if old == s.moved {
 		old.stopReason = cmp.Or(old.stopReason, "moved to balance the nodes")
@@ -97,9 +98,9 @@ func (p *planner) successorRole() modelv1.TaskRole {
 	return roleIncumbent
 }
 
-// successorRevision returns the revision of a new task in a handover. A drain changes no revision that a restart would keep.
+// successorRevision returns the revision of a new task in a handover.
 func (p *planner) successorRevision(s *slot) uint64 {
-	if p.drains || p.paused() {
+	if p.paused() || s.incumbent.leaves() && !p.updateHelps(s) {
 		return p.restartRevision(s)
 	}
 	return p.svc.GetTarget()
@@ -124,7 +125,7 @@ func (p *planner) needsSuccessor(s *slot) bool {
 	case !old.live(), next.runs(): // the slot has nothing better
 		return true
 	case old.leaves(): // of a drain; it leaves its room to a later task of the service that has no node
-		return p.drains && next.CreatedIndex >= p.newestUnplaced
+		return next.CreatedIndex >= p.newestUnplaced
 	}
 	return old == s.moved
 }

@@ -23,6 +23,8 @@ func drainSuccessor(t *Task) {
 	t.Revision, t.Node = 1, nodeN(2)
 }
 
+func justReleased(t *Task) { t.Observed, t.DesiredAt = taskstate.Starting, epoch.UnixNano() }
+
 func shutDown(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
 
 func drainFor(seconds int64) func(*Node) {
@@ -50,13 +52,14 @@ func parallelism(n uint64) func(*modelv1.Service) {
 
 // A handoverCase is one plan in a swarm at feature level 4.
 type handoverCase struct {
-	name              string
-	svc               *modelv1.Service
-	tasks             []Task
-	nodes             map[id.ID]Node
-	prospect, leaving Prospect
-	restored          uint64
-	want              string
+	name  string
+	svc   *modelv1.Service
+	tasks []Task
+	nodes map[id.ID]Node
+	// prospect and target are those of the revisions 1 and 2. Zero means HasNode.
+	prospect, target, leaving Prospect
+	restored                  uint64
+	want                      string
 	// state is the state of the update after the plan. Zero means that it is unchanged.
 	state modelv1.UpdateState
 }
@@ -70,7 +73,9 @@ func checkHandover(t *testing.T, tt handoverCase) {
 		tt.nodes = nodes()
 	}
 	got := Plan(Situation{Service: tt.svc, Tasks: tt.tasks, Nodes: tt.nodes, Now: epoch, Remembers: true, Holds: true, RestoredIndex: tt.restored,
-		Prospect: func(id.ID) Prospect { return cmp.Or(tt.prospect, HasNode) }, Leaving: func(id.ID) Prospect { return tt.leaving }})
+		Prospect: func(_ id.ID, revision uint64) Prospect {
+			return cmp.Or([]Prospect{tt.prospect, tt.target}[revision-1], HasNode)
+		}, Leaving: func(id.ID) Prospect { return tt.leaving }})
 	update, want := cmp.Or(got.Service, tt.svc).GetUpdate(), cmp.Or(tt.state, tt.svc.GetUpdate().GetState())
 	if sorted(show(got)) != sorted(tt.want) || update.GetState() != want {
 		t.Errorf("%s: plan %q, update %v; want %q, %v", tt.name, show(got), update, tt.want, want)
@@ -124,7 +129,9 @@ func TestASlotKeepsItsRevisionUntilTheUpdateIsProven(t *testing.T) {
 		{name: "a crash beside a successor without a node", svc: svc(1, updating()), want: "1: make r1, stop 1",
 			tasks: []Task{newTask(1, 1, observed(taskstate.Failed)), newTask(3, 1, waits)}},
 		{name: "a crash beside a successor that its node prepares", svc: svc(1, updating()), want: "1: make r1, stop 1",
-			tasks: []Task{newTask(1, 1, observed(taskstate.Failed)), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
+			tasks: []Task{newTask(1, 1, observed(taskstate.Failed), func(t *Task) { t.RanAt = t.CreatedAt }), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
+		{name: "but no task that has never run", svc: svc(1, updating()),
+			tasks: []Task{newTask(1, 1, observed(taskstate.Rejected)), newTask(3, 1, heldSuccessor, observed(taskstate.Preparing))}},
 		{name: "never in a rollback", svc: svc(2, updating(), func(s *modelv1.Service) { s.Update.State = modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED }),
 			tasks: []Task{newTask(1, 1), newTask(2, 2, observed(taskstate.Failed)), newTask(3, 1, waits)}, want: "2: make r2, stop 2"},
 		{name: "a drain in a paused update", svc: svc(1, pausedUpdate), want: "1: make r1",
@@ -161,7 +168,7 @@ func TestADrainHandsOverUntilItsDeadline(t *testing.T) {
 	for _, tt := range []handoverCase{
 		{name: "one slot after the other", svc: svc(2), nodes: draining, tasks: both(), want: "1: hold r1"},
 		{name: "in the order of the service", svc: svc(2, startsFirst), nodes: draining, tasks: both(), want: "1: overlap r1"},
-		{name: "the next one waits until the first runs", svc: svc(2), nodes: draining, tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), observed(taskstate.Starting))}},
+		{name: "the next one waits until the first runs", svc: svc(2), nodes: draining, tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), justReleased)}},
 		{name: "a slot in its restart delay delays nothing", svc: svc(2), nodes: draining, want: "2: hold r1",
 			tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), observed(taskstate.Failed), observedAgo(1))}},
 		{name: "one of several stays", svc: svc(2, parallelism(0)), nodes: draining, want: "1: stop 1",
@@ -177,8 +184,18 @@ func TestADrainHandsOverUntilItsDeadline(t *testing.T) {
 		{name: "but not without a deadline", svc: svc(1), nodes: nodes(drainForEver), prospect: NoNode, leaving: NoNode, tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, nowhere)}},
 		{name: "a global task waits for all others", svc: svc(0, global), nodes: nodes(drainFor(60), pause, pause), leaving: NoNode, tasks: []Task{newTask(1, 0)}},
 		{name: "and then stops", svc: svc(0, global), nodes: nodes(drainFor(60), pause, pause), tasks: []Task{newTask(1, 0)}, want: "node 1: remove 1"},
-		{name: "it goes before an update that waits", svc: svc(2, updating()), nodes: draining, want: "1: stop 3; 2: hold r1",
+		{name: "it does not wait for an update", svc: svc(2, updating()), nodes: draining, want: "2: hold r1",
 			tasks: []Task{newTask(1, 1, on(2)), newTask(2, 2), newTask(3, 1, heldSuccessor, nowhere)}},
+		{name: "nor an update for it", svc: svc(2, updating()), nodes: draining, want: "2: stop 2, make r2",
+			tasks: []Task{newTask(1, 1), newTask(2, 2, nowhere), newTask(3, 1, drainSuccessor)}},
+		{name: "together they interrupt one slot", svc: svc(3, updating()), nodes: draining, want: "1: stop 1",
+			tasks: []Task{newTask(1, 1), newTask(2, 2, on(2)), newTask(3, 3, on(2)), newTask(4, 1, drainSuccessor), newTask(5, 2, heldSuccessor, on(2))}},
+		{name: "until it runs", svc: svc(3, updating()), nodes: nodes(),
+			tasks: []Task{newTask(2, 2, on(2)), newTask(3, 3, on(2)), newTask(4, 1, justReleased), newTask(5, 2, heldSuccessor, on(2))}},
+		{name: "a sibling that restarts changes nothing", svc: svc(3, updating()), nodes: draining, tasks: []Task{newTask(1, 1), newTask(2, 2, on(2)),
+			newTask(3, 3, on(2), observed(taskstate.Preparing)), newTask(4, 1, drainSuccessor, observed(taskstate.Preparing)), newTask(5, 2, heldSuccessor, nowhere)}},
+		{name: "a rejected successor is tried again during an update without a node", svc: svc(1, updating()), nodes: draining, target: NoNode, want: "1: hold r1, stop 3",
+			tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, observed(taskstate.Rejected))}},
 		{name: "an update can give a task the room that it lacks", svc: svc(1, updating()), nodes: nodes(drainForEver), prospect: NoRoom, want: "1: hold r2, stop 3",
 			tasks: []Task{newTask(1, 1), newTask(3, 1, drainSuccessor, nowhere)}},
 	} {

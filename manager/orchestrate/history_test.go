@@ -49,6 +49,12 @@ func drawHistory(t *rapid.T) *history {
 	}
 	h := &history{t: t, faults: make(map[uint64]taskstate.State), deleted: make(map[id.ID]bool),
 		Situation: Situation{Service: s, Nodes: nodes(), Now: epoch, Holds: true, Remembers: true}}
+	h.Prospect = func(_ id.ID, revision uint64) Prospect {
+		if h.faults[revision] == taskstate.Pending {
+			return NoRoom
+		}
+		return HasNode
+	}
 	h.settle()
 	return h
 }

@@ -17,7 +17,7 @@
 // All planned work is a handover: an update, a rollback, a move, a drain and a violated constraint. A slot gets its turn,
 // and then a successor beside the incumbent. Under stop-first the successor is held: its node prepares it, the incumbent
 // stops, and after its end the successor is released. Under start-first the incumbent stops when the successor runs. A
-// drain has its turns before an update, and at its deadline the remaining tasks stop at once.
+// drain has turns of its own, and at its deadline the remaining tasks stop at once.
 //
 // Invariants:
 //
@@ -25,7 +25,8 @@
 //     surplus slot, the last tasks of a drain, and stop-first without preparation.
 //   - Under stop-first, a task may start only after each other task of its slot has ended or is lost. A task of an
 //     exclusive service is lost only when MayRun is false.
-//   - No slot gets a turn while as many slots as the parallelism are in progress.
+//   - No slot gets a turn while as many slots of its queue as the parallelism are in progress, and no task stops for a
+//     held successor while as many slots are interrupted.
 //   - A new task has the target revision or that of its slot.
 //   - Deleting ended tasks that the result does not list as Needed changes no plan.
 //   - If the state is already as desired, the plan is empty.
@@ -113,10 +114,8 @@ type planner struct {
 	wanted []*slot
 	// proven is true if a task of the target revision has run for the monitoring time of the update.
 	proven bool
-	// drains is true if the turns go to the tasks that must leave their nodes.
-	drains bool
-	// serving is the number of slots that still serve after the stops that the plan has so far.
-	serving int
+	// serving and interruptions count the slots that serve and that are interrupted, with the stops that the plan has so far.
+	serving, interruptions uint64
 	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.
 	newestUnplaced uint64
 	result         Result

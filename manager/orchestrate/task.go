@@ -64,10 +64,9 @@ func (t *Task) held() bool  { return t.Role == roleHeld }
 
 // The following methods are false for nil.
 
-func (t *Task) live() bool      { return t != nil && t.class == live }
-func (t *Task) placed() bool    { return t.live() && !t.Node.IsZero() }
-func (t *Task) runs() bool      { return t.live() && t.Observed == taskstate.Running }
-func (t *Task) preparing() bool { return t.placed() && t.Observed < taskstate.Ready }
+func (t *Task) live() bool   { return t != nil && t.class == live }
+func (t *Task) placed() bool { return t.live() && !t.Node.IsZero() }
+func (t *Task) runs() bool   { return t.live() && t.Observed == taskstate.Running }
 
 // leaves reports whether t runs until it has a successor on another node.
 func (t *Task) leaves() bool { return t.live() && t.stopReason != "" }

@@ -12,42 +12,74 @@ type progress uint8
 
 const (
 	waiting    progress = iota // for its turn
-	postponed                  // its successor has failed, and the next attempt is not due yet
+	postponed                  // wants no turn now, for example before the next attempt after a failure
 	inProgress                 // counts towards the parallelism
 	done
 )
 
-// giveTurns ends the handovers that are not needed any more, and marks the slots that may begin one.
+// giveTurns ends the handovers that are not needed any more, and marks the slots that may begin one. The slots whose tasks
+// must leave their nodes have a queue of their own, so that a drain and an update never wait for each other's turns.
 func (p *planner) giveTurns() {
-	p.drains = p.drainGoesFirst()
+	drains := false
 	for _, s := range p.wanted {
-		if t := s.incumbent; p.serves(t) {
+		switch t := s.incumbent; {
+		case p.serves(t):
 			p.serving++
-		} else if t.live() && !t.placed() {
+		case p.interrupted(s):
+			p.interruptions++
+		case t.live() && !t.placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
 		}
+		drains = drains || s.incumbent.leaves()
 	}
 	for _, s := range p.wanted {
 		if s.successor != nil && !p.needsSuccessor(s) {
 			s.abandonSuccessor()
 		}
 	}
-	switch {
-	case p.drains:
+	if drains {
 		p.limitTurns(p.drainProgress)
-	case len(p.svc.GetMoves()) > 0:
-		p.limitTurns(p.movePace)
-	case p.replacesOldTasks():
-		p.limitTurns(p.updatePace)
+	}
+	pace := p.updatePace
+	if len(p.svc.GetMoves()) > 0 {
+		pace = p.movePace
+	}
+	if !p.paused() || len(p.svc.GetMoves()) > 0 {
+		p.limitTurns(func(s *slot) progress {
+			if s.incumbent.leaves() {
+				return postponed
+			}
+			return pace(s)
+		})
 	}
 }
 
-// due reports whether the work that has the turns replaces the incumbent of s.
+// due reports whether planned work replaces the incumbent of s.
 func (p *planner) due(s *slot) bool {
-	if p.drains {
-		return s.incumbent.leaves()
+	return s.incumbent.leaves() || p.outdated(s) || s.moved != nil && s.moved == s.incumbent
+}
+
+// interrupted reports whether s is between the stop of one task and the start of its successor. A slot whose node may never
+// finish that does not count.
+func (p *planner) interrupted(s *slot) bool {
+	switch t := s.incumbent; {
+	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode, p.skipped(s):
+		return false
+	case t.live():
+		released := t.DesiredAt > t.CreatedAt
+		return t.placed() && (released || p.successorRole() == roleIncumbent)
 	}
-	return p.outdated(s) || s.moved != nil && s.moved == s.incumbent
+	return true
+}
+
+// mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
+// interruptions of a drain and an update together, and a drain leaves one of several tasks serving.
+func (p *planner) mayInterrupt(s *slot) bool {
+	most := p.config().GetParallelism()
+	if s.successor != nil && most > 0 && p.interruptions >= most {
+		return false
+	}
+	return !s.incumbent.leaves() || p.serving > 1 || len(p.wanted) == 1
 }
 
 // limitTurns gives turns to waiting slots, until as many are in progress as the parallelism allows.

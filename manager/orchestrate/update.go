@@ -91,7 +91,7 @@ func (p *planner) triedAt(s *slot) int64 {
 // updateProgress returns the progress of the update in s.
 func (p *planner) updateProgress(s *slot) progress {
 	switch t := s.incumbent; {
-	case s.successor != nil:
+	case s.successor != nil && (p.outdated(s) || !t.runs()): // else it belongs to a drain
 		return inProgress
 	case p.outdated(s):
 		return p.attemptProgress(s.attempt)

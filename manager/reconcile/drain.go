@@ -10,12 +10,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A departure identifies tasks with the same requirements that leave the same node.
-type departure struct {
-	refusalKey
-	node id.ID
-}
-
 // mustLeave reports whether t has not ended, and its node is drained or does not satisfy its constraints.
 func (r *round) mustLeave(t *store.Task) bool {
 	f := r.nodes[t.Node]
@@ -26,17 +20,17 @@ func (f *nodeFacts) drained() bool {
 	return f.place.Availability == modelv1.Availability_AVAILABILITY_DRAIN
 }
 
-// prospect returns whether another node takes a successor of t, which belongs to the service of sp.
-func (sp *servicePlanner) prospect(t *store.Task) orchestrate.Prospect {
-	key := departure{sp.refusalKey(t.Revision, t.Slot), t.Node}
+// prospect returns whether a node takes a task of a revision in a slot. t has the slot and must leave its node.
+func (sp *servicePlanner) prospect(t *store.Task, number uint64) orchestrate.Prospect {
+	key := sp.refusalKey(number, t.Slot)
 	best, known := sp.prospects[key]
 	if known {
 		return best
 	}
-	g, candidates := sp.requirements(t.Revision, t.Slot)
+	g, candidates := sp.requirements(number, t.Slot)
 	best = orchestrate.NoNode
 	for _, node := range candidates {
-		if f := sp.nodes[node]; node == t.Node || f.drained() || f.pending {
+		if f := sp.nodes[node]; f.drained() || f.pending {
 			continue
 		}
 		cause, _ := sp.scheduler().Cause(g, node)
@@ -67,7 +61,7 @@ func (r *round) leaving(node id.ID) orchestrate.Prospect {
 		case t.Run != 0:
 			best = max(best, orchestrate.NoRoom)
 		case t.Slot != 0:
-			best = max(best, r.plannerOf(t.Service).prospect(t))
+			best = max(best, r.plannerOf(t.Service).prospect(t, t.Revision))
 		}
 	}
 	r.leavingNodes[node] = best

@@ -143,14 +143,18 @@ func (p *Preview) Predecessor(t *store.Task) (before *store.Task) {
 	return nil
 }
 
-// Incumbent returns the newest task in the slot of t that is no successor, or nil. It can be newer than a successor.
-func (p *Preview) Incumbent(t *store.Task) *store.Task {
-	for _, o := range slices.Backward(slotTasks(p.round.snap, t.Service, slotOf(t))) {
-		if !o.Held() && o.Role != modelv1.TaskRole_TASK_ROLE_OVERLAPPING {
+// Incumbent returns the task that has the slot of t or was told to stop last, or nil. It can be newer than a successor.
+func (p *Preview) Incumbent(t *store.Task) (last *store.Task) {
+	for _, o := range slotTasks(p.round.snap, t.Service, slotOf(t)) {
+		switch {
+		case o.Held(), o.Role == modelv1.TaskRole_TASK_ROLE_OVERLAPPING:
+		case o.HoldsReplica():
 			return o
+		case last == nil || o.DesiredAt >= last.DesiredAt || o.Desired <= taskstate.Running:
+			last = o
 		}
 	}
-	return nil
+	return last
 }
 
 // Failures returns how many tasks in the slot of t have failed recently, and the last of them.

@@ -28,7 +28,7 @@ type round struct {
 	groups    map[revision]*schedule.Group
 	board     *schedule.Board // created on first use
 	// prospects and leavingNodes contain the results of prospect and leaving.
-	prospects    map[departure]orchestrate.Prospect
+	prospects    map[refusalKey]orchestrate.Prospect
 	leavingNodes map[id.ID]orchestrate.Prospect
 	// hasOldAgents is true if a node that is not Down is below feature level 4.
 	hasOldAgents bool
@@ -66,7 +66,7 @@ type outcome struct {
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		prospects: make(map[departure]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect)}
+		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect)}
 	if len(w.dirty) == 0 {
 		return r
 	}

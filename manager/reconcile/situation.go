@@ -55,8 +55,8 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		Accepts:            sp.accepts,
 		Leaving:            sp.leaving,
 		Zones:              func(node id.ID) []string { return sp.group(target).Zones(&sp.nodes[node].place) },
-		Prospect: func(task id.ID) orchestrate.Prospect {
-			prospect := sp.prospect(sp.snap.Task(task))
+		Prospect: func(task id.ID, number uint64) orchestrate.Prospect {
+			prospect := sp.prospect(sp.snap.Task(task), number)
 			if prospect != orchestrate.HasNode {
 				o.unplaced, o.lacksResources = true, true
 			}
