@@ -20,6 +20,8 @@ func TestServiceFenceShowsTheNewestToken(t *testing.T) {
 				Id: clitest.ID(fmt.Sprint("task ", token)), Service: db.Service.Id, Slot: slot, CreatedIndex: token, Status: &modelv1.TaskStatus{}}})
 		}
 	}
+	s.Tasks = append(s.Tasks, &controlv1.TaskView{Task: &modelv1.Task{
+		Id: clitest.ID("held"), Service: db.Service.Id, Slot: 2, CreatedIndex: 100, Role: modelv1.TaskRole_TASK_ROLE_HELD, Status: &modelv1.TaskStatus{}}})
 	check(t, clitest.Run(t, s, "service", "fence", "db.eu.1"), 0, "2251799813685248\n")
 	check(t, clitest.Run(t, s, "service", "fence", "db.eu.2"), 0, "99\n")
 	check(t, clitest.Run(t, s, "service", "fence", "db.eu.3"), 1, "", "service db.eu has no replica 3")

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func fence(s *iostreams.Streams) *cli.Command {
@@ -49,7 +50,7 @@ func parseReplica(arg string) (service string, slot uint64, err error) {
 	return arg[:at], slot, nil
 }
 
-// fencingToken returns the token of the newest task in a slot.
+// fencingToken returns the token of the newest task in a slot. A held one does not count: the task before it still needs its own.
 func fencingToken(ctx context.Context, api *conn.Conn, ref string, slot uint64) (token uint64, err error) {
 	v, err := get(ctx, api, ref)
 	if err != nil {
@@ -60,7 +61,7 @@ func fencingToken(ctx context.Context, api *conn.Conn, ref string, slot uint64) 
 		return 0, err
 	}
 	for _, t := range tasks {
-		if t.GetTask().GetSlot() == slot {
+		if t.GetTask().GetSlot() == slot && t.GetTask().GetRole() != modelv1.TaskRole_TASK_ROLE_HELD {
 			token = max(token, t.GetTask().GetCreatedIndex())
 		}
 	}
