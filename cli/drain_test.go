@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -99,6 +100,11 @@ func TestNodeUpdateDoesNotWaitForAnEarlierDrain(t *testing.T) {
 	s.Nodes[0].Node.Spec.Availability = modelv1.Availability_AVAILABILITY_DRAIN
 	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); taskLists(s) > 0 {
 		t.Errorf("called %v, want no wait", s.Calls)
+	}
+	s, _ = drainingSwarm()
+	s.Nodes[0].Node.LeaveBy = math.MaxInt64
+	if check(t, updateDev01(t, s, "--label-add rack=1 --timeout 5s"), 0, "dev01\n"); taskLists(s) > 0 {
+		t.Errorf("called %v after another label without a deadline, want no wait", s.Calls)
 	}
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"math"
 	"strings"
 	"time"
 
@@ -67,7 +68,8 @@ func evictsTasks(req *controlv1.UpdateNodeRequest, n *modelv1.Node) bool {
 	if n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_DRAIN {
 		return req.Availability != nil
 	}
-	return len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0 && n.GetLeaveBy() != 0
+	ofEarlierRequest := n.GetLeaveBy() == math.MaxInt64 && req.GetDeadline() >= 0
+	return len(req.GetLabelsAdd())+len(req.GetLabelsRm()) > 0 && n.GetLeaveBy() != 0 && !ofEarlierRequest
 }
 
 func updateRequest(c *cli.Context) (*controlv1.UpdateNodeRequest, error) {

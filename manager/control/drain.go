@@ -53,7 +53,7 @@ func leaveBy(snap *store.Snapshot, n *modelv1.Node, msg *controlv1.UpdateNodeReq
 		return 0
 	case len(after) == 0, isDrained(n) && !drains:
 		return old.GetLeaveBy()
-	case msg.Deadline != nil:
+	case msg.Deadline != nil && (drains || proto.Equal(n.GetSpec(), old.GetSpec())):
 		return requested
 	case drains:
 		return min(old.GetLeaveBy(), requested)

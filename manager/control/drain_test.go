@@ -100,7 +100,7 @@ func TestTheDeadlineOfANodeFollowsTheRequestsThatEvictItsTasks(t *testing.T) {
 		{"a label that evicts a task", 0, requests{nodeChange("remove label", minute)}, minute},
 		{"a role that evicts a task", 0, requests{nodeChange("demote", minute)}, minute},
 		{"a label that evicts none", hour, requests{nodeChange("other label", minute)}, 0},
-		{"it keeps the deadline of another one", 0, requests{nodeChange("remove label", minute), nodeChange("other label")}, 50 * time.Second},
+		{"it keeps the deadline of another one", 0, requests{nodeChange("remove label", minute), nodeChange("other label", hour)}, 50 * time.Second},
 		{"and that of a role", 0, requests{nodeChange("demote", minute), nodeChange("other label")}, 50 * time.Second},
 		{"a repeated change of a label", 0, requests{nodeChange("remove label", -1), nodeChange("remove label", minute)}, minute},
 		{"a restored label", 0, requests{nodeChange("remove label", -1), nodeChange("restore label", minute)}, 0},
