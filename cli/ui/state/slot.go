@@ -122,14 +122,17 @@ func (s *Swarm) slots(svc *Service, tasks []*controlv1.TaskView) (slots []*Slot)
 
 // chooseTask sets Task and Successor.
 func (s *Slot) chooseTask() {
-	isIncumbent := func(t *controlv1.TaskView) bool { return !formatter.IsSuccessor(t.GetTask()) }
-	at := slices.IndexFunc(s.Tasks, holdsSlot)
-	if at < 0 { // a successor that has ended never had the slot
-		at = max(0, slices.IndexFunc(s.Tasks, isIncumbent))
+	find := func(successor, holds bool) *controlv1.TaskView {
+		for _, t := range s.Tasks {
+			if formatter.IsSuccessor(t.GetTask()) == successor && (holdsSlot(t) || !holds) {
+				return t
+			}
+		}
+		return nil
 	}
-	s.Task = s.Tasks[at]
-	if old := slices.IndexFunc(s.Tasks, isIncumbent); old > at && holdsSlot(s.Tasks[old]) {
-		s.Task, s.Successor = s.Tasks[old], s.Task
+	old, next := find(false, true), find(true, true)
+	if s.Task = cmp.Or(old, next, find(false, false), s.Tasks[0]); old != nil { // a successor that has ended never had the slot
+		s.Successor = next
 	}
 }
 
