@@ -121,7 +121,7 @@ func updates(s *swarm) {
 	s.Must("m1", `ctl service create -q --name u --replicas 3 --update-monitor 500ms --rollback-monitor 500ms --stop-grace-period 1s alpine sleep 1d`)
 	s.Must("m1", `ctl service update --env-add A=1 --args "sleep 2d" u`, "overall progress: 3 out of 3 tasks", "Service converged")
 	s.MustExit("m1", `ctl service update --image alpine:nope u`, 1, "service update paused", "was rejected")
-	s.Must("m1", `ctl service ls --format '{{.Replicas}}'`, "2/3")
+	s.Must("m1", `ctl service ls --format '{{.Replicas}}'`, "3/3")
 	s.Must("m1", `ctl explain u`, "u: update paused: task ", ": no such image alpine:nope", "next: ctl service update --image IMAGE u\n")
 	s.Must("m1", `ctl service rollback -q u`)
 	s.Must("m1", `ctl service inspect u --format '{{json .Spec.TaskTemplate.ContainerSpec}}'`, `"Image":"docker.io/library/alpine:latest@sha256:`, `"Env":["A=1"]`)

@@ -134,7 +134,8 @@ func (e *explainer) update(svc *modelv1.Service, tasks []*store.Task) {
 	case modelv1.UpdateState_UPDATE_STATE_UPDATING, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED:
 		e.add(rankWaiting, fmt.Sprintf("%s: %s for %s", name, u.GetMessage(), e.duration(u.GetStartedAt())), "ctl service ps "+name, e.progress(svc, tasks)...)
 	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
-		e.add(rankNoted, fmt.Sprintf("%s: it was rolled back %s ago", name, e.duration(u.GetCompletedAt())), "ctl service ps --no-trunc "+name)
+		e.add(rankNoted, fmt.Sprintf("%s: it was rolled back %s ago", name, e.duration(u.GetCompletedAt())), "ctl service ps --no-trunc "+name,
+			e.failureText(e.lastFailure(svc, func(t *store.Task) bool { return t.Revision > svc.GetTarget() })))
 	}
 }
 
@@ -170,15 +171,11 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 		evidence[0] += fmt.Sprintf(", and ctl service rollback %s returns to the previous revision", name)
 	}
 	command := "ctl service ps --no-trunc " + name
-	var failed *store.Task
-	for t := range e.snap.TasksByService(idOf(svc.GetId())) {
-		if t.Revision == svc.GetTarget() && t.CreatedAt >= svc.GetUpdate().GetStartedAt() && (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) &&
-			(failed == nil || t.CreatedIndex > failed.CreatedIndex) {
-			failed = t
-		}
-	}
+	failed := e.lastFailure(svc, func(t *store.Task) bool {
+		return t.Revision == svc.GetTarget() && t.ObservedAt >= svc.GetUpdate().GetStartedAt()
+	})
 	if failed != nil {
-		evidence = append([]string{fmt.Sprintf("%s on %s: %s", display.TaskName(e.snap, failed), e.nodeName(failed.Node), errorText(failed))}, evidence...)
+		evidence = append([]string{e.failureText(failed)}, evidence...)
 		command = e.errorCommand(failed)
 		if old := e.incumbent(failed); e.serves(old) {
 			evidence = append(evidence, fmt.Sprintf("the old task of %s still serves on %s", display.TaskName(e.snap, old), e.nodeName(old.Node)))
@@ -186,6 +183,24 @@ func (e *explainer) pausedUpdate(svc *modelv1.Service) {
 		evidence = append(evidence, loadHint(failed))
 	}
 	e.add(rankStopped, name+": "+svc.GetUpdate().GetMessage(), command, evidence...)
+}
+
+// lastFailure returns the newest task of a service that has failed or was rejected and for which ok holds, or nil.
+func (e *explainer) lastFailure(svc *modelv1.Service, ok func(*store.Task) bool) (failed *store.Task) {
+	for t := range e.snap.TasksByService(idOf(svc.GetId())) {
+		if (t.Observed == taskstate.Failed || t.Observed == taskstate.Rejected) && ok(t) && (failed == nil || t.CreatedIndex > failed.CreatedIndex) {
+			failed = t
+		}
+	}
+	return failed
+}
+
+// failureText returns the name, the node and the error of t, or "" if it is nil.
+func (e *explainer) failureText(t *store.Task) string {
+	if t == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s on %s: %s", display.TaskName(e.snap, t), e.nodeName(t.Node), errorText(t))
 }
 
 // job adds the result of the last run of a job, and the times without a run.

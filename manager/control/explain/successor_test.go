@@ -142,6 +142,13 @@ func TestExplainSaysWhyAnUpdateHasNotStoppedTheOldTask(t *testing.T) {
 			},
 			want: []string{"its successor waits: no suitable node", "next: ctl node inspect --pretty dev01"},
 		},
+		"a rollback": {
+			create: func(req *controlv1.CreateServiceRequest) {
+				req.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK}
+			},
+			change: force, outcome: rejectNew,
+			want: []string{"web: it was rolled back", "web.1 on dev01: no such image web:2"},
+		},
 		"a rejection": {
 			change: force, outcome: rejectNew,
 			want: []string{"web: update paused", "web.1 on dev01: no such image web:2", "the old task of web.1 still serves on dev01"},
