@@ -31,9 +31,9 @@ func TestClientsReachAPortOverIPv6(t *testing.T) {
 	s.Must("m1", "ctl service create -q --no-resolve-image --name site --publish 8080:80 --constraint node.hostname==w1 "+
 		"--mount type=bind,source=/tmp/srv,target=/srv,readonly alpine httpd -f -p '[::]:80' -h /srv")
 	for _, node := range []string{"[fd99::1]", "[fd99::2]"} {
-		s.Until("client", "timeout 3 wget -qO- http://"+node+":8080/cgi-bin/who", "client [fd99::3]\n")
+		s.Until("client", "timeout 3 busybox wget -qO- http://"+node+":8080/cgi-bin/who", "client [fd99::3]\n")
 	}
-	s.Until("m1", "timeout 3 wget -qO- http://[::1]:8080/cgi-bin/who", "client [fd")
+	s.Until("m1", "timeout 3 busybox wget -qO- http://[::1]:8080/cgi-bin/who", "client [fd")
 	s.Must("m1", "ctl network check")
 	s.Must("m1", "ctl node inspect -f '{{.Status.Addr}}' w1", "fd99::2")
 
@@ -43,7 +43,7 @@ func TestClientsReachAPortOverIPv6(t *testing.T) {
 	s.Must("m1", "ctl service create -q --no-resolve-image --name probe --network shop --constraint node.hostname==m1 alpine sleep 1d")
 	s.Until("m1", "ctl exec probe.1 nslookup -type=aaaa tasks.web", "fd79:3125:81da::")
 	address, _, _ := strings.Cut(s.Must("m1", `ctl network inspect -f '{{range .Containers}}{{if eq .Name "web.1"}}{{.IPv6Address}}{{end}}{{end}}' shop`), "/")
-	s.Until("m1", "ctl exec probe.1 timeout 3 wget -qO- 'http://["+address+"]/cgi-bin/who'", "client [fd79:3125:81da::")
+	s.Until("m1", "ctl exec probe.1 timeout 3 busybox wget -qO- 'http://["+address+"]/cgi-bin/who'", "client [fd79:3125:81da::")
 	s.Must("m1", "ctl network check probe.1 "+address)
 	s.Must("m1", "ctl service rm site web probe")
 	s.Must("m1", "ctl network rm shop")
@@ -70,8 +70,8 @@ func TestContainersReachEachOtherOverIPv6(t *testing.T) {
 		s.Must("m1", fmt.Sprintf("ctl service create -q --no-resolve-image --name %s --network shop --constraint node.hostname==%s "+
 			"alpine sh -c 'mkdir -p /www && echo %s >/www/name && exec httpd -f -p 80 -h /www'", service, node, service))
 	}
-	s.Until("m1", "ctl exec one.1 timeout 3 wget -qO- http://two/name", "two")
-	s.Until("m1", "ctl exec two.1 timeout 3 wget -qO- http://one/name", "one")
+	s.Until("m1", "ctl exec one.1 timeout 3 busybox wget -qO- http://two/name", "two")
+	s.Until("m1", "ctl exec two.1 timeout 3 busybox wget -qO- http://one/name", "one")
 	s.Must("m1", "ctl network check", "fd99::2")
 	s.Must("w1", "ctl network check", "fd99::1")
 	s.Must("m1", "ctl swarm update --data-path-encryption off")
