@@ -44,6 +44,11 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 		}
 	}
 	if len(leftOut) == 0 {
+		if len(tasks) == 0 && svc.GetSpec().GetGlobal() != nil {
+			if refusals, all := e.preview.Refusals(idOf(svc.GetId()), svc.GetTarget(), 0); all {
+				e.add(rankStopped, name+": it runs on no node", e.remedy(name, refusals), RefusalLines(refusals)...)
+			}
+		}
 		return
 	}
 	if refusals := e.nodeRefusals(svc, func(r reconcile.Refusal) bool { return leftOut[r.Node] }); len(refusals) > 0 {

@@ -128,6 +128,7 @@ func TestExplainSaysWhyAnUpdateHasNotStoppedTheOldTask(t *testing.T) {
 		change  func(*modelv1.TaskTemplate)
 		outcome func(*store.Task) *modelv1.TaskStatus
 		want    []string
+		wait    time.Duration
 	}{
 		"no node": {
 			change: func(tpl *modelv1.TaskTemplate) {
@@ -146,7 +147,7 @@ func TestExplainSaysWhyAnUpdateHasNotStoppedTheOldTask(t *testing.T) {
 			create: func(req *controlv1.CreateServiceRequest) {
 				req.Spec.Update = &modelv1.UpdateConfig{Parallelism: 1, FailureAction: modelv1.FailureAction_FAILURE_ACTION_ROLLBACK}
 			},
-			change: force, outcome: rejectNew,
+			change: force, outcome: rejectNew, wait: 6 * time.Second,
 			want: []string{"web: it was rolled back", "web.1 on dev01: no such image web:2"},
 		},
 		"a rejection": {
@@ -165,6 +166,8 @@ func TestExplainSaysWhyAnUpdateHasNotStoppedTheOldTask(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newHandoverWorld(t, 1)
 				w.updateWeb(tt.create, tt.change)
+				w.Settle(tt.outcome)
+				time.Sleep(tt.wait)
 				w.Settle(tt.outcome)
 				w.wantAnswer("web", tt.want...)
 			})
@@ -193,4 +196,13 @@ func TestExplainNamesASuccessorThatIsOlderThanTheRestartedTask(t *testing.T) {
 	w.TaskWithRole(10, x, 1, 2, modelv1.TaskRole_TASK_ROLE_HELD, taskstate.Preparing)
 	w.TaskWithRole(11, x, 1, 1, modelv1.TaskRole_TASK_ROLE_INCUMBENT, taskstate.Running)
 	w.wantAnswer("web", "web.1: the old task serves, and its successor waits", "the old task runs on dev01")
+}
+
+func TestExplainNamesTheConstraintOfAGlobalServiceWithoutANode(t *testing.T) {
+	t.Parallel()
+	w, req := newHandoverWorld(t, 1), web()
+	req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+	req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.labels.typo==y"}}
+	w.Create(req)
+	w.wantAnswer("web", "web: it runs on no node", "node.labels.typo==y")
 }
