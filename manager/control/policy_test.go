@@ -71,3 +71,17 @@ func TestAnUpdateOfAScheduledJobNamesTheRunWithTheOldVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpdateThatUndoesAnUnfinishedOneReturnsToItsRevision(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.Create(web())
+	for _, force := range []uint64{1, 0} {
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Force = force }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if svc := w.View("web").GetService(); svc.GetTarget() != 1 || svc.GetUpdate().GetState() != modelv1.UpdateState_UPDATE_STATE_UPDATING {
+		t.Errorf("service %v, want an update to revision 1", svc)
+	}
+}

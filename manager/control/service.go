@@ -100,7 +100,11 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		spec.Name = name
 		warnings = slices.Concat(restartWarnings(spec.GetRestart()), networkWarnings(tx.Snapshot, msg, tpl), exclusiveWarnings(tx.Snapshot, spec), templateWarnings(name, tpl),
 			platformWarnings(tx.Snapshot, name, tpl))
-		return createService(tx, x, spec, tpl, msg)
+		if err := createService(tx, x, spec, tpl, msg); err != nil {
+			return err
+		}
+		warnings = append(warnings, outageWarnings(tx.Snapshot, tx.Service(x))...)
+		return nil
 	})
 	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
 }
@@ -197,7 +201,7 @@ func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (ch
 	if svc.GetTarget() != old.GetTarget() {
 		name, tpl := svc.GetSpec().GetName(), tx.Revision(x, svc.GetTarget()).GetTemplate()
 		warnings = slices.Concat(warnings, templateWarnings(name, tpl), platformWarnings(tx.Snapshot, name, tpl))
-		warnings = append(warnings, oldRunWarnings(svc)...)
+		warnings = slices.Concat(warnings, oldRunWarnings(svc), outageWarnings(tx.Snapshot, svc))
 	}
 	if err := errors.Join(setSpelling(tx, svc, msg.GetDockerSpelling()), updateAuths(tx, svc, msg.GetRegistryAuth())); err != nil || proto.Equal(svc, old) {
 		return changed, warnings, err
@@ -273,6 +277,10 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 		} else {
 			clearUpdateResult(tx, svc)
 		}
+		return nil
+	}
+	if current := svc.GetCurrent(); proto.Equal(tx.Revision(idOf(svc.GetId()), current).GetTemplate(), next) {
+		orchestrate.Revise(svc, current, now(tx.Snapshot)) // the request undoes an unfinished update, so the tasks that it has not reached stay
 		return nil
 	}
 	number := svc.GetLastRevision() + 1

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -54,4 +57,24 @@ func dockerSocketWarnings(name string, tpl *modelv1.TaskTemplate) []string {
 		}
 	}
 	return nil
+}
+
+// outageWarnings returns the warnings for a new template with which a service runs nowhere, or writes one volume twice.
+func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
+	spec, revision := svc.GetSpec(), snap.Revision(idOf(svc.GetId()), svc.GetTarget())
+	if spec.GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && slices.ContainsFunc(revision.GetTemplate().GetContainer().GetMounts(), exec.IsPinned) {
+		warnings = append(warnings, fmt.Sprintf("service %s: under start-first, the old and the new task use a pinned volume at the same time; "+
+			"for a database, use --update-order stop-first", spec.GetName()))
+	}
+	g, err := schedule.GroupOf(idOf(svc.GetId()), revision)
+	if err != nil || spec.GetGlobal() == nil || len(g.Constraints) == 0 {
+		return warnings
+	}
+	for n := range snap.Nodes() {
+		if node := schedule.NodeOf(n); g.ViolatedConstraint(&node) == "" {
+			return warnings
+		}
+	}
+	return append(warnings, fmt.Sprintf("service %s runs on no node, because none satisfies %s", spec.GetName(),
+		strings.Join(revision.GetTemplate().GetPlacement().GetConstraints(), " and ")))
 }

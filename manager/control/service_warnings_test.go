@@ -84,3 +84,30 @@ func TestWarningForAShortRestartWindow(t *testing.T) {
 		}
 	}
 }
+
+func TestAServiceThatRunsNowhereOrSharesItsVolumeGetsAWarning(t *testing.T) {
+	t.Parallel()
+	global := func(constraint string) func(*controlv1.CreateServiceRequest) {
+		return func(req *controlv1.CreateServiceRequest) {
+			req.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+			req.Template.Placement = &modelv1.Placement{Constraints: []string{constraint}}
+		}
+	}
+	for want, change := range map[string]func(*controlv1.CreateServiceRequest){
+		"": global("node.labels.typo!=y"),
+		"service web runs on no node, because none satisfies node.labels.typo==y": global("node.labels.typo==y"),
+		"the old and the new task use a pinned volume at the same time": func(req *controlv1.CreateServiceRequest) {
+			req.Spec.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{}}
+			req.Spec.Update = &modelv1.UpdateConfig{Order: modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST}
+			req.Template.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "db", Target: "/db", VolumeOptions: map[string]string{"pin": "true"}}}
+		},
+	} {
+		w, req := newWorld(t, 1), web()
+		w.RaiseToLevelTwo()
+		change(req)
+		resp, err := w.CreateService(w.Ctx(), req)
+		if got := strings.Join(resp.GetWarnings(), "\n"); err != nil || !strings.Contains(got, want) || want == "" && strings.Contains(got, "no node") {
+			t.Errorf("warnings %q, error %v; want %q", got, err, want)
+		}
+	}
+}
