@@ -85,7 +85,7 @@ func TestServicesOverIPv6(t *testing.T) {
 		{"the daemon of a node is killed", func() error { return w1.KillDaemon(s.Ctx) }, nil},
 		{"it starts again", func() error { return w1.StartDaemon(s.Ctx) }, nil},
 		{"an open connection has survived all that", func() error { return request(open) }, nil},
-		{"all tasks are replaced", func() error { s.Must("m1", "ctl service update -q --force shop_web"); return nil }, nil},
+		{"all tasks are replaced", func() error { replaceAll(s); return nil }, nil},
 		{"a task is removed", func() error { s.Must("m1", "ctl service scale shop_web=2"); return nil }, nil},
 		{"a node disappears", s.Hosts["w2"].Unplug, all},
 	} {
@@ -102,4 +102,14 @@ func TestServicesOverIPv6(t *testing.T) {
 			}
 		}
 	}
+}
+
+// replaceAll replaces the three tasks of shop_web. Each one has its own time limit.
+func replaceAll(s *fixture.Stage) {
+	s.Helper()
+	s.Must("m1", "ctl service update -d --force shop_web")
+	for slot := 1; slot <= 3; slot++ {
+		s.Until("m1", fmt.Sprintf("ctl service ps --format '{{.CurrentState}}' --filter name=shop_web.%d shop_web", slot), "Shutdown")
+	}
+	s.Until("m1", "ctl service inspect -f '{{.UpdateStatus.State}}' shop_web", "completed")
 }

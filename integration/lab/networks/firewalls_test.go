@@ -25,7 +25,7 @@ var firewalls = []firewall{
 		off: "iptables -P FORWARD ACCEPT && iptables-legacy -F FORWARD", shows: "iptables -S FORWARD && iptables-legacy -S FORWARD", refuses: "-P FORWARD DROP"},
 	{host: "w1", packages: "ufw", on: "ufw allow 51820/udp && ufw --force enable", off: "ufw disable", shows: "ufw status verbose", refuses: "disabled (routed)"},
 	{host: "w2", packages: "firewalld", on: "mkdir -p /run/dbus /var/lib/dbus && dbus-daemon --system --fork && firewall-offline-cmd --add-port=51820/udp && firewalld >/tmp/firewalld.log 2>&1",
-		off: "kill $(cat /run/firewalld.pid)", shows: "nft list chain inet firewalld filter_FORWARD", refuses: "reject with icmpx admin-prohibited"},
+		off: "kill -KILL $(cat /run/firewalld.pid) && nft delete table inet firewalld", shows: "nft list chain inet firewalld filter_FORWARD", refuses: "reject with icmpx admin-prohibited"},
 }
 
 // besideFirewalls turns on another firewall on each host, as on a server that has had one before. It may interrupt only the
