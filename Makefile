@@ -312,12 +312,16 @@ lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/promethe
 		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
 		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
-VM := $(CACHE)/vm
+# DEBIAN lists the releases that "make vm-test" boots.
+DEBIAN ?= bookworm
 
-vm-test: packages deb one-file ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
-	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap
-	@mkdir -p $(VM) && $(GO) build -o $(VM)/registry ./integration/vm/registry
-	integration/vm/image.sh $(VM) "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
+vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
+
+vm-test-%: VM = $(CACHE)/vm-$*
+vm-test-%: lab-packages deb one-file
+	@tools/packages.sh qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap ssh=openssh-client
+	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
+	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
 		{ ./test.sh 1 && ./one-file.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
 
