@@ -15,7 +15,7 @@ import (
 type target struct {
 	limit float64
 	least bool // limit is a minimum, not a maximum
-	set   bool // tells a limit of 0 from no target
+	set   bool // true if there is a target, because 0 is a valid limit
 }
 
 func atMost(v float64) target  { return target{limit: v, set: true} }
