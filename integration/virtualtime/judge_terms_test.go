@@ -111,10 +111,14 @@ func mustLeave(s *store.Snapshot, t *store.Task) bool {
 	return n.GetSpec().GetAvailability() == drainedNode || !satisfies(n, templateOf(s, t))
 }
 
-// isStranded reports whether no other node is meant for the slot of t: each is drained or excluded.
+// isStranded reports whether no other node is meant for the slot of t: each is drained, or excluded by its revision and by the
+// target of an update that is not paused.
 func isStranded(s *store.Snapshot, t *store.Task) bool {
+	svc := s.Service(t.Service)
+	target := s.Revision(t.Service, svc.GetTarget()).GetTemplate()
 	return slotOf(t).global() || !slices.ContainsFunc(slices.Collect(s.Nodes()), func(n *modelv1.Node) bool {
-		return storedID(n.GetId()) != t.Node && n.GetSpec().GetAvailability() != drainedNode && satisfies(n, templateOf(s, t))
+		return storedID(n.GetId()) != t.Node && n.GetSpec().GetAvailability() != drainedNode &&
+			(satisfies(n, templateOf(s, t)) || !isPaused(svc) && satisfies(n, target))
 	})
 }
 

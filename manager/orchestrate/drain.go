@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // drainRetryPause is the time between a failed successor of a task that must leave its node and the next one. The restart
@@ -35,10 +36,20 @@ func (p *planner) lingers(t *Task, n Node) bool {
 		if p.leaving(n) == NoTask {
 			return false
 		}
-	case n.LeaveBy != math.MaxInt64 && p.prospect(t, t.Revision) == NoNode && p.leaving(n) <= NoNode:
+	case n.LeaveBy != math.MaxInt64 && p.leaving(n) <= NoNode && BestProspect(p.svc, t.Revision, func(r uint64) Prospect { return p.prospect(t, r) }) == NoNode:
 		return false
 	}
 	return n.LeaveBy == math.MaxInt64 || !p.reached(n.LeaveBy)
+}
+
+// BestProspect returns the prospect of a task of s with the given revision that must leave its node: that of the best revision which its
+// successor can have.
+func BestProspect(s *modelv1.Service, revision uint64, prospect func(revision uint64) Prospect) Prospect {
+	own := prospect(revision)
+	if own == HasNode || revision == s.GetTarget() || !(&planner{svc: s}).replacesOldTasks() {
+		return own
+	}
+	return max(own, prospect(s.GetTarget()))
 }
 
 func (p *planner) prospect(t *Task, revision uint64) Prospect {
@@ -55,24 +66,15 @@ func (p *planner) leaving(n Node) Prospect {
 	return p.Leaving(n.ID)
 }
 
-// updateHelps reports whether the task of s, which must leave its node, gets the target revision although that is in doubt. The
-// update can be the operator's remedy for a revision that finds no node or is rejected.
-func (p *planner) updateHelps(s *slot) bool {
-	old, target := s.incumbent, p.svc.GetTarget()
-	if !p.outdated(s) || len(s.failures(target)) > 0 || p.prospect(old, target) != HasNode {
-		return false
-	}
-	return p.prospect(old, old.Revision) != HasNode || s.attempt.endedByItself() && s.attempt.Revision == old.Revision
-}
-
-// drainProgress returns the progress of s while tasks leave their nodes.
+// drainProgress returns the progress of s while tasks leave their nodes. A slot that waits for room takes no turn from the others.
 func (p *planner) drainProgress(s *slot) progress {
 	switch t := s.incumbent; {
-	case !t.leaves() && (p.interrupted(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor != nil:
+	case !t.leaves() && (p.interrupted(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor.placed():
 		return inProgress
 	case !t.leaves():
 		return done
-	case s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
+	case s.successor != nil, p.successorRole() == roleIncumbent && p.prospect(t, p.nextRevision(s)) != HasNode,
+		s.attempt.endedByItself() && !p.reached(s.attempt.ObservedAt+drainRetryPause):
 		return postponed
 	}
 	return waiting

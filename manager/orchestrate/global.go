@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
@@ -14,10 +13,10 @@ func (p *planner) selectNodeSlots() {
 	for i := range p.slots {
 		s := &p.slots[i]
 		seen[s.node] = true
-		s.wanted = !p.skipped(s) || s.inUse() && p.keepsSlot(s)
+		s.wanted = p.wantsSlot(s)
 	}
 	for node := range p.Nodes {
-		if !seen[node] && p.nodeRefusal(p.svc.GetTarget(), node, true) == "" {
+		if s := (slot{node: node}); !seen[node] && p.wantsSlot(&s) {
 			p.slots = append(p.slots, slot{node: node, wanted: true})
 		}
 	}
@@ -50,11 +49,15 @@ func (p *planner) nodeRefusal(revision uint64, node id.ID, first bool) string {
 	return p.Refusal(revision, node, first)
 }
 
-// keepsSlot reports whether a global service keeps a slot that is in use.
-func (p *planner) keepsSlot(s *slot) bool {
-	revision := cmp.Or(s.incumbent, s.successor, s.attempt).Revision
-	excluded := revision != p.svc.GetTarget() && p.ExcludesAnew != nil && p.ExcludesAnew(revision, s.node)
-	return !excluded && p.belongsOn(p.svc.GetTarget(), s.node) || s.incumbent.leaves()
+// wantsSlot reports whether a global service has a task on the node of s. A node that refuses only the target revision, for example
+// for lack of room, has one of the revision of its slot.
+func (p *planner) wantsSlot(s *slot) bool {
+	if !p.skipped(s) || s.incumbent.leaves() {
+		return true
+	}
+	own, target := p.ownRevision(s), p.svc.GetTarget()
+	excluded := !p.belongsOn(target, s.node) || own != target && p.ExcludesAnew != nil && p.ExcludesAnew(own, s.node)
+	return !excluded && (s.inUse() || own != target && !p.refuses(s, own))
 }
 
 // belongsOn reports whether the node is meant to have a task of the revision.

@@ -37,7 +37,7 @@ func (p *planner) beginHandover(s *slot, plan *SlotPlan) {
 		p.create(s, plan, revision, role)
 		return
 	}
-	if old.live() && (!old.leaves() || p.prospect(old, revision) == HasNode) {
+	if old.live() {
 		p.stopIncumbent(s)
 	}
 	if !old.live() && !s.stopping {
@@ -54,7 +54,7 @@ func (p *planner) handOver(s *slot, plan *SlotPlan) {
 	switch {
 	case old.live(), p.mustWait(s):
 	case next.inferred: // the next plan infers that it has taken over
-	case p.prepared(next), next.Revision == p.restartRevision(s):
+	case p.prepared(next), next.Revision == p.nextRevision(s):
 		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running})
 		s.incumbent, s.successor = next, nil
 	case !next.placed(), !old.endedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
@@ -98,29 +98,21 @@ func (p *planner) successorRole() modelv1.TaskRole {
 	return roleIncumbent
 }
 
-// successorRevision returns the revision of a new task in a handover.
-func (p *planner) successorRevision(s *slot) uint64 {
-	if p.paused() || s.incumbent.leaves() && !p.updateHelps(s) {
-		return p.restartRevision(s)
-	}
-	return p.svc.GetTarget()
-}
-
 // needsSuccessor reports whether the successor of s is still the one that the slot needs.
 func (p *planner) needsSuccessor(s *slot) bool {
 	old, next := s.incumbent, s.successor
 	switch {
 	case p.overtaken(s):
 		return false
-	case !old.live() && next.Revision == p.restartRevision(s): // it is what a restart would create
+	case !old.live() && next.Revision == p.nextRevision(s): // it is what a restart would create
 		return true
 	case !next.placed(): // nothing is lost with it, so it must be exactly what the slot would get now
 		return p.due(s) && next.Revision == p.successorRevision(s) && next.Role == p.successorRole()
 	case old.live() && next.held() && !p.mayRelease(s):
 		return false
-	case p.outdated(s) && next.Revision == p.svc.GetTarget(): // of the update
+	case p.outdated(s) && next.Revision == p.svc.GetTarget() && (!old.leaves() || p.prepared(next)): // of the update; no drain waits for it
 		return true
-	case next.Revision != p.restartRevision(s) && (old == nil || next.Revision != old.Revision): // of an earlier update
+	case next.Revision != p.nextRevision(s) && (old == nil || next.Revision != old.Revision): // of another update
 		return false
 	case !old.live(), next.runs(): // the slot has nothing better
 		return true
@@ -142,7 +134,7 @@ func (p *planner) mayRelease(s *slot) bool {
 func (p *planner) overtaken(s *slot) bool {
 	old, next := s.incumbent, s.successor
 	return p.Service.GetSpec().GetExclusive() && old != nil && old.CreatedIndex > next.CreatedIndex &&
-		(next.Observed >= taskstate.Ready || next.Revision == p.restartRevision(s))
+		(next.Observed >= taskstate.Ready || next.Revision == p.nextRevision(s))
 }
 
 // abandonSuccessor evicts the successor of s.

@@ -119,6 +119,8 @@ func (p *planner) moveProgress(s *slot) progress {
 // again, or the restart policy allows none.
 func (p *planner) movePace(s *slot) progress {
 	switch {
+	case s.incumbent.leaves():
+		return postponed
 	case s.moved == nil:
 		return p.moveProgress(s)
 	case s.failure != nil && !s.incumbent.runs() && !p.exhausted(s.incumbent):

@@ -398,7 +398,7 @@ func TestGlobalServiceSkipsNodesThatRefuseItsTasks(t *testing.T) {
 		state modelv1.UpdateState
 	}{
 		{name: "new service", svc: svc(0, global, func(s *modelv1.Service) { s.Current, s.Target = 2, 2 }), want: "node 2: make r2"},
-		{name: "update of the other nodes", svc: svc(0, global, updating()), want: "node 2: stop 2",
+		{name: "update of the other nodes, while a new node gets the revision that fits", svc: svc(0, global, updating()), want: "node 2: stop 2; node 3: make r1",
 			tasks: []Task{newTask(1, 0), newTask(2, 0, on(2))}},
 		{name: "end of the update", svc: svc(0, global, updating()), state: modelv1.UpdateState_UPDATE_STATE_COMPLETED,
 			tasks: []Task{newTask(1, 0), newTask(2, 0, on(2), revision(2), createdDuringUpdate)}},

@@ -13,11 +13,7 @@ const defaultDelay = int64(5 * time.Second)
 
 // restart gives a slot without a live incumbent its next one, when the restart policy allows that.
 func (p *planner) restart(s *slot, plan *SlotPlan) {
-	old := s.incumbent
-	revision := p.restartRevision(s)
-	if old != nil && p.refuses(s, revision) {
-		revision = old.Revision
-	}
+	old, revision := s.incumbent, p.nextRevision(s)
 	switch {
 	case p.refuses(s, revision):
 	case s.stopping:
@@ -31,26 +27,6 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 	default:
 		p.create(s, plan, revision, roleIncumbent)
 	}
-}
-
-// restartRevision returns the revision for a slot that has lost its task.
-func (p *planner) restartRevision(s *slot) uint64 {
-	switch {
-	case s.incumbent != nil && (p.paused() || p.doubtsTarget(s)):
-		return s.incumbent.Revision
-	case p.paused():
-		return cmp.Or(p.svc.GetCurrent(), p.svc.GetTarget())
-	}
-	return p.svc.GetTarget()
-}
-
-// doubtsTarget reports whether an outdated slot restarts with its own revision, because the target has not run yet or has failed
-// in the slot. It never does in a rollback, or if its own revision could start without the data that the update pins.
-func (p *planner) doubtsTarget(s *slot) bool {
-	if !p.outdated(s) || p.rollingBack() || p.PinsAnew != nil && p.PinsAnew(s.incumbent.Revision) {
-		return false
-	}
-	return p.updating() && !p.proven || len(s.failures(p.svc.GetTarget())) > 0
 }
 
 // RestartTime returns when the slot with the given tasks, oldest first, gets its next one. The last task

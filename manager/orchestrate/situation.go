@@ -27,7 +27,8 @@ type Situation struct {
 	// Accepts reports whether the node accepts a new task of the revision now. Plan calls it only for the
 	// next node of a task that moves. Nil accepts every task.
 	Accepts func(revision uint64, node id.ID) bool
-	// Prospect returns whether a successor with the revision finds a node, for a task that must leave its own. Nil means that each does.
+	// Prospect returns whether the next task of a slot finds a node with the revision. task has the slot, and has ended or must
+	// leave its node. Nil means that each does.
 	Prospect func(task id.ID, revision uint64) Prospect
 	// Leaving returns the best prospect among the tasks of all services that must leave the node and have not ended, or
 	// NoTask. Global services do not count, and a task of a job counts as NoRoom. Nil means NoTask.

@@ -40,17 +40,10 @@ func (p *planner) giveTurns() {
 	if drains {
 		p.limitTurns(p.drainProgress)
 	}
-	pace := p.updatePace
 	if len(p.svc.GetMoves()) > 0 {
-		pace = p.movePace
-	}
-	if !p.paused() || len(p.svc.GetMoves()) > 0 {
-		p.limitTurns(func(s *slot) progress {
-			if s.incumbent.leaves() {
-				return postponed
-			}
-			return pace(s)
-		})
+		p.limitTurns(p.movePace)
+	} else if !p.paused() {
+		p.limitTurns(p.updatePace)
 	}
 }
 
@@ -76,7 +69,7 @@ func (p *planner) interrupted(s *slot) bool {
 // interruptions of a drain and an update together, and a drain leaves one of several tasks serving.
 func (p *planner) mayInterrupt(s *slot) bool {
 	most := p.config().GetParallelism()
-	if s.successor != nil && most > 0 && p.interruptions >= most {
+	if most > 0 && p.interruptions >= most {
 		return false
 	}
 	return !s.incumbent.leaves() || p.serving > 1 || len(p.wanted) == 1

@@ -91,7 +91,7 @@ func (p *planner) triedAt(s *slot) int64 {
 // updateProgress returns the progress of the update in s.
 func (p *planner) updateProgress(s *slot) progress {
 	switch t := s.incumbent; {
-	case s.successor != nil && (p.outdated(s) || !t.runs()): // else it belongs to a drain
+	case s.successor != nil && (p.outdated(s) && s.successor.Revision == p.svc.GetTarget() || !t.runs()): // else it belongs to a drain
 		return inProgress
 	case p.outdated(s):
 		return p.attemptProgress(s.attempt)
@@ -120,8 +120,20 @@ func (p *planner) attemptProgress(t *Task) progress {
 	return waiting
 }
 
-// updatePace is updateProgress for the parallelism.
-func (p *planner) updatePace(s *slot) progress { return p.afterPause(s, p.updateProgress(s)) }
+// updatePace is updateProgress for the parallelism. A task that must leave its node gets its turn from the drain.
+func (p *planner) updatePace(s *slot) progress {
+	now := p.updateProgress(s)
+	if now == waiting && s.incumbent.leaves() || now == inProgress && p.onlyLacksNode(s) {
+		now = postponed
+	}
+	return p.afterPause(s, now)
+}
+
+// onlyLacksNode reports whether s waits for a node, and the update has stopped no task for it. The other slots can then go on.
+func (p *planner) onlyLacksNode(s *slot) bool {
+	t := s.incumbent
+	return s.successor == nil && t.live() && !t.placed() && (p.successorRole() != roleIncumbent || !p.monitored(t))
+}
 
 // afterPause returns inProgress instead of now while the pause after the new task of s lasts.
 func (p *planner) afterPause(s *slot, now progress) progress {

@@ -20,7 +20,7 @@ func (f *nodeFacts) drained() bool {
 	return f.place.Availability == modelv1.Availability_AVAILABILITY_DRAIN
 }
 
-// prospect returns whether a node takes a task of a revision in a slot. t has the slot and must leave its node.
+// prospect returns whether a node takes a task of a revision in a slot. t has the slot, and has ended or must leave its node.
 func (sp *servicePlanner) prospect(t *store.Task, number uint64) orchestrate.Prospect {
 	key := sp.refusalKey(number, t.Slot)
 	best, known := sp.prospects[key]
@@ -61,7 +61,8 @@ func (r *round) leaving(node id.ID) orchestrate.Prospect {
 		case t.Run != 0:
 			best = max(best, orchestrate.NoRoom)
 		case t.Slot != 0:
-			best = max(best, r.plannerOf(t.Service).prospect(t, t.Revision))
+			sp := r.plannerOf(t.Service)
+			best = max(best, orchestrate.BestProspect(sp.service, t.Revision, func(number uint64) orchestrate.Prospect { return sp.prospect(t, number) }))
 		}
 	}
 	r.leavingNodes[node] = best
