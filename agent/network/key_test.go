@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
@@ -86,9 +87,9 @@ func (p *pair) forgetKey() {
 	p.set(2)
 }
 
-// maxKeySilence is less than the time after which WireGuard repeats a handshake, 5 s, and leaves time for
-// busy machines. The silence is about 0.2 s.
-const maxKeySilence = 3 * time.Second
+// maxKeySilence is the time after which WireGuard repeats a handshake. A change of key must not need that. The silence is
+// about 0.2 s, and up to 3 s if the handshakes of both hosts cross.
+const maxKeySilence = device.RekeyTimeout
 
 func (p *pair) replaceKey(t *testing.T) {
 	p.offerKey(t, 101)
@@ -113,8 +114,8 @@ func (p *pair) replaceKey(t *testing.T) {
 	networktest.Eventually(t, p.works)
 	close(stop)
 	longest := <-silence
-	if t.Logf("the connection was silent for %v", longest); longest > maxKeySilence {
-		t.Errorf("the connection was silent for %v; want at most %v", longest, maxKeySilence)
+	if t.Logf("the connection was silent for %v", longest); longest >= maxKeySilence {
+		t.Errorf("the connection was silent for %v; want less than %v", longest, maxKeySilence)
 	}
 }
 

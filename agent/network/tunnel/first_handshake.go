@@ -20,13 +20,13 @@ func firstHandshakeWait() time.Duration {
 	return 500*time.Millisecond + rand.N(time.Second)
 }
 
-// expectHandshakes makes [tunnelDevice.repeatFirst] repeat the first handshake with the hosts that next has
-// and the current configuration does not. A new process has no session with any host, so their packets are
-// lost until it has one.
+// expectHandshakes makes [tunnelDevice.repeatFirst] repeat the first handshake with the keys that next uses
+// and the current configuration does not: those of new hosts, and the next key of a host that has changed to it. Packets
+// are lost until there is a session.
 func (t *tunnelDevice) expectHandshakes(next map[string]string) {
 	have := sectionsOf(t.current)
 	for line, section := range next {
-		if _, had := have[line]; had || !strings.Contains(section, "\nendpoint=") {
+		if endpointOf(have[line]) != "" || endpointOf(section) == "" {
 			continue
 		}
 		key, err := hex.DecodeString(strings.TrimSpace(strings.TrimPrefix(line, peerField+"=")))

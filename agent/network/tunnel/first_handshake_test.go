@@ -146,3 +146,21 @@ func TestAHostWithoutARouteIsNotForgotten(t *testing.T) {
 		}
 	}
 }
+
+// TestTheFirstHandshakeWithANextKeyIsRepeated: both hosts begin one when the key changes, and refuse both if they cross.
+func TestTheFirstHandshakeWithANextKeyIsRepeated(t *testing.T) {
+	t.Parallel()
+	key, bind := networktest.PublicKey(102), &testBind{lost: func([]byte) bool { return true }}
+	d := &tunnelDevice{first: map[wgtypes.Key]int{}, hasRoute: func(string) bool { return true },
+		Device: device.NewDevice(tuntest.NewChannelTUN().TUN(), bind, device.NewLogger(device.LogLevelSilent, ""))}
+	t.Cleanup(d.Close)
+	for _, peer := range []overlay.Peer{{Node: 2}, {Node: 2, Endpoint: netip.AddrPortFrom(netip.MustParseAddr("10.99.0.1"), overlay.WireGuardPort)}} {
+		w := overlay.WireGuard{Node: 1, Port: overlay.WireGuardPort, Peers: map[wgtypes.Key]overlay.Peer{key: peer}}
+		must(t, d.configure(w.Text(networktest.Key(1))))
+		before := d.LookupPeer(device.NoisePublicKey(key))
+		must(t, d.repeatFirst())
+		if repeated := d.LookupPeer(device.NoisePublicKey(key)) != before; repeated != peer.IsUsed() {
+			t.Errorf("key in use: %v, handshake repeated: %v; want that only for a key in use", peer.IsUsed(), repeated)
+		}
+	}
+}
