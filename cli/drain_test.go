@@ -113,8 +113,9 @@ func TestADrainWaitsForASilentNodeOnlyUntilItsTasksAreStopped(t *testing.T) {
 	s, task := drainingSwarm()
 	task.UnknownSince = clitest.Ago(time.Second)
 	s.TasksListed = func() { task.Task.Desired = taskstate.Shutdown }
-	if r := updateDev01(t, s, "--availability drain"); r.Code != 0 || r.Err != "" || taskLists(s) != 2 {
-		t.Errorf("%+v after %d lists, want a quiet success after 2", r, taskLists(s))
+	check(t, updateDev01(t, s, "--availability drain"), 0, "dev01\n", "node dev01 does not answer, so these tasks can still run there: web.1")
+	if taskLists(s) != 2 {
+		t.Errorf("%d lists, want 2", taskLists(s))
 	}
 }
 

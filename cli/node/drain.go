@@ -30,6 +30,8 @@ type drain struct {
 	waitedFor map[string]bool
 	// left are those that were still there at the last look, and late those that the deadline has stopped.
 	left, late []*controlv1.TaskView
+	// unconfirmed are those whose stop the node has not confirmed, because it has no contact with the managers.
+	unconfirmed []*controlv1.TaskView
 }
 
 // wait returns when the tasks have left. Scripts cut the power after it, so it succeeds only when the managers stop or have
@@ -40,7 +42,10 @@ func (d *drain) wait(ctx context.Context) error {
 	if len(d.late) > 0 {
 		s.Warn("stopped at the deadline, without a prepared successor: " + taskNames(d.late))
 	}
-	hint := fmt.Sprintf("the tasks continue to leave; %q shows what they wait for", "ctl explain "+d.ref)
+	if len(d.unconfirmed) > 0 {
+		s.Warn("node " + d.ref + " does not answer, so these tasks can still run there: " + taskNames(d.unconfirmed))
+	}
+	hint := fmt.Sprintf("the drain continues; %q shows what the tasks wait for", "ctl explain "+d.ref)
 	switch {
 	case unfinished == "":
 	case ctx.Err() != nil:
@@ -88,13 +93,17 @@ func (d *drain) look(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.left, d.late = nil, nil
+	d.left, d.late, d.unconfirmed = nil, nil, nil
 	for _, v := range tasks {
 		t := v.GetTask()
 		stopped := t.GetDesired() > taskstate.Running
 		// A node without contact reports no end.
 		silent := v.GetUnknownSince() != 0 || d.node.GetStatus().GetState() != modelv1.NodeState_NODE_STATE_READY
-		if v.GetMustLeave() && (!stopped || !silent) {
+		switch {
+		case !v.GetMustLeave():
+		case stopped && silent:
+			d.unconfirmed = append(d.unconfirmed, v)
+		default:
 			d.left, d.waitedFor[string(t.GetId())] = append(d.left, v), true
 		}
 		needsSuccessor := d.waitedFor[string(t.GetId())] && t.GetSlot() != 0
