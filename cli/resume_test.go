@@ -18,6 +18,6 @@ func TestAResumedUpdateThatIsPausedAgainIsReported(t *testing.T) {
 		s := clitest.ThreeManagers().AddPing()
 		s.Services[0].Service.Update = &modelv1.UpdateStatus{State: state, Message: "1 task failed"}
 		check(t, clitest.Run(t, s, "service", "update", "-q", "ping"), 1, "ping\n", want)
-		check(t, clitest.Run(t, s, "service", "scale", "-q", "ping=3"), 0, "ping scaled to 3\n")
+		check(t, clitest.Run(t, s, "service", "scale", "-q", "ping=3"), 0, "ping scaled to 3\n", "the update of service ping stays paused")
 	}
 }

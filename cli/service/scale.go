@@ -69,6 +69,9 @@ func scaleAll(ctx context.Context, c *cli.Context, api *conn.Conn, targets []*sc
 		if err != nil {
 			return err
 		}
+		if progress.Paused(v.GetService().GetUpdate().GetState()) && !goal.Update {
+			api.Streams().Warn("the update of service " + ref + ` stays paused, so added tasks have the former version; "ctl explain ` + ref + `" shows why`)
+		}
 		w.id, w.goal = idOf(v), goal
 		taken = append(taken, ref)
 		return api.Streams().Println("%s scaled to %d", ref, w.replicas)
