@@ -70,7 +70,7 @@ func TestARemovalByAShortPrefixNamesItsMatchAndAsksOnATerminal(t *testing.T) {
 			} {
 				s, fill := removable(), strings.NewReplacer("REF", user.ref, "ID", short).Replace
 				r := clitest.RunIn(t, t.Context(), s, user.streams, strings.Fields(fill(tt.line))...)
-				named := strings.Contains(r.Err, fill("ctl: REF is the beginning of the id of "+tt.object+"\n"))
+				named := strings.Contains(r.Err, fill("ctl: REF matches "+tt.object+" by the beginning of its id\n"))
 				asked := strings.Contains(r.Err, fill("ctl: "+tt.question+" "+tt.object+"? [y/N]\n"))
 				if removed := slices.Contains(s.Calls, tt.method); named != user.named || asked != user.asked || removed != user.agrees {
 					t.Errorf("%s: named %t, asked %t, removed %t; want %t, %t, %t; stderr:\n%s", user.name, named, asked, removed, user.named, user.asked, user.agrees, r.Err)
@@ -131,7 +131,7 @@ func TestTheLookupOfAPrefixWaitsForALeaderAndRemovesNothingAfterAnError(t *testi
 	prefix := formatter.ID(s.Services[0].GetService().GetId())[:4]
 	s.Fail["GetService"] = []error{rpc.Errorf(errdefs.ErrInternal, "broken"), rpc.Errorf(errdefs.ErrUnavailable, "election in progress")}
 	check(t, clitest.Run(t, s, "service", "rm", prefix), 1, "", "broken")
-	check(t, clitest.Run(t, s, "service", "rm", prefix), 0, prefix+"\n", "is the beginning of the id of service ping")
+	check(t, clitest.Run(t, s, "service", "rm", prefix), 0, prefix+"\n", "matches service ping")
 }
 
 // A refused lookup lets the removal go on, so the managers must refuse that as well.

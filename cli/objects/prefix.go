@@ -83,7 +83,7 @@ func ConfirmPrefix(k Kind, action string) Confirm {
 		if name := cmp.Or(names...); name != "" {
 			object = fmt.Sprintf("%s %s (%s)", k.noun, name, formatter.ShortID(x))
 		}
-		api.Streams().Info("%s is the beginning of the id of %s", ref, object)
+		api.Streams().Info("%s matches %s by the beginning of its id", ref, object)
 		return formatter.ID(x), ask(ctx, api, action+" "+object)
 	}
 }
