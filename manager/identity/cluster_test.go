@@ -192,6 +192,15 @@ func (h *host) Freshness() rpc.Freshness {
 
 func (tc *testCluster) serve(t *testing.T, holder *ca.Holder) *host {
 	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tc.serveOn(t, l, holder)
+}
+
+func (tc *testCluster) serveOn(t *testing.T, l net.Listener, holder *ca.Holder) *host {
+	t.Helper()
 	h := &host{holder: holder}
 	h.contact.Store(true)
 	h.leads.Store(true)
@@ -209,10 +218,6 @@ func (tc *testCluster) serve(t *testing.T, holder *ca.Holder) *host {
 	dispatchv1.RegisterDispatchServer(server, sessions{relayed: &h.relayed})
 	raftv1.RegisterRaftServer(server, rafts{})
 	controlv1.RegisterControlServer(server, controls{})
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
 	h.address = l.Addr().String()
 	done := make(chan error, 1)
 	go func() { done <- server.ServeTLS(l) }()
@@ -292,9 +297,9 @@ func (controls) RemoveNode(ctx context.Context, r *controlv1.RemoveNodeRequest) 
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "remove for %s via %s: %s", caller.Key(), caller.ForwardedBy, r.GetRef()), "check the name")
 }
 
-func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder) *grpc.ClientConn {
+func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder, options ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	cc, err := rpc.Dial(to.address, rpc.ClientTLS(as, rpc.Peer{}))
+	cc, err := rpc.Dial(to.address, rpc.ClientTLS(as, rpc.Peer{}), options...)
 	if err != nil {
 		t.Fatal(err)
 	}
