@@ -25,6 +25,9 @@ func (p *planner) giveTurns() {
 		switch t := s.incumbent; {
 		case p.serves(t):
 			p.serving++
+			if p.onTrial(s) {
+				p.interruptions++
+			}
 		case p.interrupted(s):
 			p.interruptions++
 		case t.live() && !t.placed():
@@ -63,6 +66,12 @@ func (p *planner) interrupted(s *slot) bool {
 		return t.placed() && (released || p.successorRole() == roleIncumbent)
 	}
 	return true
+}
+
+// onTrial reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
+// The task may still fail, so the slot counts as interrupted.
+func (p *planner) onTrial(s *slot) bool {
+	return p.updating() && !p.proven && p.pausesAfter(p.triedAt(s))
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the

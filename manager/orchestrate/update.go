@@ -123,16 +123,23 @@ func (p *planner) attemptProgress(t *Task) progress {
 // updatePace is updateProgress for the parallelism. A task that must leave its node gets its turn from the drain.
 func (p *planner) updatePace(s *slot) progress {
 	now := p.updateProgress(s)
-	if now == waiting && s.incumbent.leaves() || now == inProgress && p.onlyLacksNode(s) {
+	if s.incumbent.leaves() || p.onlyLacksNode(s) {
 		now = postponed
 	}
 	return p.afterPause(s, now)
 }
 
-// onlyLacksNode reports whether s waits for a node, and the update has stopped no task for it. The other slots can then go on.
+// onlyLacksNode reports whether s waits for a node that the update cannot give it, and has lost no task to the update. The
+// other slots can then go on.
 func (p *planner) onlyLacksNode(s *slot) bool {
 	t := s.incumbent
-	return s.successor == nil && t.live() && !t.placed() && (p.successorRole() != roleIncumbent || !p.monitored(t))
+	if !t.live() || t.placed() || s.successor.placed() {
+		return false
+	}
+	if p.outdated(s) {
+		return p.prospect(t, p.svc.GetTarget()) != HasNode
+	}
+	return p.successorRole() != roleIncumbent || !p.monitored(t)
 }
 
 // afterPause returns inProgress instead of now while the pause after the new task of s lasts.

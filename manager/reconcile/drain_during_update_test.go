@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -57,11 +56,7 @@ func TestARollbackPassesAReplicaWithoutANode(t *testing.T) {
 		tc.edit(1, &modelv1.TaskTemplate{Force: 1, Placement: onePerNode}, nil)
 		f.settleFor(10 * time.Second)
 		tc.wantTasks(1, "updated", tc.tasks(1, runsRevision(2)))
-		tc.edit(1, nil, func(s *modelv1.Service) {
-			if err := orchestrate.RollBack(s, time.Now().UnixNano()); err != nil {
-				t.Fatal(err)
-			}
-		})
+		tc.rollBack()
 		f.settleFor(time.Hour)
 		tc.wantTasks(0, "of the bad version an hour after the rollback", tc.tasks(1, runsRevision(2)))
 	})

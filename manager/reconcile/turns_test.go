@@ -1,0 +1,140 @@
+package reconcile
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// createLike creates service 1 with the default pace and the given template.
+func (tc *testCluster) createLike(replicas uint64, like *modelv1.TaskTemplate) {
+	tc.create(1, replicas, func(s *modelv1.Service, t *modelv1.TaskTemplate) {
+		monitoring(5*time.Second)(s, t)
+		t.Placement, t.Reservations, t.HostPorts = like.GetPlacement(), like.GetReservations(), like.GetHostPorts()
+	})
+}
+
+// rollBack rolls back service 1.
+func (tc *testCluster) rollBack() {
+	tc.edit(1, nil, func(s *modelv1.Service) {
+		if err := orchestrate.RollBack(s, time.Now().UnixNano()); err != nil {
+			tc.t.Fatal(err)
+		}
+	})
+}
+
+func (f *fakeAgents) loseNode(n int) {
+	f.up[n] = false
+	f.w.setNodeState(n, modelv1.NodeState_NODE_STATE_DOWN)
+}
+
+// crashesSoon lets the tasks of revision 2 fail within the default monitoring time.
+func crashesSoon(t *store.Task) bool {
+	return t.Revision == 2 && t.RanAt != 0 && time.Since(time.Unix(0, t.RanAt)) >= 3*time.Second
+}
+
+func TestADrainWithoutRoomBlocksNoUpdate(t *testing.T) {
+	runCluster(t, 4, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(4, portTemplate(0))
+		f.settleFor(time.Minute)
+		tc.drainForEver(0)
+		f.settleFor(time.Minute)
+		tc.edit(1, portTemplate(1), nil)
+		f.settleFor(time.Hour)
+		tc.wantTasks(3, "updated on the active nodes after an hour", tc.tasks(1, runsRevision(2)))
+	})
+}
+
+func TestADrainWithoutRoomBlocksNoRollback(t *testing.T) {
+	runCluster(t, 4, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(4, portTemplate(0))
+		f.settleFor(time.Minute)
+		tc.edit(1, portTemplate(1), nil)
+		f.settleFor(time.Minute)
+		tc.drainForEver(0)
+		f.settleFor(time.Minute)
+		tc.rollBack()
+		f.settleFor(time.Hour)
+		tc.wantTasks(3, "rolled back on the active nodes after an hour", tc.tasks(1, runsRevision(1)))
+	})
+}
+
+func TestTheLastServingTaskOfADrainLeavesTheTurnToAVacantSlot(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(2, constrained("node.hostname==dev00"))
+		f.settleFor(time.Minute)
+		f.hang = func(*store.Task) bool { return true }
+		tc.edit(1, constrained("node.hostname==dev01"), nil)
+		f.settle(synctest.Wait)
+		tc.drainForEver(0)
+		f.settle(synctest.Wait)
+		tc.report(tc.tasks(1, running)[1], taskstate.Failed)
+		f.settle(synctest.Wait)
+		f.hang = nil // the pull ends within the restart delay
+		f.settleFor(time.Hour)
+		tc.wantTasks(2, "on the empty node after an hour", tc.tasks(1, onNode(1, running)))
+	})
+}
+
+func TestSlotsWithoutANodeKeepTheirRevisionUntilTheProof(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(3, constrained("node.hostname==dev00"))
+		f.settleFor(time.Minute)
+		tc.drainFor(0, 2*time.Minute)
+		f.settleFor(time.Minute)
+		f.crash = crashesSoon
+		broken := constrained("node.hostname==dev00")
+		broken.Force = 1
+		tc.edit(1, broken, nil)
+		f.settleFor(time.Minute)
+		tc.setAvailability(0, modelv1.Availability_AVAILABILITY_ACTIVE)
+		f.settleFor(time.Minute)
+		tc.wantTasks(2, "of the old version in the paused update", tc.tasks(1, runsRevision(1)))
+	})
+}
+
+func TestAnUpdatePassesTheSlotThatLosesItsNodeInTheFirstTurn(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(3, portTemplate(0))
+		f.settleFor(time.Minute)
+		f.hang = func(*store.Task) bool { return true }
+		tc.edit(1, portTemplate(1), nil)
+		f.settle(synctest.Wait)
+		f.loseNode(int(tc.tasks(1, (*store.Task).Held)[0].Node[15]))
+		f.hang = nil
+		f.settleFor(time.Hour)
+		tc.wantTasks(2, "updated on the other nodes after an hour", tc.tasks(1, runsRevision(2)))
+	})
+}
+
+func TestADrainGivesNoSecondSlotATargetWithoutProof(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.giveMemory(2, 10)
+		tc.createLike(2, reserving(6))
+		f.settleFor(time.Minute)
+		second := int(tc.tasks(1, running)[1].Node[15])
+		tc.drainFor(second, 2*time.Minute)
+		f.settleFor(10 * time.Second)
+		f.crash = crashesSoon
+		tc.edit(1, reserving(2), nil)
+		f.settleFor(30 * time.Second)
+		tc.wantTasks(1, "of the old version in the paused update", tc.tasks(1, runsRevision(1)))
+	})
+}
+
+func TestADrainKeepsTheDelayOfItsService(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 4, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { s.Spec.Update.Delay = int64(time.Minute) })
+		f.hang = func(*store.Task) bool { return true } // the first pull takes a second
+		tc.drainFor(0, time.Hour)
+		f.settleFor(time.Second)
+		f.hang = nil
+		f.settleFor(10 * time.Second)
+		tc.wantTasks(1, "moved within the first delay", tc.tasks(1, onNode(1, running)))
+	})
+}
