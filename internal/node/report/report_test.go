@@ -138,18 +138,29 @@ func FuzzMask(f *testing.F) {
 	})
 }
 
-// The test sets PATH, so it cannot run in parallel.
-func TestALongJournalKeepsItsNewestWholeLines(t *testing.T) {
+// onlyJournalctl lets PATH have one program: a journalctl that runs script. Such a test cannot run in parallel.
+func onlyJournalctl(t *testing.T, script string) {
+	t.Helper()
 	dir := t.TempDir()
-	script := "#!/bin/sh\necho newest token=honey\necho older\nexec /usr/bin/yes an old line\n"
-	if err := os.WriteFile(filepath.Join(dir, "journalctl"), []byte(script), 0o700); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "journalctl"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir)
-	files := Host(t.Context(), &Mask{}, time.Now(), dir)
-	j := files[0]
-	if !strings.HasPrefix(j.Text, "an old line\n") || !strings.HasSuffix(j.Text, "line\nolder\nnewest token=***\n") || len(j.Text) > MaxFile || j.Err == nil {
+}
+
+func TestALongJournalKeepsItsNewestWholeLines(t *testing.T) {
+	onlyJournalctl(t, "echo newest; echo older; exec /usr/bin/yes an old line")
+	j := journal(t.Context(), time.Now())
+	if !strings.HasPrefix(j.Text, "an old line\n") || !strings.HasSuffix(j.Text, "line\nolder\nnewest\n") || len(j.Text) > MaxFile || j.Err == nil {
 		t.Errorf("the journal has %d bytes, begins with %.20q, and has the error %v", len(j.Text), j.Text, j.Err)
+	}
+}
+
+func TestTheReportOfAHostIsMaskedAndNamesAMissingProgram(t *testing.T) {
+	onlyJournalctl(t, "echo newest token=honey; echo older")
+	files := Host(t.Context(), &Mask{}, time.Now(), t.TempDir())
+	if f := files[0]; f.Text != "older\nnewest token=***\n" || f.Err != nil {
+		t.Errorf("the journal is %q, and has the error %v", f.Text, f.Err)
 	}
 	if f := files[1]; f.Err == nil || !strings.HasPrefix(f.Err.Error(), "nft: ") {
 		t.Errorf("without nft, the firewall has the error %v", f.Err)
@@ -159,14 +170,9 @@ func TestALongJournalKeepsItsNewestWholeLines(t *testing.T) {
 	}
 }
 
-// The test sets PATH, so it cannot run in parallel.
 func TestAHostWithoutAJournalSaysSoAndAQuietDaemonDoesNot(t *testing.T) {
 	for script, want := range map[string]bool{"": true, `case "$*" in *--since*) ;; *) echo an old line ;; esac`: false} {
-		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, "journalctl"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		t.Setenv("PATH", dir)
+		onlyJournalctl(t, script)
 		if f := journal(t.Context(), time.Now()); f.Text != "" || errors.Is(f.Err, errNoJournal) != want {
 			t.Errorf("script %q: got %q and the error %v; want no lines, and an error: %t", script, f.Text, f.Err, want)
 		}
