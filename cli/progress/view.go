@@ -133,7 +133,7 @@ func (v *View) Report() Report {
 	r := Report{RollingBack: v.goal.Update && state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED}
 	surplus := v.slots(&r)
 	r.Converged = r.Done >= r.Total && !surplus
-	if state != modelv1.UpdateState_UPDATE_STATE_UPDATING && state != modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED {
+	if !Updating(state) {
 		r.Fault = r.finalFailure()
 	}
 	message := v.explainFailure(svc.GetUpdate().GetMessage())
@@ -181,6 +181,11 @@ func (v *View) explainFailure(message string) string {
 		}
 	}
 	return message
+}
+
+// Updating reports whether an update or a rollback is in progress.
+func Updating(state modelv1.UpdateState) bool {
+	return state == modelv1.UpdateState_UPDATE_STATE_UPDATING || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
 }
 
 // Paused reports whether an update or a rollback is paused.

@@ -194,14 +194,19 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 }
 
 // goalOf returns what to wait for after req changed the service. A request that changes
-// nothing resumes a paused update, which can be paused again.
+// nothing resumes a paused update, which can be paused again. Each change but a scale waits for an update in progress.
 func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progress.Goal {
 	was := v.GetService()
 	goal := progress.Goal{Update: req.GetRollback() || req.GetTemplate() != nil || changesNetworks(v, req), Rollback: req.GetRollback()}
 	forced := req.GetTemplate().GetForce() > v.GetTemplate().GetForce()
 	goal.NoRun = !forced && scheduled(was.GetSpec(), req)
-	if state := was.GetUpdate().GetState(); !goal.Update && progress.Paused(state) && proto.Equal(was.GetSpec(), req.GetSpec()) {
+	scales := was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas()
+	switch state := was.GetUpdate().GetState(); {
+	case goal.Update:
+	case progress.Paused(state) && proto.Equal(was.GetSpec(), req.GetSpec()):
 		goal.Update, goal.Rollback = true, state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	case progress.Updating(state) && !scales:
+		goal.Update, goal.Rollback = true, state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
 	}
 	return goal
 }
