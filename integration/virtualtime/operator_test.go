@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,10 +42,14 @@ func (h *host) createFrom(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) 
 	}
 }
 
-// mustEdit is edit for a change that the managers must accept.
+// mustEdit is edit for a change that the managers must accept. Like ctl, it reads the service again if the planner has changed it.
 func (h *host) mustEdit(service string, change func(*controlv1.UpdateServiceRequest)) {
 	h.c.t.Helper()
-	if err := h.edit(service, change); err != nil {
+	err := h.edit(service, change)
+	for try := 1; try < 5 && (errdefs.IsConflict(err) || errdefs.IsAborted(err)); try++ {
+		err = h.edit(service, change)
+	}
+	if err != nil {
 		h.c.t.Fatalf("update %s: %v", service, err)
 	}
 }
