@@ -41,6 +41,8 @@ type testCluster struct {
 	issuer  *issue.Issuer
 	worker  ca.Token
 	manager ca.Token
+	// electionWait is how long the calls of its managers wait for a leader.
+	electionWait time.Duration
 }
 
 func newTestCluster(t *testing.T) *testCluster {
@@ -51,7 +53,7 @@ func newTestCluster(t *testing.T) *testCluster {
 // newTestClusterWith returns a cluster that requires FIPS 140-3 mode if fips is true.
 func newTestClusterWith(t *testing.T, fips bool) *testCluster {
 	t.Helper()
-	tc := &testCluster{id: id.New()}
+	tc := &testCluster{id: id.New(), electionWait: 300 * time.Millisecond}
 	tc.store, tc.db, tc.log = storetest.New()
 	root, key, err := issue.NewRoot(tc.id, time.Now())
 	if err != nil {
@@ -205,7 +207,7 @@ func (tc *testCluster) serveOn(t *testing.T, l net.Listener, holder *ca.Holder) 
 	h.contact.Store(true)
 	h.leads.Store(true)
 	h.auth = &identity.Authorizer{Store: tc.store, Barrier: h.Barrier, InContact: h.contact.Load, StaleOK: h.StaleOK}
-	server, err := rpc.NewServer(rpc.Config{Credential: holder, Authorizer: h.auth, Leader: h, ElectionWait: 300 * time.Millisecond, Log: quiet})
+	server, err := rpc.NewServer(rpc.Config{Credential: holder, Authorizer: h.auth, Leader: h, ElectionWait: tc.electionWait, Log: quiet})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,6 +44,7 @@ func TestFollowerForwardsCallsToLeader(t *testing.T) {
 func TestCallWaitsForElection(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t)
+	tc.electionWait = time.Minute
 	old, next, follower := tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager)), tc.serve(t, tc.node(t, asManager))
 	follower.leads.Store(false)
 	old.leads.Store(false) // it lost the leadership, and the follower does not know

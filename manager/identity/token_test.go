@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -215,32 +216,34 @@ func (p proposer) Propose(ctx context.Context, tx []byte) (uint64, error) { retu
 // and that the manager soon refuses them without a check of the token.
 func TestRefusedJoinsWriteNoEntries(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t)
-	a, err := authority.New(authority.Config{Members: identity.NewRegistry(tc.db), Log: quiet})
-	if err != nil {
-		t.Fatal(err)
-	}
-	wrong, used := ca.Token{Digest: ca.RootDigest(tc.root), Secret: ca.NewTokenSecret()}, func() ca.Token {
-		tok, _ := tc.token(t, func(token *modelv1.JoinToken) { token.End = modelv1.TokenEnd_TOKEN_END_REVOKED })
-		return tok
-	}()
-	reqs := []*cav1.EnrollRequest{tc.applicant(t, wrong), tc.applicant(t, used), {Token: "x"}, {Token: wrong.Reveal(), Csr: make([]byte, 1<<20)}}
-	before, slowed := tc.store.Snapshot().Index(), 0
-	for i := range 5000 {
-		_, err := a.Enroll(from(t, fmt.Sprintf("10.0.%d.%d:1", i/256%8, i%256)), reqs[i%len(reqs)])
-		if err == nil {
-			t.Fatal("an invalid join succeeded")
+	synctest.Test(t, func(t *testing.T) { // the rate limit does not refill meanwhile
+		tc := newTestCluster(t)
+		a, err := authority.New(authority.Config{Members: identity.NewRegistry(tc.db), Log: quiet})
+		if err != nil {
+			t.Fatal(err)
 		}
-		if errdefs.IsResourceExhausted(err) {
-			slowed++
+		wrong, used := ca.Token{Digest: ca.RootDigest(tc.root), Secret: ca.NewTokenSecret()}, func() ca.Token {
+			tok, _ := tc.token(t, func(token *modelv1.JoinToken) { token.End = modelv1.TokenEnd_TOKEN_END_REVOKED })
+			return tok
+		}()
+		reqs := []*cav1.EnrollRequest{tc.applicant(t, wrong), tc.applicant(t, used), {Token: "x"}, {Token: wrong.Reveal(), Csr: make([]byte, 1<<20)}}
+		before, slowed := tc.store.Snapshot().Index(), 0
+		for i := range 5000 {
+			_, err := a.Enroll(from(t, fmt.Sprintf("10.0.%d.%d:1", i/256%8, i%256)), reqs[i%len(reqs)])
+			if err == nil {
+				t.Fatal("an invalid join succeeded")
+			}
+			if errdefs.IsResourceExhausted(err) {
+				slowed++
+			}
 		}
-	}
-	if after := tc.store.Snapshot().Index(); after != before {
-		t.Errorf("5000 invalid joins wrote %d entries, want none", after-before)
-	}
-	if slowed < 3000 {
-		t.Errorf("%d of 5000 invalid joins were rate-limited, want at least 3000", slowed)
-	}
+		if after := tc.store.Snapshot().Index(); after != before {
+			t.Errorf("5000 invalid joins wrote %d entries, want none", after-before)
+		}
+		if slowed < 3000 {
+			t.Errorf("%d of 5000 invalid joins were rate-limited, want at least 3000", slowed)
+		}
+	})
 }
 
 func TestJoinWaitsForApproval(t *testing.T) {
