@@ -1,15 +1,10 @@
 package identity_test
 
 import (
-	"context"
 	"crypto/tls"
 	"io"
-	"net"
 	"testing"
 	"testing/synctest"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 )
 
 // maxAnonymousConns is the limit of concurrent connections without a certificate to a
@@ -22,22 +17,21 @@ const maxAnonymousConns = 512
 func TestAnonymousConnectionsDoNotBlockNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		tc, l := newTestCluster(t), bufconn.Listen(16<<10)
-		inMemory := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) })
-		m := tc.serveOn(t, l, tc.node(t, asManager))
-		open, err := session(t, tc.dial(t, m, tc.node(t, asWorker), inMemory))
+		tc := newTestCluster(t)
+		m := tc.serveInMemory(t, tc.node(t, asManager))
+		open, err := session(t, tc.dial(t, m, tc.node(t, asWorker)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range maxAnonymousConns {
-			if !accepts(t, l) {
+			if !tc.accepts(t, m) {
 				t.Fatalf("anonymous connection %d was refused, want %d accepted", i+1, maxAnonymousConns)
 			}
 		}
-		if accepts(t, l) {
+		if tc.accepts(t, m) {
 			t.Errorf("anonymous connection %d was accepted, want it refused", maxAnonymousConns+1)
 		}
-		if _, err := session(t, tc.dial(t, m, tc.node(t, asWorker), inMemory)); err != nil {
+		if _, err := session(t, tc.dial(t, m, tc.node(t, asWorker))); err != nil {
 			t.Errorf("new session of a node: %v, want nil", err)
 		}
 		if err := open.CloseSend(); err != nil || open.Context().Err() != nil {
@@ -48,9 +42,9 @@ func TestAnonymousConnectionsDoNotBlockNodes(t *testing.T) {
 
 // accepts reports whether a manager accepts another connection without a certificate. The
 // connection stays open until the test ends.
-func accepts(t *testing.T, l *bufconn.Listener) bool {
+func (tc *testCluster) accepts(t *testing.T, m *host) bool {
 	t.Helper()
-	raw, err := l.DialContext(t.Context())
+	raw, err := tc.dialer(t.Context(), m.address)
 	if err != nil {
 		t.Fatal(err)
 	}

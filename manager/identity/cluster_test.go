@@ -11,6 +11,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
@@ -43,6 +44,8 @@ type testCluster struct {
 	manager ca.Token
 	// electionWait is how long the calls of its managers wait for a leader.
 	electionWait time.Duration
+	// dialer reaches the manager of serveInMemory. Nil means TCP.
+	dialer func(context.Context, string) (net.Conn, error)
 }
 
 func newTestCluster(t *testing.T) *testCluster {
@@ -201,6 +204,14 @@ func (tc *testCluster) serve(t *testing.T, holder *ca.Holder) *host {
 	return tc.serveOn(t, l, holder)
 }
 
+// serveInMemory starts the only manager of a test in virtual time.
+func (tc *testCluster) serveInMemory(t *testing.T, holder *ca.Holder) *host {
+	t.Helper()
+	l := bufconn.Listen(16 << 10)
+	tc.dialer = func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
+	return tc.serveOn(t, l, holder)
+}
+
 func (tc *testCluster) serveOn(t *testing.T, l net.Listener, holder *ca.Holder) *host {
 	t.Helper()
 	h := &host{holder: holder}
@@ -299,9 +310,9 @@ func (controls) RemoveNode(ctx context.Context, r *controlv1.RemoveNodeRequest) 
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "remove for %s via %s: %s", caller.Key(), caller.ForwardedBy, r.GetRef()), "check the name")
 }
 
-func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder, options ...grpc.DialOption) *grpc.ClientConn {
+func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder) *grpc.ClientConn {
 	t.Helper()
-	cc, err := rpc.Dial(to.address, rpc.ClientTLS(as, rpc.Peer{}), options...)
+	cc, err := rpc.Dial(to.address, rpc.ClientTLS(as, rpc.Peer{}), rpc.WithDialer(tc.dialer)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -311,5 +322,5 @@ func (tc *testCluster) dial(t *testing.T, to *host, as *ca.Holder, options ...gr
 
 func (tc *testCluster) join(t *testing.T, token ca.Token, key *ecdsa.PrivateKey, remotes ...string) (*client.Result, error) {
 	t.Helper()
-	return client.Enroll(t.Context(), client.Join{Token: token, Remotes: remotes, Key: key, Hostname: "h1"})
+	return client.Enroll(t.Context(), client.Join{Token: token, Remotes: remotes, Key: key, Hostname: "h1", Dial: tc.dialer})
 }

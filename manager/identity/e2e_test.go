@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -170,57 +171,61 @@ func TestJoinErrors(t *testing.T) {
 
 func TestJoinReportsClockDifference(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t)
-	past, _ := tc.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
-	h := &ca.Holder{}
-	h.Set(past)
-	m := tc.serve(t, h)
-	_, err := tc.join(t, tc.worker, newKey(t), m.address)
-	if !errors.Is(err, ca.ErrClock) || !strings.Contains(err.Error(), past.Identity.NotAfter.UTC().Format(time.RFC3339)) ||
-		!strings.Contains(err.Error(), "local clock shows") {
-		t.Errorf("error %v, want the expiry time and the local time", err)
-	}
-	if want := "this host's clock is 3h0m0s behind the swarm's clock, according to manager " + past.Identity.Node.Short(); !strings.Contains(err.Error(), want) ||
-		!strings.Contains(rpc.HintOf(err), "chrony") {
-		t.Errorf("error %v, hint %q; want %q and the clock hint", err, rpc.HintOf(err), want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		tc := newTestCluster(t)
+		past, _ := tc.issued(t, id.New(), asManager, 1, time.Now().Add(-3*time.Hour), 2*time.Hour)
+		h := &ca.Holder{}
+		h.Set(past)
+		m := tc.serveInMemory(t, h)
+		_, err := tc.join(t, tc.worker, newKey(t), m.address)
+		if !errors.Is(err, ca.ErrClock) || !strings.Contains(err.Error(), past.Identity.NotAfter.UTC().Format(time.RFC3339)) ||
+			!strings.Contains(err.Error(), "local clock shows") {
+			t.Errorf("error %v, want the expiry time and the local time", err)
+		}
+		if want := "this host's clock is 3h0m0s behind the swarm's clock, according to manager " + past.Identity.Node.Short(); !strings.Contains(err.Error(), want) ||
+			!strings.Contains(rpc.HintOf(err), "chrony") {
+			t.Errorf("error %v, hint %q; want %q and the clock hint", err, rpc.HintOf(err), want)
+		}
+	})
 }
 
 // TestJoinWithWrongClockUsesNoToken checks that a node with a wrong clock, for which
 // the new certificate would not be valid, uses up no token.
 func TestJoinWithWrongClockUsesNoToken(t *testing.T) {
 	t.Parallel()
-	tc := newTestCluster(t)
-	m := tc.serve(t, tc.node(t, asManager))
-	csr, err := ca.NewCSR(newKey(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	ask := func(off time.Duration) error {
-		cc, err := rpc.Dial(m.address, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	synctest.Test(t, func(t *testing.T) {
+		tc := newTestCluster(t)
+		m := tc.serveInMemory(t, tc.node(t, asManager))
+		csr, err := ca.NewCSR(newKey(t))
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = cc.Close() }()
-		_, err = cav1.NewAuthorityClient(cc).Enroll(t.Context(), &cav1.EnrollRequest{
-			Token: tc.worker.Reveal(), Csr: csr, Hostname: "h1", Clock: time.Now().Add(off).UnixNano(),
-		})
-		return err
-	}
-	before := tc.store.Snapshot().Index()
-	for off, words := range map[time.Duration]string{
-		-3 * time.Hour: "this host's clock is 3h0m0s behind the swarm's", 100 * 24 * time.Hour: "this host's clock is 2400h0m0s ahead of the swarm's",
-	} {
-		if err := ask(off); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), words) || rpc.HintOf(err) != rpc.ClockHint {
-			t.Errorf("clock difference %v: %v, want an error with %q", off, err, words)
+		ask := func(off time.Duration) error {
+			cc, err := rpc.Dial(m.address, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}, rpc.WithDialer(tc.dialer)...)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer func() { _ = cc.Close() }()
+			_, err = cav1.NewAuthorityClient(cc).Enroll(t.Context(), &cav1.EnrollRequest{
+				Token: tc.worker.Reveal(), Csr: csr, Hostname: "h1", Clock: time.Now().Add(off).UnixNano(),
+			})
+			return err
 		}
-	}
-	if now := tc.store.Snapshot().Index(); now != before {
-		t.Errorf("refused joins wrote %d entries, want none", now-before)
-	}
-	if err := ask(-30 * time.Minute); err != nil {
-		t.Errorf("clock difference of half an hour: %v, want nil because certificates are backdated", err)
-	}
+		before := tc.store.Snapshot().Index()
+		for off, words := range map[time.Duration]string{
+			-3 * time.Hour: "this host's clock is 3h0m0s behind the swarm's", 100 * 24 * time.Hour: "this host's clock is 2400h0m0s ahead of the swarm's",
+		} {
+			if err := ask(off); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), words) || rpc.HintOf(err) != rpc.ClockHint {
+				t.Errorf("clock difference %v: %v, want an error with %q", off, err, words)
+			}
+		}
+		if now := tc.store.Snapshot().Index(); now != before {
+			t.Errorf("refused joins wrote %d entries, want none", now-before)
+		}
+		if err := ask(-30 * time.Minute); err != nil {
+			t.Errorf("clock difference of half an hour: %v, want nil because certificates are backdated", err)
+		}
+	})
 }
 
 func TestClientRejectsWorkerAsManager(t *testing.T) {
