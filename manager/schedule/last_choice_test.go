@@ -31,3 +31,22 @@ func TestNodesOnWhichTasksFailComeLast(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyStartingTasksCountAmongNodesThatHaveRejectedATask(t *testing.T) {
+	t.Parallel()
+	for _, spread := range [][]string{nil, {"node.labels.zone"}} {
+		var nodes []Node
+		for i, zone := range []string{"a", "b", "c"} {
+			nodes = append(nodes, ready(i+1, func(n *Node) { n.Labels = map[string]string{"zone": zone} }))
+		}
+		b := NewBoard(nodes)
+		for _, n := range []int{2, 2, 2, 3} {
+			b.AddTask(nodeN(n), web, Resources{}, true)
+		}
+		g := must(t, &modelv1.TaskTemplate{Placement: &modelv1.Placement{Spread: spread}}, web)
+		g.LastChoices, g.Starting = map[id.ID]int64{nodeN(1): 7, nodeN(2): 6, nodeN(3): 5}, map[id.ID]int{nodeN(3): 1}
+		if got, want := numbers(b.Place(g, 3).Nodes), []int{2, 1, 3}; !slices.Equal(got, want) {
+			t.Errorf("spread %v: placed on %v, want %v", spread, got, want)
+		}
+	}
+}

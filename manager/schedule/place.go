@@ -27,7 +27,9 @@ func (b *Board) Place(g *Group, n int) Outcome {
 	}
 	placed := b.placeAmong(g, make([]id.ID, 0, n), false)
 	if len(placed) < n && len(g.LastChoices) > 0 {
-		placed = b.placeAmong(g, placed, true)
+		last := *g
+		last.counted = g.Starting
+		placed = b.placeAmong(&last, placed, true)
 	}
 	out := Outcome{}
 	if len(placed) < n {
@@ -104,6 +106,9 @@ func (l *nodeLoad) assign(g *Group) {
 		l.reserve(g.Reserve)
 	}
 	l.byService[g.Service]++
+	if g.Starting != nil {
+		g.Starting[l.ID]++
+	}
 }
 
 // reserve records one more task with its reservation on l.
@@ -132,8 +137,8 @@ type branch struct {
 
 // count adds the service's tasks on l to the branches that l belongs to.
 func (b *branch) count(g *Group, l *nodeLoad, level int) {
-	b.tasks += l.byService[g.Service]
-	if level < len(g.Spread) && l.byService[g.Service] > 0 {
+	b.tasks += l.replicas(g)
+	if level < len(g.Spread) && l.replicas(g) > 0 {
 		b.child(g.Spread[level].value(&l.Node)).count(g, l, level+1)
 	}
 }

@@ -185,6 +185,12 @@ type Group struct {
 	// LastChoices are the nodes that get a task only if no other one does, each with the time of the last failure there.
 	// GroupOf leaves the field empty.
 	LastChoices map[id.ID]int64
+	// Starting counts, by node, the tasks of the group that do not run yet. Unless it is nil, only they count for the spread over
+	// the last choices. Otherwise an empty node that rejects each task would always come before a repaired one. Place adds its tasks.
+	Starting map[id.ID]int
+
+	// counted replaces the service's tasks in the spread, unless it is nil.
+	counted map[id.ID]int
 }
 
 // GroupOf returns the group for the tasks of revision r. It returns an error for an
@@ -318,7 +324,7 @@ func (b *Board) AddTask(node, service id.ID, reserve Resources, wanted bool) {
 
 // compare compares l and o for one more task of the group. The better node sorts first.
 func (l *nodeLoad) compare(o *nodeLoad, g *Group) int {
-	c := cmp.Compare(l.byService[g.Service], o.byService[g.Service])
+	c := cmp.Compare(l.replicas(g), o.replicas(g))
 	if len(g.LastChoices) > 0 {
 		c = cmp.Or(boolCompare(l.failedAt(g) != 0, o.failedAt(g) != 0), c, cmp.Compare(l.failedAt(g), o.failedAt(g)))
 	}
@@ -326,6 +332,14 @@ func (l *nodeLoad) compare(o *nodeLoad, g *Group) int {
 		return c
 	}
 	return id.Compare(l.ID, o.ID)
+}
+
+// replicas returns the number of tasks on l that count for the spread of the group.
+func (l *nodeLoad) replicas(g *Group) int {
+	if g.counted != nil {
+		return g.counted[l.ID]
+	}
+	return l.byService[g.Service]
 }
 
 // failedAt returns the time of the last failure if l is a last choice for a new task of the group, otherwise 0.
