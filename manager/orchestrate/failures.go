@@ -74,11 +74,11 @@ type failureTally struct {
 	overflow id.ID
 }
 
-// lastChoices returns, by revision, the nodes that get a task only if no other one does, each with the time of its last
+// findLastChoices finds, by revision, the nodes that get a task only if no other one does, each with the time of its last
 // failure. Otherwise a broken node, which has the fewest tasks, would get all tasks of the service.
-func (p *planner) lastChoices() map[uint64]map[id.ID]int64 {
+func (p *planner) findLastChoices() {
 	if p.global() {
-		return nil
+		return
 	}
 	tallies := make(map[uint64]*failureTally)
 	for i := range p.slots {
@@ -89,7 +89,7 @@ func (p *planner) lastChoices() map[uint64]map[id.ID]int64 {
 			delete(tallies[t.Revision].rejectedAt, t.Node) // the node is mended
 		}
 	}
-	choices := make(map[uint64]map[id.ID]int64)
+	p.result.LastChoices, p.result.Starting = make(map[uint64]map[id.ID]int64), make(map[uint64]map[id.ID]int)
 	for revision, tally := range tallies {
 		nodes := p.goRound(tally.overflow)
 		maps.Copy(nodes, tally.rejectedAt)
@@ -99,10 +99,23 @@ func (p *planner) lastChoices() map[uint64]map[id.ID]int64 {
 			}
 		}
 		if len(nodes) > 0 {
-			choices[revision] = nodes
+			p.result.LastChoices[revision] = nodes
+		}
+		if len(tally.rejectedAt) > 0 {
+			p.result.Starting[revision] = p.startingTasks(revision)
 		}
 	}
-	return choices
+}
+
+// startingTasks counts, by node, the tasks of a revision that do not run yet.
+func (p *planner) startingTasks(revision uint64) map[id.ID]int {
+	count := make(map[id.ID]int)
+	for i := range p.Tasks {
+		if t := &p.Tasks[i]; t.Revision == revision && t.placed() && !t.runs() {
+			count[t.Node]++
+		}
+	}
+	return count
 }
 
 // tallyFailures adds the failures of s that still count.

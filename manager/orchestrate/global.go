@@ -28,12 +28,17 @@ func (p *planner) skipped(s *slot) bool { return p.refuses(s, p.svc.GetTarget())
 
 // refuses reports whether the slot belongs to a node that gets no new task of the revision.
 func (p *planner) refuses(s *slot, revision uint64) bool {
-	return p.global() && p.nodeRefusal(revision, s.node, len(s.tasks) == 0) != ""
+	return p.global() && p.nodeRefusal(revision, s.node, p.needsOwnRoom(s, revision)) != ""
 }
 
-// nodeRefusal returns why a node gets no new task of a global service or job, for example "is down", or "". first is
-// true if it would be the first one there.
-func (p *planner) nodeRefusal(revision uint64, node id.ID, first bool) string {
+// needsOwnRoom reports whether a new task of the revision is the first one of s, or would start beside the incumbent.
+func (p *planner) needsOwnRoom(s *slot, revision uint64) bool {
+	replaces := s.incumbent.live() && s.incumbent.Revision != revision && s.successor == nil && !s.stopping
+	return len(s.tasks) == 0 || replaces && p.successorRole() == roleOverlapping
+}
+
+// nodeRefusal returns why a node gets no new task of a global service or job, for example "is down", or "".
+func (p *planner) nodeRefusal(revision uint64, node id.ID, ownRoom bool) string {
 	switch n := p.Nodes[node]; {
 	case !p.belongsOn(revision, node):
 		return "is drained or does not satisfy the constraints"
@@ -46,7 +51,7 @@ func (p *planner) nodeRefusal(revision uint64, node id.ID, first bool) string {
 	case n.Condition != "" || p.Refusal == nil:
 		return n.Condition
 	}
-	return p.Refusal(revision, node, first)
+	return p.Refusal(revision, node, ownRoom)
 }
 
 // wantsSlot reports whether a global service has a task on the node of s. A node that refuses only the target revision, for example

@@ -78,6 +78,11 @@ type Result struct {
 	Nodes map[uint64]id.ID
 	// LastChoices has, by revision, the nodes on which its tasks fail, for schedule.Group.
 	LastChoices map[uint64]map[id.ID]int64
+	// Starting has, for each revision that nodes have rejected, the number of its tasks that each node is starting, for
+	// schedule.Group.
+	Starting map[uint64]map[id.ID]int
+	// Deferred has the tasks that must get no node yet, because another task of their slot is stopping, as after the return of a lost node.
+	Deferred []id.ID
 	// Needed has the ended tasks that later plans read. They must not be deleted.
 	Needed []id.ID
 	// Wake is the next time at which the plan can change without an event; zero means
@@ -88,7 +93,7 @@ type Result struct {
 // Plan returns the plan for s. Equal situations give equal answers.
 func Plan(s Situation) Result {
 	p := newPlanner(s)
-	p.result.LastChoices = p.lastChoices()
+	p.findLastChoices()
 	switch {
 	case s.Service.GetRemoving():
 		p.removeUnwanted()

@@ -21,9 +21,9 @@ type Situation struct {
 	// the node. Plan calls it only for a global service. Nil excludes no node.
 	ExcludesAnew func(revision uint64, node id.ID) bool
 	// Refusal returns why the node gets no new task of the revision now, although it keeps the tasks that it has, or "".
-	// first is true if the service has never had a task there; a later task can use the room of its predecessor. Plan
+	// ownRoom is false if the task can use the room of its predecessor. Plan
 	// calls it only for a global service, because package schedule chooses the nodes of the others. Nil refuses nothing.
-	Refusal func(revision uint64, node id.ID, first bool) string
+	Refusal func(revision uint64, node id.ID, ownRoom bool) string
 	// Accepts reports whether the node accepts a new task of the revision now. Plan calls it only for the
 	// next node of a task that moves. Nil accepts every task.
 	Accepts func(revision uint64, node id.ID) bool

@@ -62,8 +62,7 @@ func (p *planner) interrupted(s *slot) bool {
 	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode, p.skipped(s):
 		return false
 	case t.live():
-		released := t.DesiredAt > t.CreatedAt
-		return t.placed() && (released || p.successorRole() == roleIncumbent)
+		return t.placed() && (t.followsPlannedStop() || p.successorRole() == roleIncumbent)
 	}
 	return true
 }

@@ -14,13 +14,13 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// refusal returns why a global service starts no new task of a revision on a node, or "", and records the reason. For the first
-// task on a node, free resources and addresses count too. A later one must fit in the room of its predecessor.
-func (sp *servicePlanner) refusal(number uint64, node id.ID, first bool, o *outcome) string {
+// refusal returns why a global service starts no new task of a revision on a node, or "", and records the reason. With ownRoom,
+// free resources and addresses count too. Otherwise the task must fit in the room of its predecessor.
+func (sp *servicePlanner) refusal(number uint64, node id.ID, ownRoom bool, o *outcome) string {
 	g, slot := sp.group(revision{sp.id, number}), slotKey{node: node}
 	reason, lacksResources := "", false
 	switch {
-	case first:
+	case ownRoom:
 		if reason, lacksResources = sp.scheduler().Refusal(g, node); reason == "" {
 			_, reason = sp.attachable(sp.templateNetworks(number), 1, o)
 		}
@@ -45,8 +45,7 @@ func (o *outcome) refuse(node id.ID, reason string, lacksResources bool) {
 	o.refusals[node] = reason
 }
 
-// placeOnOwnNode places the new task of a slot of a global service. A successor can lack an address, or under start-first
-// room beside the old task.
+// placeOnOwnNode places the new task of a slot of a global service. A held successor can lack an address.
 func (sp *servicePlanner) placeOnOwnNode(plan orchestrate.SlotPlan, o *outcome) placement {
 	var old *schedule.Predecessor
 	if isHeld(plan) {

@@ -32,6 +32,8 @@ type servicePlanner struct {
 	pages   planPages
 	// named has the nodes that the plan names, by slot.
 	named map[uint64]id.ID
+	// deferred has the tasks that get no node yet.
+	deferred []id.ID
 	// running contains the tasks that should run, by slot. inSlot creates it on first
 	// use.
 	running map[slotKey][]*store.Task
@@ -101,12 +103,21 @@ type placement struct {
 	reason      string
 }
 
+// awaitsPredecessor is the reason of a deferred task.
+const awaitsPredecessor = "waits until the former task of its slot has stopped"
+
 // planTasks chooses nodes for the new tasks of the slot plans and for tasks that still wait for a
 // node. It adds the results to the pages.
 func (sp *servicePlanner) planTasks(moves []orchestrate.SlotPlan, o *outcome) {
 	for _, plan := range moves {
 		for _, update := range plan.Updates {
 			sp.changed[update.Task] = true
+		}
+	}
+	for _, task := range sp.deferred {
+		if t := sp.snap.Task(task); !sp.changed[task] && !sp.hasPinnedVolumes(t.Revision, t.Slot) { // placePinned waits too, and names the volume
+			sp.changed[task], o.unplaced = true, true
+			sp.updatePending(t, placement{reason: awaitsPredecessor})
 		}
 	}
 	places := sp.place(moves, o)

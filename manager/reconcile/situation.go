@@ -29,9 +29,10 @@ func (sp *servicePlanner) readTasks() {
 // plan returns the plan for a situation of the service, and takes over its advice for the placement.
 func (sp *servicePlanner) plan(s orchestrate.Situation) orchestrate.Result {
 	plan := orchestrate.Plan(s)
-	sp.named = plan.Nodes
+	sp.named, sp.deferred = plan.Nodes, plan.Deferred
 	for number, nodes := range plan.LastChoices {
-		sp.group(revision{sp.id, number}).LastChoices = nodes
+		g := sp.group(revision{sp.id, number})
+		g.LastChoices, g.Starting = nodes, plan.Starting[number]
 	}
 	return plan
 }
@@ -50,7 +51,7 @@ func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 		SlotsHaveData:      slices.ContainsFunc(sp.template(target.number).GetContainer().GetMounts(), belongsToSlot),
 		ViolatedConstraint: func(number uint64, node id.ID) string { return sp.evictingConstraint(revision{sp.id, number}, node) },
 		ExcludesAnew:       sp.excludesAnew,
-		Refusal:            func(number uint64, node id.ID, first bool) string { return sp.refusal(number, node, first, o) },
+		Refusal:            func(number uint64, node id.ID, ownRoom bool) string { return sp.refusal(number, node, ownRoom, o) },
 		PinsAnew:           sp.pinsAnew,
 		Accepts:            sp.accepts,
 		Leaving:            sp.leaving,

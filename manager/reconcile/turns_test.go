@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -136,5 +137,45 @@ func TestADrainKeepsTheDelayOfItsService(t *testing.T) {
 		f.hang = nil
 		f.settleFor(10 * time.Second)
 		tc.wantTasks(1, "moved within the first delay", tc.tasks(1, onNode(1, running)))
+	})
+}
+
+func TestASlotStaysInterruptedIfADrainTakesItsNewTask(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 3, monitoring(5*time.Second))
+		f.settleFor(time.Minute)
+		tc.edit(1, constrained("node.hostname==dev00"), nil)
+		synctest.Wait()
+		tc.report(tc.tasks(1, (*store.Task).Held)[0], taskstate.Ready)
+		synctest.Wait() // the first task is being stopped
+		f.hang = func(t *store.Task) bool { return t.Slot == 1 }
+		tc.drainForEver(0)
+		f.settleFor(time.Minute)
+		tc.wantTasks(2, "left on the drained node while the first slot is empty", tc.tasks(1, onNode(0, running)))
+		f.hang = nil
+		f.settleFor(time.Minute)
+		tc.wantTasks(3, "moved", tc.tasks(1, onNode(1, running)))
+	})
+}
+
+func TestAGlobalUpdatePassesANodeWithoutRoomForBothTasks(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.giveMemory(3, 10)
+		tc.giveMemory(1, 5)
+		tc.create(1, 0, func(s *modelv1.Service, t *modelv1.TaskTemplate) {
+			makeGlobal(s)
+			s.Spec.Update.Order, t.Reservations = modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST, reserving(4).GetReservations()
+		})
+		f.settleFor(time.Minute)
+		tc.edit(1, reserving(3), nil)
+		f.settleFor(time.Minute)
+		tc.wantTasks(2, "updated", tc.tasks(1, runsRevision(2)))
+		tc.wantTasks(1, "serving on the small node", tc.tasks(1, onNode(0, running)))
+		if s := tc.store.Snapshot().Service(serviceID(1)); s.GetCurrent() != 2 || !strings.HasPrefix(s.GetRefusal(), "dev00 gets no new task") {
+			t.Errorf("update %v with the refusal %q, want that it has completed and names dev00", s.GetUpdate(), s.GetRefusal())
+		}
+		tc.giveMemory(1, 10)
+		f.settleFor(time.Minute)
+		tc.wantTasks(3, "updated when there is room", tc.tasks(1, runsRevision(2)))
 	})
 }

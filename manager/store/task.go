@@ -34,7 +34,7 @@ type Task struct {
 	CreatedAt, DesiredAt, ObservedAt, AgentAt int64
 	// RanAt is the log time at which the state RUNNING was committed, or 0. From feature level 4.
 	RanAt int64
-	// Memory has the failures of the earlier tasks of the slot. It is nil without any.
+	// Memory describes the earlier tasks of the slot. It is nil if there is nothing to remember.
 	Memory *modelv1.SlotMemory
 	// Reason says why the task is pending.
 	Reason string
