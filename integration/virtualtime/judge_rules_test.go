@@ -1,6 +1,7 @@
 package virtualtime
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -28,6 +29,8 @@ type plannedWork struct {
 	replaced map[id.ID]bool
 	// emptied has the slots of those tasks until a task serves there, or a fault keeps the slot empty.
 	emptied map[slot]bool
+	// prepared has, for such a slot, the successor that was prepared at the stop.
+	prepared map[slot]*store.Task
 	// revisions has the revision of the last task that had a slot to itself. It has a second one while a task that was to
 	// overlap with that task is the only one.
 	revisions map[slot][]uint64
@@ -41,7 +44,8 @@ type revision struct {
 }
 
 func newPlannedWork() plannedWork {
-	return plannedWork{replaced: map[id.ID]bool{}, emptied: map[slot]bool{}, revisions: map[slot][]uint64{}, longestRun: map[revision]time.Duration{}}
+	return plannedWork{replaced: map[id.ID]bool{}, emptied: map[slot]bool{}, prepared: map[slot]*store.Task{},
+		revisions: map[slot][]uint64{}, longestRun: map[revision]time.Duration{}}
 }
 
 func (j *judge) checkCommit(c commit) {
@@ -65,6 +69,7 @@ func (j *judge) checkCommit(c commit) {
 		}
 		if serves(c.before, old) && t.Desired > running && !t.Terminal() && !j.needsNoSuccessor(c.after, t) {
 			j.replaced[t.ID], j.emptied[slotOf(t)], stopped = true, true, append(stopped, t)
+			j.prepared[slotOf(t)] = cmp.Or(slotOf(t).tasks(c.after, func(_ *store.Snapshot, o *store.Task) bool { return o.Desired == taskstate.Ready })...)
 		}
 	}
 	j.remember(c.after, changed)
@@ -100,8 +105,19 @@ func (j *judge) remember(s *store.Snapshot, changed []*store.Task) {
 		}
 	}
 	maps.DeleteFunc(j.emptied, func(at slot, _ bool) bool {
-		return at.has(s, serves) || !at.has(s, isKept) || at.global() && !acceptsTasks(s.Node(at.node))
+		return at.has(s, serves) || !at.has(s, isKept) || at.global() && !acceptsTasks(s.Node(at.node)) || j.hasLostItsNode(s, at)
 	})
+}
+
+// hasLostItsNode reports whether the node that had prepared the successor of an empty slot is down, or was taken from it
+// and no other one has room. Such a slot can wait for ever.
+func (j *judge) hasLostItsNode(s *store.Snapshot, at slot) bool {
+	next := j.prepared[at]
+	if next == nil {
+		return false
+	}
+	return nodeState(s, next.Node) == down || shutsDown(s.Node(next.Node)) ||
+		mustLeave(s, next) && at.has(s, func(_ *store.Snapshot, t *store.Task) bool { return t.Desired == running && t.Node.IsZero() })
 }
 
 // forgetSlotsWithoutNode forgets the empty slots of svc whose task finds no node, if svc has got another target. Such a

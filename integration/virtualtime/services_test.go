@@ -147,6 +147,9 @@ func (h *serviceHistory) finish() {
 		h.ms[0].mustEdit(name, func(q *controlv1.UpdateServiceRequest) {
 			q.Template.Container.Image, q.Template.Reservations, q.Template.Placement.Constraints = name+":good", memory(1), []string{onWorkers}
 			scaleTo(3)(q)
+			if name == "global" {
+				q.Spec.Update.Order = stopFirst // each node can be too full for a second task
+			}
 		})
 	}
 	// A rotation of the history can still roll these updates back.
