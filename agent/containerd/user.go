@@ -12,7 +12,6 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/containers"
-	containerdmount "github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/containerd/v2/pkg/oci"
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
@@ -44,16 +43,13 @@ func (r *Runtime) withUser(user string, groups []string) oci.SpecOpts {
 		if err != nil {
 			return err
 		}
-		var unknown error // WithReadonlyTempMount would put the path of the mount before it
-		err = containerdmount.WithReadonlyTempMount(ctx, mounts, func(dir string) error {
+		return r.readSnapshot(mounts, func(dir string) error {
 			root, err := tarcopy.OpenRoot(dir)
 			if err != nil {
 				return err
 			}
-			unknown = errors.Join(r.setUser(ctx, root, s, orDefault(user, "0"), groups), root.Close())
-			return nil
+			return errors.Join(r.setUser(ctx, root, s, orDefault(user, "0"), groups), root.Close())
 		})
-		return errors.Join(unknown, err)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/containers"
-	containerdmount "github.com/containerd/containerd/v2/core/mount"
 	continuity "github.com/containerd/continuity/fs"
 	"golang.org/x/sys/unix"
 
@@ -91,7 +90,7 @@ func (c *controller) fillVolumes(volumes []attachedVolume) client.NewContainerOp
 		if err != nil {
 			return err
 		}
-		return containerdmount.WithReadonlyTempMount(ctx, mounts, func(root string) error {
+		return c.readSnapshot(mounts, func(root string) error {
 			for _, v := range empty {
 				if err := c.fillVolume(ctx, v.Volume, root); err != nil {
 					return err
