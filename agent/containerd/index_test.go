@@ -2,8 +2,10 @@ package containerd_test
 
 import (
 	"bytes"
+	"net/http"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -40,6 +42,30 @@ func TestATaskRunsTheImageOfItsArchitecture(t *testing.T) {
 	tmpl.Container.Image = resolved
 	if exit, out := th.run(tmpl); exit.Code != 0 || out != "it runs\n" {
 		t.Errorf("exit code %d, output %q; want the program of this architecture", exit.Code, out)
+	}
+}
+
+// Without a login, ECR Public sends one manifest a second, and an index needs two.
+func TestAnIndexIsPulledFromARegistryThatSendsOneManifestAtATime(t *testing.T) {
+	th := newTestHost(t)
+	var sent, refused atomic.Bool
+	server := containerdtest.NewRegistry(t, func(registry http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodHead { // begins an attempt
+				sent.Store(false)
+			} else if r.Method == http.MethodGet && strings.Contains(r.URL.Path, "/manifests/") && sent.Swap(true) {
+				refused.Store(true)
+				w.WriteHeader(http.StatusTooManyRequests)
+				return
+			}
+			registry.ServeHTTP(w, r)
+		})
+	})
+	tag, err := name.NewTag(strings.TrimPrefix(server.URL, "http://")+"/app:1", name.Insecure)
+	th.must(err)
+	th.must(remote.WriteIndex(tag, mutate.AppendManifests(empty.Index, mutate.IndexAddendum{Add: randomImage(t, 1, "")})))
+	if err := th.runtime.Task(th.spec(imageTemplate(tag.String()))).Prepare(th.ctx); err != nil || !refused.Load() {
+		t.Errorf("got %v, refused: %t; want the image after a refusal", err, refused.Load())
 	}
 }
 
