@@ -34,10 +34,12 @@ type bundle struct {
 	// limit is the time for each part.
 	limit, since time.Duration
 
-	// mask has all values before the first file is added.
+	// mask has all settings before the first file is added.
 	mask report.Mask
 	// knowsSettings is true if mask has the settings of the whole swarm.
 	knowsSettings bool
+	// knownErrors has the errors of the tasks whose settings mask has.
+	knownErrors map[string]bool
 
 	files   []file
 	missing []string
@@ -198,7 +200,7 @@ func (b *bundle) addEvents(ctx context.Context, ahead int64) error {
 		return err
 	}
 	var events []*controlv1.WatchEventsResponse
-	defer func() { addList(b, "events.json", events) }()
+	defer func() { b.addEventList(events) }()
 	for {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -211,4 +213,16 @@ func (b *bundle) addEvents(ctx context.Context, ahead int64) error {
 			events = append(events, m)
 		}
 	}
+}
+
+// addEventList adds events. They outlast tasks and services, so the error of a task can quote settings that are gone.
+func (b *bundle) addEventList(events []*controlv1.WatchEventsResponse) {
+	for _, m := range events {
+		for _, e := range m.GetEvents() {
+			if e.GetType() == "task" && e.GetAction() != "pending" { // a pending task has a reason of the scheduler
+				b.learnError(e.GetReason())
+			}
+		}
+	}
+	addList(b, "events.json", events)
 }

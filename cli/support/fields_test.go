@@ -136,3 +136,23 @@ level=ERROR msg="listening failed" err="address in use"
 		}
 	}
 }
+
+func TestEventsHaveNoErrorOfATaskWhoseSettingsAreGone(t *testing.T) {
+	t.Parallel()
+	const ofRemoved, ofKnown, exit, waits = "exec serve planted: not found", "no such image", "task: non-zero exit (3)", "no suitable node"
+	b := &bundle{knowsSettings: true, services: []*controlv1.ServiceView{{Service: &modelv1.Service{Id: []byte("web"), Target: 1}}}}
+	b.learnOldErrors([]*controlv1.TaskView{{Task: &modelv1.Task{Service: []byte("web"), Revision: 1, Status: &modelv1.TaskStatus{Error: ofKnown}}}})
+	b.addEventList([]*controlv1.WatchEventsResponse{{Events: []*controlv1.Event{
+		{Type: "task", Action: "failed", Reason: ofRemoved},
+		{Type: "task", Action: "rejected", Reason: ofKnown},
+		{Type: "task", Action: "failed", Reason: exit},
+		{Type: "task", Action: "pending", Reason: waits},
+		{Type: "node", Action: "update", Reason: "no heartbeat"},
+	}}})
+	got := b.files[0].text + b.hostText(report.Journal, `task=gone.1 err="`+ofRemoved+`"`)
+	for text, want := range map[string]bool{"planted": false, ofKnown: true, exit: true, waits: true, "no heartbeat": true} {
+		if strings.Contains(got, text) != want {
+			t.Errorf("the file has %q: %t, want %t", text, !want, want)
+		}
+	}
+}

@@ -33,16 +33,22 @@ func (b *bundle) learnOldErrors(tasks []*controlv1.TaskView) {
 	for _, v := range b.services {
 		services[string(v.GetService().GetId())] = v.GetService()
 	}
-	known := map[string]bool{} // by error
+	b.knownErrors = map[string]bool{}
 	for _, v := range tasks {
 		t := v.GetTask()
-		text, svc := t.GetStatus().GetError(), services[string(t.GetService())]
-		known[text] = known[text] || t.GetRevision() == svc.GetTarget() || t.GetRevision() == svc.GetPrevious()
-	}
-	for text, isKnown := range known {
-		if !isKnown && !plainExit.MatchString(text) {
-			b.mask.AddWhole(text)
+		if svc := services[string(t.GetService())]; t.GetRevision() == svc.GetTarget() || t.GetRevision() == svc.GetPrevious() {
+			b.knownErrors[t.GetStatus().GetError()] = true
 		}
+	}
+	for _, v := range tasks {
+		b.learnError(v.GetTask().GetStatus().GetError())
+	}
+}
+
+// learnError adds the whole error of a task to the mask, unless the mask has all that it can quote.
+func (b *bundle) learnError(text string) {
+	if !b.knownErrors[text] && !plainExit.MatchString(text) {
+		b.mask.AddWhole(text)
 	}
 }
 
