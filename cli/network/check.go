@@ -13,8 +13,10 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/shell"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A report is the result of a check for --format. Fields are added but never removed.
@@ -62,6 +64,9 @@ func check(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
+			if down := downPeers(ctx, api, resp); len(down) > 0 {
+				resp.Faults = slices.Concat(down, resp.GetFaults())
+			}
 			if format := c.String("format"); format != "" {
 				err = formatter.One(s.Out, format, newReport(resp))
 			} else {
@@ -90,6 +95,31 @@ func askNode(ctx context.Context, api *conn.Conn, from, to string) (*localv1.Che
 		return nil, err // this host is a worker or has an older manager, but its daemon may know the node
 	}
 	return found.GetNetwork(), remoteErr
+}
+
+// nodeListTimeout limits the wait for the list of nodes. The check then has only the findings of this host.
+const nodeListTimeout = 2 * time.Second
+
+// downPeers returns a fault for each link to a node that is down, which only managers know. It does not ask them if every node
+// has answered a ping.
+func downPeers(ctx context.Context, api *conn.Conn, resp *localv1.CheckNetworkResponse) (faults []string) {
+	if len(resp.GetLinks()) == 0 || len(resp.GetFaults())+len(resp.GetUnchecked()) == 0 {
+		return nil
+	}
+	ctx, stop := context.WithTimeout(ctx, nodeListTimeout)
+	defer stop()
+	views, _, _ := conn.ListNodes(ctx, api, nil) // the check also works on a worker, and without a quorum
+	nodes := map[uint32]*modelv1.Node{}
+	for _, v := range views {
+		nodes[v.GetNode().GetNumber()] = v.GetNode()
+	}
+	for _, l := range resp.GetLinks() {
+		if n := nodes[l.GetNode()]; n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_DOWN {
+			name := formatter.NodeName(n)
+			faults = append(faults, fmt.Sprintf(`node %d (%s) is %s, which is down: see "ctl explain %s"`, l.GetNode(), l.GetAddress(), name, shell.NodeRef(name, formatter.ID(n.GetId()))))
+		}
+	}
+	return faults
 }
 
 func newReport(resp *localv1.CheckNetworkResponse) report {
