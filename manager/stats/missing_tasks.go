@@ -3,6 +3,7 @@ package stats
 import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,11 +41,30 @@ func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]
 			served[t.Node] = served[t.Node] || runs(t)
 		}
 	}
-	missing := 0
+	missing := nodesWithoutTask(snap, svc, served)
 	for _, isServed := range served {
 		if !isServed {
 			missing++
 		}
 	}
 	return missing
+}
+
+// nodesWithoutTask counts the nodes in service that satisfy the constraints of a global service and are no key of served.
+func nodesWithoutTask(snap *store.Snapshot, svc *modelv1.Service, served map[id.ID]bool) (count int) {
+	service := id.ID(svc.GetId())
+	g, _ := schedule.GroupOf(service, snap.Revision(service, svc.GetTarget())) // with an unreadable placement, more nodes count
+	for n := range snap.Nodes() {
+		if _, hasTask := served[id.ID(n.GetId())]; !hasTask && isInService(n) && g.ViolatedConstraint(new(schedule.NodeOf(n))) == "" {
+			count++
+		}
+	}
+	return count
+}
+
+// isInService reports whether n is an active member that is not lost.
+func isInService(n *modelv1.Node) bool {
+	a := n.GetSpec().GetAvailability()
+	return a != modelv1.Availability_AVAILABILITY_PAUSE && a != modelv1.Availability_AVAILABILITY_DRAIN &&
+		n.GetMembership() != modelv1.Membership_MEMBERSHIP_PENDING && n.GetStatus().GetLostSince() == 0
 }

@@ -16,12 +16,18 @@ import (
 func TestServicesThatLackTasksAreCountedByName(t *testing.T) {
 	t.Parallel()
 	s, _, log := storetest.New()
-	a, b, lost := id.New(), id.New(), id.New()
-	for node, lostSince := range map[id.ID]int64{a: 0, b: 0, lost: 1} {
-		if err := log.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{Id: node.Bytes(), Status: &modelv1.NodeStatus{LostSince: lostSince}}}}); err != nil {
+	a, b, lost, paused, excluded := id.New(), id.New(), id.New(), id.New(), id.New()
+	for x, node := range map[id.ID]*modelv1.Node{
+		a: {}, b: {}, excluded: {},
+		lost:   {Status: &modelv1.NodeStatus{LostSince: 1}},
+		paused: {Spec: &modelv1.NodeSpec{Availability: modelv1.Availability_AVAILABILITY_PAUSE}},
+	} {
+		node.Id = x.Bytes()
+		if err := log.Do(&logv1.Operation{Op: &logv1.Operation_PutNode{PutNode: node}}); err != nil {
 			t.Fatal(err)
 		}
 	}
+	template := &modelv1.TaskTemplate{Placement: &modelv1.Placement{Constraints: []string{"node.id != " + excluded.String()}}}
 	type task struct {
 		node              id.ID
 		desired, observed modelv1.TaskState
@@ -31,8 +37,8 @@ func TestServicesThatLackTasksAreCountedByName(t *testing.T) {
 		service := id.New().Bytes()
 		spec.Name = name
 		ops := []*logv1.Operation{
-			{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: service, Spec: spec}}},
-			{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: service, Number: 1, Template: &modelv1.TaskTemplate{}}}},
+			{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{Id: service, Spec: spec, Target: 1}}},
+			{Op: &logv1.Operation_PutRevision{PutRevision: &modelv1.Revision{Service: service, Number: 1, Template: template}}},
 		}
 		for i, task := range tasks {
 			created := &modelv1.Task{
@@ -58,12 +64,13 @@ func TestServicesThatLackTasksAreCountedByName(t *testing.T) {
 	add("scaled-to-0", replicas(0))
 	add("rejected", replicas(2), task{a, run, taskstate.Rejected})
 	add("on-a-lost-node", replicas(2), task{a, run, run}, task{lost, run, run})
-	add("global-healthy", global(), task{a, run, run}, task{b, stop, stop})
+	add("global-healthy", global(), task{a, run, run}, task{b, run, run}, task{paused, stop, stop})
+	add("global-without-room", global(), task{a, run, run})
 	add("global-crashing", global(), task{a, run, run}, task{b, run, taskstate.Failed})
 	add("job", &modelv1.ServiceSpec{Mode: &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}}, task{a, run, taskstate.Complete})
 
 	got := stats.CountObjects(s.Snapshot(), time.Time{}).MissingTasks
-	if want := map[string]int{"rejected": 2, "on-a-lost-node": 1, "global-crashing": 1}; !maps.Equal(got, want) {
+	if want := map[string]int{"rejected": 2, "on-a-lost-node": 1, "global-crashing": 1, "global-without-room": 1}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
