@@ -31,6 +31,8 @@ type plannedWork struct {
 	emptied map[slot]bool
 	// prepared has, for such a slot, the successor that was prepared at the stop.
 	prepared map[slot]*store.Task
+	// drained is true for such a slot if its task had to leave its node.
+	drained map[slot]bool
 	// revisions has the revision of the last task that had a slot to itself. It has a second one while a task that was to
 	// overlap with that task is the only one.
 	revisions map[slot][]uint64
@@ -44,7 +46,7 @@ type revision struct {
 }
 
 func newPlannedWork() plannedWork {
-	return plannedWork{replaced: map[id.ID]bool{}, emptied: map[slot]bool{}, prepared: map[slot]*store.Task{},
+	return plannedWork{replaced: map[id.ID]bool{}, emptied: map[slot]bool{}, prepared: map[slot]*store.Task{}, drained: map[slot]bool{},
 		revisions: map[slot][]uint64{}, longestRun: map[revision]time.Duration{}}
 }
 
@@ -69,6 +71,7 @@ func (j *judge) checkCommit(c commit) {
 		}
 		if serves(c.before, old) && t.Desired > running && !t.Terminal() && !j.needsNoSuccessor(c.after, t) {
 			j.replaced[t.ID], j.emptied[slotOf(t)], stopped = true, true, append(stopped, t)
+			j.drained[slotOf(t)] = mustLeave(c.before, t)
 			j.prepared[slotOf(t)] = cmp.Or(slotOf(t).tasks(c.after, func(_ *store.Snapshot, o *store.Task) bool { return o.Desired == taskstate.Ready })...)
 		}
 	}
@@ -77,7 +80,7 @@ func (j *judge) checkCommit(c commit) {
 		j.checkSuccessor(c.after, t)
 		if j.emptied[slotOf(t)] {
 			j.checkParallelism(c.after, t)
-			j.checkLastReplica(c.after, t)
+			j.checkLastReplica(c.after, t, stopped)
 		}
 	}
 	for svc := range c.after.Services() {
@@ -116,16 +119,15 @@ func (j *judge) hasLostItsNode(s *store.Snapshot, at slot) bool {
 	if next == nil {
 		return false
 	}
-	return nodeState(s, next.Node) == down || shutsDown(s.Node(next.Node)) ||
-		mustLeave(s, next) && at.has(s, func(_ *store.Snapshot, t *store.Task) bool { return t.Desired == running && t.Node.IsZero() })
+	return nodeState(s, next.Node) == down || shutsDown(s.Node(next.Node)) || mustLeave(s, next) && at.has(s, lacksNode)
 }
 
 // forgetSlotsWithoutNode forgets the empty slots of svc whose task finds no node, if svc has got another target. Such a
 // slot counts for the work that has emptied it, but does not block later updates: it can wait for ever.
 func (j *judge) forgetSlotsWithoutNode(c commit, svc *modelv1.Service) {
 	maps.DeleteFunc(j.emptied, func(at slot, _ bool) bool {
-		return at.service == storedID(svc.GetId()) && at.has(c.after, func(_ *store.Snapshot, t *store.Task) bool {
-			return t.Desired == running && t.Node.IsZero() && t.Revision != svc.GetTarget()
+		return at.service == storedID(svc.GetId()) && at.has(c.after, func(s *store.Snapshot, t *store.Task) bool {
+			return lacksNode(s, t) && t.Revision != svc.GetTarget()
 		})
 	})
 }
@@ -134,7 +136,7 @@ func (j *judge) forgetSlotsWithoutNode(c commit, svc *modelv1.Service) {
 // tasks of a drain.
 func (j *judge) needsNoSuccessor(after *store.Snapshot, t *store.Task) bool {
 	lost := func(s *store.Snapshot) bool {
-		return nodeState(s, t.Node) == down || shutsDown(s.Node(t.Node)) || s.Service(t.Service).GetSpec().GetExclusive() && t.CreatedIndex <= s.LeaseEnded(t.Node)
+		return nodeState(s, t.Node) == down || shutsDown(s.Node(t.Node)) || hasNoLease(s, t)
 	}
 	return lost(after) || j.recently(func(s *store.Snapshot) bool {
 		if s.Task(t.ID) == nil {
@@ -195,7 +197,7 @@ func (j *judge) checkRelease(after *store.Snapshot, t *store.Task) {
 	for _, o := range slotOf(t).tasks(after, func(_ *store.Snapshot, o *store.Task) bool { return o.ID != t.ID && occupiesNode(o) }) {
 		gone := j.recently(func(s *store.Snapshot) bool { return nodeState(s, o.Node) == down })
 		if exclusive {
-			gone = o.CreatedIndex <= after.LeaseEnded(o.Node)
+			gone = hasNoLease(after, o)
 		}
 		if !gone {
 			j.faultf(ruleOneAtATime, svc, "%s is released beside %s", describeTask(after, t), describeTask(after, o))
@@ -206,7 +208,8 @@ func (j *judge) checkRelease(after *store.Snapshot, t *store.Task) {
 func (j *judge) checkParallelism(after *store.Snapshot, t *store.Task) {
 	var empty []string
 	for at := range j.emptied {
-		if at.service == t.Service {
+		// A slot without a node can wait for ever, so it blocks only the kind of work that has emptied it.
+		if at.service == t.Service && (j.drained[at] == j.drained[slotOf(t)] || !at.has(after, lacksNode)) {
 			empty = append(empty, at.name(after))
 		}
 	}
@@ -217,7 +220,11 @@ func (j *judge) checkParallelism(after *store.Snapshot, t *store.Task) {
 	}
 }
 
-func (j *judge) checkLastReplica(after *store.Snapshot, t *store.Task) {
+// checkLastReplica allows that an update stops the last task in the same commit, as its parallelism decides.
+func (j *judge) checkLastReplica(after *store.Snapshot, t *store.Task, stopped []*store.Task) {
+	if slices.ContainsFunc(stopped, func(o *store.Task) bool { return o.Service == t.Service && !j.drained[slotOf(o)] }) {
+		return
+	}
 	if !j.recently(func(s *store.Snapshot) bool {
 		return s.Task(t.ID) != nil && !mustLeave(s, t) || s.Service(t.Service).GetSpec().GetReplicated().GetReplicas() < 2 ||
 			slices.ContainsFunc(slices.Collect(s.TasksByService(t.Service)), func(o *store.Task) bool { return serves(s, o) && !j.replaced[o.ID] })
@@ -229,7 +236,7 @@ func (j *judge) checkLastReplica(after *store.Snapshot, t *store.Task) {
 func (j *judge) checkRoom(after *store.Snapshot, t *store.Task) {
 	var templates []*modelv1.TaskTemplate
 	for o := range after.TasksByNode(t.Node) {
-		if occupiesNode(o) {
+		if occupiesNode(o) && !hasNoLease(after, o) {
 			templates = append(templates, templateOf(after, o))
 		}
 	}

@@ -80,6 +80,13 @@ func isReleased(t *store.Task) bool { return t != nil && t.Desired == running &&
 // occupiesNode reports whether the container of t can use memory and ports, now or without a further decision.
 func occupiesNode(t *store.Task) bool { return !t.Node.IsZero() && !t.Terminal() && !t.Held() }
 
+// hasNoLease reports whether t belongs to an exclusive service, and its container has surely ended.
+func hasNoLease(s *store.Snapshot, t *store.Task) bool {
+	return s.Service(t.Service).GetSpec().GetExclusive() && t.CreatedIndex <= s.LeaseEnded(t.Node)
+}
+
+func lacksNode(_ *store.Snapshot, t *store.Task) bool { return t.Desired == running && t.Node.IsZero() }
+
 func templateOf(s *store.Snapshot, t *store.Task) *modelv1.TaskTemplate {
 	return s.Revision(t.Service, t.Revision).GetTemplate()
 }
