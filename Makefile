@@ -53,6 +53,9 @@ FIPS    := certified
 PRODUCT := CGO_ENABLED=0 GOFIPS140=$(FIPS)
 STATIC  := $(PRODUCT) $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 
+# Phases that only compute spend memory to save collections.
+LESS_GC := GOGC=400 GOMEMLIMIT=4GiB
+
 # Packages with unit tests.
 UNITS = $$($(GO) list ./... | grep -v '/skep/integration')
 
@@ -71,7 +74,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
 .PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race alerts sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race race-build alerts sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -181,18 +184,19 @@ test check: packages ## everything CI runs (as root)
 # The checks that run no tests. "make changed" runs them too, on all sources.
 SOURCE_CHECKS := lint proto-lint proto-current mod-current
 
-# Tests on lab hosts mostly wait. In their pauses, the checks of the code use the processors, at a lower priority.
-CODE_PHASES    := $(SOURCE_CHECKS) unit-code alerts fuzz-short sim virtualtime released browser
-MACHINE_PHASES := lab-test cli security soak-short bench-short unit-machine
-# The managers of this suite have to be fast enough for its writers, so it runs alone.
-LAST_PHASE     := quorum
+# Tests on lab hosts mostly wait. In their pauses, these phases use the processors, at a lower priority. They can stand still
+# for seconds, so none of them may depend on the wall clock.
+BACKGROUND_PHASES := race-build $(SOURCE_CHECKS) alerts sim virtualtime
+FOREGROUND_PHASES := lab-test cli security soak-short bench-short unit-machine browser
+# These run alone: they use all processors, and the managers of "quorum" have to be fast enough for its writers.
+LAST_PHASES       := released fuzz-short unit-code quorum
 
 # All that needs apt comes first, because only one process can use it at a time.
 phases: build runtime $(GOTESTSUM) $(DOCKER) $(PROMTOOL)
-	@set +m; failed=0; tools/background.sh $(MAKE) --no-print-directory --keep-going $(CODE_PHASES) </dev/null & code=$$!; \
-		$(MAKE) --no-print-directory --keep-going $(MACHINE_PHASES) || failed=1; \
-		wait $$code || failed=1; \
-		$(MAKE) --no-print-directory $(LAST_PHASE) || failed=1; \
+	@set +m; failed=0; tools/background.sh $(MAKE) --no-print-directory --keep-going $(BACKGROUND_PHASES) </dev/null & background=$$!; \
+		$(MAKE) --no-print-directory --keep-going $(FOREGROUND_PHASES) || failed=1; \
+		wait $$background || failed=1; \
+		$(MAKE) --no-print-directory --keep-going $(LAST_PHASES) || failed=1; \
 		exit $$failed
 	@echo "== every phase has passed"
 
@@ -250,6 +254,9 @@ INVARIANTS = $(call gotest,unit-invariants) -vet=all -tags invariants ./manager/
 
 unit race: unit-code unit-machine ## unit tests under the race detector
 
+race-build:
+	$(call phase,build with the race detector,$(LESS_GC) CGO_ENABLED=1 $(GO) build -race $(UNITS))
+
 unit-code: $(GOTESTSUM)
 	$(call phase,unit,$(call gorace,unit) $$($(GO) list ./... | grep -vE '/skep/($(subst $(space),|,integration $(RUN_EACH_TIME)))(/|$$)') $(REUSED:%=./%) && \
 		$(INVARIANTS))
@@ -263,10 +270,10 @@ unit-machine: runtime $(GOTESTSUM)
 
 # The simulator replaces Go's source of random numbers, which the frozen cryptographic module does not allow.
 sim: $(GOTESTSUM) ## the seeded simulator
-	$(call phase,sim,$(subst $(PRODUCT),CGO_ENABLED=0,$(call gotest,sim)) ./integration/sim/...)
+	$(call phase,sim,$(LESS_GC) $(subst $(PRODUCT),CGO_ENABLED=0,$(call gotest,sim)) ./integration/sim/...)
 
 virtualtime: $(GOTESTSUM) ## whole nodes with the virtual time of testing/synctest
-	$(call phase,virtualtime,$(call gotest,virtualtime) ./integration/virtualtime/...)
+	$(call phase,virtualtime,$(LESS_GC) $(call gotest,virtualtime) ./integration/virtualtime/...)
 
 cli: build $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) ## scripts that run ctl, most with real daemons
 	$(call phase,cli,PATH="$$PATH:$(dir $(DOCKER))" SKEP_CFSSL=$(CFSSL) $(call gotest,cli) -count=1 ./integration/cli/...)
@@ -310,7 +317,7 @@ lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/promethe
 		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 40m ./integration/lab/upgrade && \
 		tools/packages.sh rpm=rpm && $(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/machine && \
 		SKEP_BIN=$(CURDIR)/bin/ctl $(PRODUCT) $(GO) test -tags lab -count=1 -run TestRefusalsHoldThroughFaults ./integration/security && \
-		$(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
+		$(LESS_GC) $(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
 # DEBIAN lists the releases that "make vm-test" boots.
 DEBIAN ?= bookworm
