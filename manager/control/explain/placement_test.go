@@ -100,3 +100,21 @@ func TestExplainSuggestsStopFirstIfTheOldTaskHasTheHostPort(t *testing.T) {
 		w.WantCommand("ctl service update --update-order stop-first web", "dev01 already uses port 8080")
 	})
 }
+
+func TestExplainNamesTheLabelOfACorrectedConstraint(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		w.ThreeWebs(func(req *controlv1.CreateServiceRequest) {
+			req.Template.Placement = &modelv1.Placement{Constraints: []string{"node.labels.drive==ssd"}}
+		})
+		w.Settle(nil)
+		if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) {
+			req.Template.Placement.Constraints[0] = "node.labels.disk==ssd"
+		}); err != nil {
+			t.Fatal(err)
+		}
+		w.Settle(nil)
+		w.WantCommand("ctl node update --label-add disk=ssd NODE", "dev01 does not satisfy node.labels.disk==ssd")
+	})
+}

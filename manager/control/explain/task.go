@@ -302,7 +302,11 @@ func (e *explainer) pending(t *store.Task) reason {
 		if e.awaitedRemoval(t, r) {
 			return
 		}
-		refusals, all := e.preview.Refusals(t.Service, t.Revision, t.Slot)
+		revision := t.Revision
+		if svc := e.snap.Service(t.Service); revision != svc.GetTarget() && svc.GetUpdate().GetState() == modelv1.UpdateState_UPDATE_STATE_UPDATING && !display.IsSuccessor(t) {
+			revision, r.last = svc.GetTarget(), "the update replaces it when a node can take the new version"
+		}
+		refusals, all := e.preview.Refusals(t.Service, revision, t.Slot)
 		if !all {
 			return // it waits for something else, such as an address or the end of another task
 		}
