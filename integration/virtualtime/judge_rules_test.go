@@ -112,14 +112,11 @@ func (j *judge) remember(s *store.Snapshot, changed []*store.Task) {
 	})
 }
 
-// hasLostItsNode reports whether the node that had prepared the successor of an empty slot is down, or was taken from it
+// hasLostItsNode reports whether the node that had prepared the successor of an empty slot is down or was taken from it,
 // and no other one has room. Such a slot can wait for ever.
 func (j *judge) hasLostItsNode(s *store.Snapshot, at slot) bool {
 	next := j.prepared[at]
-	if next == nil {
-		return false
-	}
-	return nodeState(s, next.Node) == down || shutsDown(s.Node(next.Node)) || mustLeave(s, next) && at.has(s, lacksNode)
+	return next != nil && at.has(s, lacksNode) && (!acceptsTasks(s.Node(next.Node)) || mustLeave(s, next))
 }
 
 // forgetSlotsWithoutNode forgets the empty slots of svc whose task finds no node, if svc has got another target. Such a
@@ -222,7 +219,7 @@ func (j *judge) checkParallelism(after *store.Snapshot, t *store.Task) {
 
 // checkLastReplica allows that an update stops the last task in the same commit, as its parallelism decides.
 func (j *judge) checkLastReplica(after *store.Snapshot, t *store.Task, stopped []*store.Task) {
-	if slices.ContainsFunc(stopped, func(o *store.Task) bool { return o.Service == t.Service && !j.drained[slotOf(o)] }) {
+	if slices.ContainsFunc(stopped, func(o *store.Task) bool { return o.Service == t.Service && j.emptied[slotOf(o)] && !j.drained[slotOf(o)] }) {
 		return
 	}
 	if !j.recently(func(s *store.Snapshot) bool {

@@ -84,13 +84,9 @@ func (p *planner) findLastChoices() {
 	for i := range p.slots {
 		p.tallyFailures(&p.slots[i], tallies)
 	}
-	for i := 0; i < len(p.slots) && len(tallies) > 0; i++ {
-		if t := p.slots[i].incumbent; t.runs() && tallies[t.Revision] != nil && tallies[t.Revision].rejectedAt[t.Node] <= t.RanAt {
-			delete(tallies[t.Revision].rejectedAt, t.Node) // the node is mended
-		}
-	}
 	p.result.LastChoices, p.result.Starting = make(map[uint64]map[id.ID]int64), make(map[uint64]map[id.ID]int)
 	for revision, tally := range tallies {
+		p.forgetRejections(revision, tally.rejectedAt)
 		nodes := p.goRound(tally.overflow)
 		maps.Copy(nodes, tally.rejectedAt)
 		for node, count := range tally.count {
@@ -105,6 +101,21 @@ func (p *planner) findLastChoices() {
 			p.result.Starting[revision] = p.startingTasks(revision)
 		}
 	}
+}
+
+// forgetRejections deletes the nodes that have started a task of the revision since their rejection. It also deletes the rejections from
+// before the oldest task that runs. Their cause can have been the image, and the first node that has it would get all tasks.
+func (p *planner) forgetRejections(revision uint64, rejectedAt map[id.ID]int64) {
+	var oldest int64
+	for i := range p.slots {
+		if t := p.slots[i].incumbent; t.runs() && t.Revision == revision {
+			oldest = min(cmp.Or(oldest, t.CreatedAt), t.CreatedAt)
+			if rejectedAt[t.Node] <= t.RanAt {
+				delete(rejectedAt, t.Node)
+			}
+		}
+	}
+	maps.DeleteFunc(rejectedAt, func(_ id.ID, at int64) bool { return at < oldest })
 }
 
 // startingTasks counts, by node, the tasks of a revision that do not run yet.

@@ -23,9 +23,6 @@ func (p *planner) planSlot(s *slot) {
 			plan.shutdown(t)
 		}
 	}
-	if t := s.incumbent; t.live() && !t.placed() && s.stopping && p.successorRole() != roleOverlapping {
-		p.result.Deferred = append(p.result.Deferred, t.ID)
-	}
 	p.emit(*plan)
 }
 
@@ -163,7 +160,7 @@ func (p *planner) stillNeeded(s *slot, t *Task) bool {
 func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
 	if plan.Create = revision; p.Remembers {
 		plan.Role, plan.Memory = role, p.memoryFor(s, revision)
-		if role == roleIncumbent && s.incumbent.stoppedByPlan() {
+		if role == roleIncumbent && s.incumbent != nil && !s.incumbent.endedByItself() {
 			plan.Memory = cmp.Or(plan.Memory, &modelv1.SlotMemory{})
 			plan.Memory.Interrupted = true
 		}

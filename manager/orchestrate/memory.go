@@ -34,11 +34,6 @@ func (p *planner) memoryFor(s *slot, revision uint64) *modelv1.SlotMemory {
 	return m
 }
 
-// followsPlannedStop reports whether the live incumbent t was released in a handover, or was created after a planned stop.
-func (t *Task) followsPlannedStop() bool {
-	return t.DesiredAt > t.CreatedAt || t.Memory.GetInterrupted()
-}
-
 // recall returns a copy of the memory of t that includes t itself.
 func (p *planner) recall(t *Task) *modelv1.SlotMemory {
 	m := &modelv1.SlotMemory{Ends: t.Memory.GetEnds(), EndTimes: t.Memory.GetEndTimes(), ShortRuns: t.Memory.GetShortRuns(), Failures: t.failures()}

@@ -102,6 +102,7 @@ func Plan(s Situation) Result {
 	default:
 		p.planService()
 	}
+	p.deferReplacements()
 	if p.svc != s.Service {
 		p.result.Service = p.svc
 	}

@@ -29,6 +29,19 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 	}
 }
 
+// deferReplacements finds the tasks that have waited for a node, and would now start beside another task of their slot. None
+// waits for a node with a condition, which may never confirm the stop.
+func (p *planner) deferReplacements() {
+	if p.successorRole() == roleOverlapping && !IsJob(p.svc.GetSpec()) {
+		return
+	}
+	for i := range p.slots {
+		if s := &p.slots[i]; s.stopping && !s.onFaultyNode && s.incumbent.live() && !s.incumbent.placed() {
+			p.result.Deferred = append(p.result.Deferred, s.incumbent.ID)
+		}
+	}
+}
+
 // RestartTime returns when the slot with the given tasks, oldest first, gets its next one. The last task
 // has ended by itself. again is false if the restart policy of s allows no further task.
 func RestartTime(s *modelv1.Service, slotTasks []Task) (at time.Time, again bool) {

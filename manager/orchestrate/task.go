@@ -81,9 +81,6 @@ func (t *Task) endedByItself() bool {
 	return t.wanted() || t.ObservedAt <= t.DesiredAt
 }
 
-// stoppedByPlan reports whether the node of t has confirmed the stop that a manager asked for.
-func (t *Task) stoppedByPlan() bool { return t != nil && t.Observed == taskstate.Shutdown }
-
 // serves reports whether t runs on a node that confirms it.
 func (p *planner) serves(t *Task) bool { return t.runs() && p.Nodes[t.Node].ready() }
 

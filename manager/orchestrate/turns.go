@@ -55,22 +55,23 @@ func (p *planner) due(s *slot) bool {
 	return s.incumbent.leaves() || p.outdated(s) || s.moved != nil && s.moved == s.incumbent
 }
 
-// interrupted reports whether s is between the stop of one task and the start of its successor. A slot whose node may never
+// interrupted reports whether s is between the stop or loss of one task and the start of the next. A slot whose node may never
 // finish that does not count.
 func (p *planner) interrupted(s *slot) bool {
 	switch t := s.incumbent; {
 	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode, p.skipped(s):
 		return false
 	case t.live():
-		return t.placed() && (t.followsPlannedStop() || p.successorRole() == roleIncumbent)
+		released := t.DesiredAt > t.CreatedAt
+		return t.placed() && (released || t.Memory.GetInterrupted() || p.successorRole() == roleIncumbent)
 	}
 	return true
 }
 
 // onTrial reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
-// The task may still fail, so the slot counts as interrupted.
+// The task may still fail, so the slot counts as interrupted, unless that would block its own drain.
 func (p *planner) onTrial(s *slot) bool {
-	return p.updating() && !p.proven && p.pausesAfter(p.triedAt(s))
+	return p.updating() && !p.proven && !s.incumbent.leaves() && p.pausesAfter(p.triedAt(s))
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
@@ -122,13 +123,11 @@ func (p *planner) limitTurns(progressOf func(*slot) progress) {
 func (s *slot) turnOrder() int {
 	switch {
 	case s.onFaultyNode: // the node may be unable to stop the task
-		return 4
-	case s.failure != nil, s.incumbent.leaves() && s.attempt.endedByItself(): // it has had a turn
 		return 3
+	case s.failure != nil, s.incumbent.leaves() && s.attempt.endedByItself(): // it has had a turn
+		return 2
 	case s.attempt.endedByItself(): // a continued update begins where it has failed
 		return 0
-	case s.incumbent.live() && !s.incumbent.placed(): // the new task may find no node either, and keep the turn
-		return 2
 	case s.incumbent.runs():
 		return 1
 	}

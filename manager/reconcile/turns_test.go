@@ -179,3 +179,63 @@ func TestAGlobalUpdatePassesANodeWithoutRoomForBothTasks(t *testing.T) {
 		tc.wantTasks(3, "updated when there is room", tc.tasks(1, runsRevision(2)))
 	})
 }
+
+func (f *fakeAgents) wantAlwaysRunning(count int, d time.Duration) {
+	f.w.t.Helper()
+	if got := f.fewestRunning(d); got < count {
+		f.w.t.Errorf("%d tasks ran at one step, want at least %d", got, count)
+	}
+}
+
+func TestAnUpdateFillsAnEmptySlotBeforeItStopsTheLastTask(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(2, &modelv1.TaskTemplate{Placement: &modelv1.Placement{MaxReplicasPerNode: 1}})
+		f.settleFor(time.Minute)
+		f.loseNode(1)
+		f.settleFor(time.Minute)
+		tc.edit(1, &modelv1.TaskTemplate{}, nil)
+		f.wantAlwaysRunning(1, time.Minute)
+		tc.wantTasks(2, "updated", tc.tasks(1, runsRevision(2)))
+	})
+}
+
+func TestACorrectedUpdateWithoutPreparationBeginsInTheEmptySlot(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(2, nil)
+		f.settleFor(time.Minute)
+		tc.edit(1, constrained("node.hostname==typo"), func(s *modelv1.Service) { s.Spec.Update.NoPrepare = true })
+		f.settleFor(time.Minute)
+		tc.edit(1, constrained("node.hostname==dev00"), nil)
+		f.wantAlwaysRunning(1, time.Minute)
+	})
+}
+
+func TestATaskOnTrialDoesNotBlockItsOwnDrain(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.setAvailability(1, modelv1.Availability_AVAILABILITY_PAUSE)
+		tc.create(1, 2, monitoring(5*time.Minute))
+		f.settleFor(10 * time.Minute)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		f.settleFor(10 * time.Second)
+		tc.setAvailability(1, modelv1.Availability_AVAILABILITY_ACTIVE)
+		tc.drainFor(0, 2*time.Minute)
+		f.wantAlwaysRunning(1, 3*time.Minute)
+	})
+}
+
+func TestASlotStaysInterruptedIfItsNewTaskLosesItsNode(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_PAUSE)
+		tc.createOnFirstNode(f, 3, monitoring(5*time.Second))
+		tc.drainForEver(0)
+		synctest.Wait()
+		time.Sleep(time.Second) // the pull
+		tc.report(tc.tasks(1, (*store.Task).Held)[0], taskstate.Ready)
+		f.up[1] = false
+		f.settle(synctest.Wait) // the first successor is released
+		f.hang = func(t *store.Task) bool { return t.Slot == 1 }
+		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_ACTIVE)
+		f.loseNode(1)
+		f.wantAlwaysRunning(2, time.Minute)
+	})
+}

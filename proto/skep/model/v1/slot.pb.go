@@ -90,7 +90,7 @@ type SlotMemory struct {
 	ShortRuns uint32 `protobuf:"varint,3,opt,name=short_runs,json=shortRuns,proto3" json:"short_runs,omitempty"`
 	// At most 16 nodes, the oldest failure first.
 	Failures []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
-	// A plan has stopped the task that had the slot before, in any revision. A successor does not need it.
+	// The task that had the slot before, in any revision, was stopped or lost. A successor does not need it.
 	Interrupted   bool `protobuf:"varint,5,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
