@@ -23,6 +23,7 @@ func (agg *aggregator) queueReports(c *relayConn, req *dispatchv1.RelayRequest) 
 	b := agg.reportBatches[len(agg.reportBatches)-1]
 	for _, r := range req.GetReports() {
 		b.add(r)
+		b.urgent = b.urgent || preparesSuccessor(agg.cfg.Store.Snapshot(), r)
 	}
 	b.acks = append(b.acks, ack{conn: c, sequence: req.GetSequence()})
 }

@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,7 +21,7 @@ const maxBatchTasks = 2000
 // state, because apply would keep that one too. It is not safe for concurrent use.
 type reportBatch struct {
 	since  time.Time // arrival of its first report
-	urgent bool      // a task has ended or runs, and the reconcile loop waits for that
+	urgent bool      // a task has ended, runs or is a prepared successor, and the reconcile loop waits for that
 	tasks  int
 	nodes  map[id.ID]*nodeBatch
 	order  []*nodeBatch
@@ -65,6 +66,18 @@ func (b *reportBatch) add(r *dispatchv1.NodeReports) {
 		}
 		b.urgent = b.urgent || tr.GetStatus().GetState() >= taskstate.Running
 	}
+}
+
+// preparesSuccessor reports whether r has a held task that is prepared.
+func preparesSuccessor(snap *store.Snapshot, r *dispatchv1.NodeReports) bool {
+	return slices.ContainsFunc(r.GetReports(), func(tr *dispatchv1.TaskReport) bool {
+		if tr.GetStatus().GetState() != taskstate.Ready {
+			return false
+		}
+		task, _ := id.FromBytes(tr.GetTask()) // a zero id matches no task
+		t := snap.Task(task)
+		return t != nil && t.Desired == taskstate.Ready
+	})
 }
 
 // merge adds one report. It reports whether the task is new in the batch.

@@ -124,3 +124,23 @@ func TestABatchKeepsExitCodeErrorAndTime(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAHeldTaskMakesTheStateReadyUrgent(t *testing.T) {
+	t.Parallel()
+	r := newReplica(t)
+	r.service()
+	held := proto.CloneOf(r.task(10, 1))
+	held.Id, held.Slot, held.Desired = nodeN(11).Bytes(), 11, taskstate.Ready
+	r.do(&logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: held}})
+	for _, tt := range []struct {
+		task  byte
+		state taskstate.State
+		want  bool
+	}{{11, taskstate.Ready, true}, {11, taskstate.Preparing, false}, {10, taskstate.Ready, false}, {60, taskstate.Ready, false}} {
+		agg := &aggregator{cfg: Config{Store: r.Store}}
+		agg.queueReports(nil, &dispatchv1.RelayRequest{Reports: []*dispatchv1.NodeReports{reportsOf(1, tt.state, tt.task)}})
+		if got := agg.reportBatches[0].urgent; got != tt.want {
+			t.Errorf("task %d is %v: urgent = %v, want %v", tt.task, tt.state, got, tt.want)
+		}
+	}
+}
