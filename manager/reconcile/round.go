@@ -118,6 +118,7 @@ func (r *round) service(service id.ID) outcome {
 	}
 	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
 	sp := r.plannerOf(service)
+	defer sp.borrowBuffers()()
 	sp.pages.service, sp.pages.version = service, svc.GetMeta().GetVersion()
 	plan := sp.plan(sp.situation(&o))
 	if !plan.Wake.IsZero() {

@@ -26,7 +26,8 @@ type servicePlanner struct {
 	service *modelv1.Service
 	id      id.ID
 	// tasks contains all tasks of the service, by slot and age.
-	tasks []*store.Task
+	tasks   []*store.Task
+	buffers taskBuffers
 	// changed contains the tasks that a slot plan of this round changes.
 	changed map[id.ID]bool
 	pages   planPages
@@ -34,7 +35,7 @@ type servicePlanner struct {
 	named map[uint64]id.ID
 	// deferred has the tasks that get no node yet.
 	deferred []id.ID
-	// running contains the tasks that should run, by slot. inSlot creates it on first
+	// running contains the tasks of a global service that should run, by slot. inSlot creates it on first
 	// use.
 	running map[slotKey][]*store.Task
 	// lastUsers is the result of unpinnedUsers, which creates it on first use.
@@ -61,6 +62,11 @@ func (sp *servicePlanner) overlappingTasks(plan orchestrate.SlotPlan) (tasks [][
 
 // inSlot returns the tasks of a slot that should run.
 func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
+	if key.slot != 0 { // sp.tasks is sorted by slot, so a step of an update needs no map of all slots
+		from, _ := slices.BinarySearchFunc(sp.tasks, key.slot, compareSlot)
+		to, _ := slices.BinarySearchFunc(sp.tasks, key.slot+1, compareSlot)
+		return slices.DeleteFunc(slices.Clone(sp.tasks[from:to]), func(t *store.Task) bool { return !t.HoldsReplica() })
+	}
 	if sp.running == nil {
 		sp.running = make(map[slotKey][]*store.Task)
 		for _, t := range sp.tasks {
@@ -71,6 +77,8 @@ func (sp *servicePlanner) inSlot(key slotKey) []*store.Task {
 	}
 	return sp.running[key]
 }
+
+func compareSlot(t *store.Task, slot uint64) int { return cmp.Compare(t.Slot, slot) }
 
 // placeWithPredecessor places a task on the node of the task that it replaces, if the old task
 // stays until the new one runs. Both count as one replica there.
@@ -438,7 +446,8 @@ func (sp *servicePlanner) reapInput(global bool, needed []id.ID) reap.Input {
 	for r := range sp.snap.Revisions(sp.id) {
 		in.Revisions = append(in.Revisions, r.GetNumber())
 	}
-	in.Tasks = make([]reap.Task, 0, len(sp.tasks))
+	in.Tasks = slices.Grow(sp.buffers.reaped[:0], len(sp.tasks))
+	sp.buffers.reaped = in.Tasks
 	keep := make(map[id.ID]bool, len(needed))
 	for _, x := range needed {
 		keep[x] = true

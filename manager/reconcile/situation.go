@@ -22,7 +22,8 @@ func (r *round) plannerOf(service id.ID) *servicePlanner {
 // readTasks fills sp.tasks on first use.
 func (sp *servicePlanner) readTasks() {
 	if sp.tasks == nil {
-		sp.tasks = slices.Collect(sp.snap.TasksByService(sp.id))
+		sp.tasks = slices.AppendSeq(sp.buffers.stored[:0], sp.snap.TasksByService(sp.id))
+		sp.buffers.stored = sp.tasks
 	}
 }
 
@@ -40,10 +41,11 @@ func (sp *servicePlanner) plan(s orchestrate.Situation) orchestrate.Result {
 // situation returns the input for the plan of the service.
 func (sp *servicePlanner) situation(o *outcome) orchestrate.Situation {
 	sp.readTasks()
-	tasks := make([]orchestrate.Task, 0, len(sp.tasks))
+	tasks := slices.Grow(sp.buffers.planned[:0], len(sp.tasks))
 	for _, t := range sp.tasks {
 		tasks = append(tasks, sp.planTask(t))
 	}
+	sp.buffers.planned = tasks
 	target := revision{sp.id, sp.service.GetTarget()}
 	return orchestrate.Situation{
 		Service: sp.service, Tasks: tasks, Nodes: sp.planNodes, Now: sp.now, Clock: sp.clock, KeptRuns: int(sp.snap.Cluster().GetSpec().GetTaskHistory()),

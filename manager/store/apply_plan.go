@@ -53,7 +53,7 @@ func (a *planApplier) move(slot *logv1.SlotPlan) *Conflict {
 
 func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
 	for _, u := range updates {
-		old, ok := a.tasks.get(&Task{ID: asID(u.GetTask())})
+		old, ok := a.task(asID(u.GetTask()))
 		if !ok {
 			return conflictf(KindTask, u.GetTask(), "does not exist")
 		}

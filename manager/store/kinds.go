@@ -119,7 +119,7 @@ var kinds = [...]kind{
 	KindTask: {
 		name: "task",
 		version: func(s *state, key []byte) uint64 {
-			if t, ok := s.tasks.get(&Task{ID: asID(key)}); ok {
+			if t, ok := s.task(asID(key)); ok {
 				return t.DecidedIndex
 			}
 			return 0

@@ -236,7 +236,7 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		}
 		return nil
 	case KindTask:
-		if t, ok := s.tasks.get(&Task{ID: asID(d.GetKey())}); ok {
+		if t, ok := s.task(asID(d.GetKey())); ok {
 			return s.removeTask(t)
 		}
 		return nil

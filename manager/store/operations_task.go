@@ -143,7 +143,7 @@ func taskChange(t, was *Task) Change {
 // decide writes the fields of a task that managers decide. The desired state never
 // decreases; a lower one is ignored. A placed task never moves to another node.
 func (s *state) decide(d *logv1.Decide) *Conflict {
-	old, ok := s.tasks.get(&Task{ID: asID(d.GetTask())})
+	old, ok := s.task(asID(d.GetTask()))
 	if !ok {
 		return conflictf(KindTask, d.GetTask(), "does not exist")
 	}
@@ -229,7 +229,7 @@ func (s *state) report(r *logv1.Report) {
 // mergeReport merges a node's report into a task. With a zero node it does not check the
 // task's node.
 func (s *state) mergeReport(task, node id.ID, news *modelv1.TaskStatus) {
-	old, ok := s.tasks.get(&Task{ID: task})
+	old, ok := s.task(task)
 	if !ok || old.Node.IsZero() || !node.IsZero() && old.Node != node {
 		return
 	}

@@ -90,7 +90,7 @@ func (s *Snapshot) AllRevisions() iter.Seq[*modelv1.Revision] { return s.state.r
 
 // Task returns the task with the id.
 func (s *Snapshot) Task(x id.ID) *Task {
-	t, _ := s.state.tasks.get(&Task{ID: x})
+	t, _ := s.state.task(x)
 	return t
 }
 

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"sync"
+
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -148,4 +150,15 @@ func asID(b []byte) id.ID {
 		return id.ID{}
 	}
 	return x
+}
+
+// taskProbes contains tasks for searches by id. Each report and each plan causes several searches, and a probe escapes to the heap.
+var taskProbes = sync.Pool{New: func() any { return new(Task) }}
+
+// task returns the task with an id.
+func (s *state) task(x id.ID) (*Task, bool) {
+	probe := taskProbes.Get().(*Task)
+	defer taskProbes.Put(probe)
+	probe.ID = x
+	return s.tasks.get(probe)
 }

@@ -16,6 +16,9 @@ const rebootReportTimeout = 10 * time.Minute
 // LastReboot returns the time of the last reboot of n in Unix nanoseconds of log time. It
 // returns 0 if the agent must already have reported the tasks that the reboot ended.
 func LastReboot(snap *store.Snapshot, n *modelv1.Node) int64 {
+	if n.GetStatus().GetRebootedAt() == 0 {
+		return 0 // lists ask for each node, so this saves reading the clock
+	}
 	s := n.GetStatus()
 	silent := slices.ContainsFunc(s.GetConditions(), func(c *modelv1.NodeCondition) bool {
 		return c.GetType() == modelv1.NodeConditionType_NODE_CONDITION_TYPE_RUNTIME_UNAVAILABLE
