@@ -320,7 +320,7 @@ lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/promethe
 		$(LESS_GC) $(PRODUCT) $(GO) test -timeout 40m -run RandomHistory ./integration/virtualtime -history-count 50)
 
 # DEBIAN lists the releases that "make vm-test" boots.
-DEBIAN ?= bookworm
+DEBIAN ?= bookworm trixie
 
 vm-test: $(DEBIAN:%=vm-test-%) ## the Debian package and the one file on virtual machines with systemd and its journal, cgroup v2, AppArmor, NFS and WireGuard, in ten minutes (as root; not part of CI)
 
