@@ -219,7 +219,9 @@ func (j *judge) checkParallelism(after *store.Snapshot, t *store.Task) {
 
 // checkLastReplica allows that an update stops the last task in the same commit, as its parallelism decides.
 func (j *judge) checkLastReplica(after *store.Snapshot, t *store.Task, stopped []*store.Task) {
-	if slices.ContainsFunc(stopped, func(o *store.Task) bool { return o.Service == t.Service && j.emptied[slotOf(o)] && !j.drained[slotOf(o)] }) {
+	if slices.ContainsFunc(stopped, func(o *store.Task) bool {
+		return o.Service == t.Service && j.emptied[slotOf(o)] && !j.drained[slotOf(o)]
+	}) {
 		return
 	}
 	if !j.recently(func(s *store.Snapshot) bool {
