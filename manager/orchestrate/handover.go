@@ -159,11 +159,7 @@ func (p *planner) stillNeeded(s *slot, t *Task) bool {
 // create adds a new task to the plan of s. It replaces the task before it in the same role.
 func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
 	if plan.Create = revision; p.Remembers {
-		plan.Role, plan.Memory = role, p.memoryFor(s, revision)
-		if role == roleIncumbent && s.incumbent != nil && !s.incumbent.endedByItself() && (s.incumbent.class != lost || s.incumbent.RanAt == 0) {
-			plan.Memory = cmp.Or(plan.Memory, &modelv1.SlotMemory{})
-			plan.Memory.Interrupted = true
-		}
+		plan.Role, plan.Memory = role, p.memoryFor(s, revision, role)
 	}
 	before := s.attempt
 	if role == roleIncumbent {

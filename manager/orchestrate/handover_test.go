@@ -23,7 +23,9 @@ func drainSuccessor(t *Task) {
 	t.Revision, t.Node = 1, nodeN(2)
 }
 
-func justReleased(t *Task) { t.Observed, t.DesiredAt = taskstate.Starting, epoch.UnixNano() }
+func justReleased(t *Task) {
+	t.Role, t.Observed, t.Memory = roleIncumbent, taskstate.Starting, &modelv1.SlotMemory{Interrupted: true}
+}
 
 func shutDown(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
 
@@ -173,6 +175,8 @@ func TestADrainHandsOverUntilItsDeadline(t *testing.T) {
 		{name: "one slot after the other", svc: svc(2), nodes: draining, tasks: both(), want: "1: hold r1"},
 		{name: "in the order of the service", svc: svc(2, startsFirst), nodes: draining, tasks: both(), want: "1: overlap r1"},
 		{name: "the next one waits until the first runs", svc: svc(2), nodes: draining, tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), justReleased)}},
+		{name: "a task that ended in a reboot delays nothing", svc: svc(2), nodes: draining, want: "1: stop 3, make r1; 2: hold r1",
+			tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), observed(taskstate.Failed), hostLost)}},
 		{name: "a slot in its restart delay delays nothing", svc: svc(2), nodes: draining, want: "2: hold r1",
 			tasks: []Task{newTask(2, 2), newTask(3, 1, on(2), observed(taskstate.Failed), observedAgo(1))}},
 		{name: "one of several stays", svc: svc(2, parallelism(0)), nodes: draining, want: "1: stop 1",

@@ -28,7 +28,7 @@ func (p *planner) giveTurns() {
 			if p.onTrial(s) {
 				p.interruptions++
 			}
-		case p.interrupted(s):
+		case p.resuming(s):
 			p.interruptions++
 		case t.live() && !t.placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
@@ -55,17 +55,26 @@ func (p *planner) due(s *slot) bool {
 	return s.incumbent.leaves() || p.outdated(s) || s.moved != nil && s.moved == s.incumbent
 }
 
-// interrupted reports whether s is between the stop or loss of one task and the start of the next. A slot whose node may never
-// finish that does not count.
-func (p *planner) interrupted(s *slot) bool {
-	switch t := s.incumbent; {
-	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode, p.skipped(s):
+// interrupted reports whether a plan has stopped a task of s, and no later one has run or failed. The loss of a task
+// that ran is no interruption: a slow replacement would block a drain until its deadline stops all tasks.
+func (s *slot) interrupted() bool {
+	t := s.incumbent
+	if t == nil || t.endedByItself() {
 		return false
-	case t.live():
-		released := t.DesiredAt > t.CreatedAt
-		return t.placed() && (released || t.Memory.GetInterrupted() || p.successorRole() == roleIncumbent)
 	}
-	return true
+	return !t.wanted() || t.class == evicted || t.RanAt == 0 && t.Memory.GetInterrupted()
+}
+
+// resuming reports whether s is interrupted, and waits only for nodes that work. Only such a slot delays the others,
+// because one without a node can stay empty for ever.
+func (p *planner) resuming(s *slot) bool {
+	switch {
+	case !s.interrupted(), s.onFaultyNode:
+		return false
+	case s.incumbent.live():
+		return s.incumbent.placed()
+	}
+	return s.stopping || !p.refuses(s, p.nextRevision(s))
 }
 
 // onTrial reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.

@@ -239,3 +239,53 @@ func TestASlotStaysInterruptedIfItsNewTaskLosesItsNode(t *testing.T) {
 		f.wantAlwaysRunning(2, time.Minute)
 	})
 }
+
+func TestASlowReplacementOfALostTaskBlocksNoDrain(t *testing.T) {
+	runCluster(t, 4, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_PAUSE)
+		tc.setAvailability(3, modelv1.Availability_AVAILABILITY_PAUSE)
+		tc.createLike(3, nil)
+		f.settleFor(time.Minute)
+		tc.wantTasks(2, "on the first node", tc.tasks(1, onNode(0, running)))
+		lost := tc.tasks(1, onNode(1, running))[0].Slot
+		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_ACTIVE)
+		tc.setAvailability(3, modelv1.Availability_AVAILABILITY_ACTIVE)
+		f.hang = func(t *store.Task) bool { return t.Slot == lost }
+		f.loseNode(1)
+		f.settleFor(time.Minute)
+		tc.drainFor(0, 2*time.Minute)
+		f.wantAlwaysRunning(1, 3*time.Minute)
+	})
+}
+
+func TestAGlobalUpdateDoesNotWaitForANodeThatIsDown(t *testing.T) {
+	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { makeGlobal(s) })
+		f.settleFor(time.Minute)
+		f.loseNode(0)
+		f.settleFor(time.Minute)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		f.settleFor(time.Minute)
+		tc.wantTasks(2, "updated", tc.tasks(1, runsRevision(2)))
+	})
+}
+
+func TestAGlobalSlotStaysInterruptedIfTheNextUpdateSkipsItsNode(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.giveMemory(2, 10)
+		tc.giveMemory(1, 5)
+		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { makeGlobal(s) })
+		f.settleFor(time.Minute)
+		tc.edit(1, reserving(1), nil)
+		synctest.Wait()
+		tc.report(tc.tasks(1, onNode(0, (*store.Task).Held))[0], taskstate.Ready)
+		synctest.Wait() // the task on the small node is being stopped
+		f.hang = onNode(0, func(*store.Task) bool { return true })
+		tc.edit(1, reserving(8), nil)
+		f.settleFor(time.Minute)
+		tc.wantTasks(1, "of the first version on the large node", tc.tasks(1, onNode(1, runsRevision(1))))
+		f.hang = nil
+		f.settleFor(time.Minute)
+		tc.wantTasks(1, "updated when the small node serves again", tc.tasks(1, runsRevision(3)))
+	})
+}

@@ -90,7 +90,7 @@ type SlotMemory struct {
 	ShortRuns uint32 `protobuf:"varint,3,opt,name=short_runs,json=shortRuns,proto3" json:"short_runs,omitempty"`
 	// At most 16 nodes, the oldest failure first.
 	Failures []*TaskFailures `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
-	// The task that had the slot before, in any revision, was stopped or lost. A successor does not need it.
+	// Planned work stops a task of the slot before this one starts, and no task runs between the two.
 	Interrupted   bool `protobuf:"varint,5,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
