@@ -2,14 +2,18 @@ package control
 
 import (
 	"log/slog"
+	"maps"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -234,4 +238,30 @@ func TestRotationsThatCannotStart(t *testing.T) {
 	w.replaceTemplate(a, tpl)
 	w.endUpdate(a, updatePaused)
 	w.WantRefusal(try("key", "two"), errdefs.IsFailedPrecondition, "the update of service a, which uses it, is paused", "ctl service rollback a")
+}
+
+func TestARotationStopsATaskOnlyWhenItsSuccessorIsPrepared(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := readyWorld(t)
+		w.raiseTo(featurelevel.Fourth)
+		first := w.secret("key", "one")
+		a := w.serviceWith("a", withSecrets("key"))
+		w.Settle(nil)
+		second := w.rotate("two")
+		for _, step := range []struct{ old, next taskstate.State }{
+			{taskstate.Running, taskstate.Preparing},
+			{taskstate.Shutdown, taskstate.Ready},
+			{taskstate.Shutdown, taskstate.Running},
+		} {
+			w.Settle(func(*store.Task) *modelv1.TaskStatus { return &modelv1.TaskStatus{State: step.next} })
+			snap, got := w.snapshot(), map[id.ID]taskstate.State{}
+			for task := range snap.TasksByService(a) {
+				got[idOf(snap.Revision(a, task.Revision).GetTemplate().GetSecrets()[0].GetFile())] = task.Observed
+			}
+			if want := (map[id.ID]taskstate.State{first: step.old, second: step.next}); !maps.Equal(got, want) {
+				t.Fatalf("tasks by the version of their secret: %v, want %v", got, want)
+			}
+		}
+	})
 }
