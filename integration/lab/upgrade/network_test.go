@@ -38,7 +38,7 @@ func (s *swarm) checkDefaultNetwork() {
 	found := map[string]int{}
 	for _, p := range s.containers() {
 		found[p.Service]++
-		shared := map[string]bool{"every": true, "spread": true, "unchanged": true}[p.Service]
+		shared := map[string]bool{"every": true, "rolling": true, "spread": true, "unchanged": true}[p.Service]
 		if s.sharesNetwork(p.Host, p.Pid) != shared {
 			s.Errorf("container of service %s on %s: uses the network of its host: %v, want %v", p.Service, p.Host, !shared, shared)
 		}

@@ -9,7 +9,7 @@ import "testing"
 // version among followers of the other, and then the workers. It downgrades a manager and
 // a worker and upgrades them again. Between these steps, it creates, updates and removes
 // services. After the feature level is raised, a downgrade to a lower level must fail, and the
-// swarm can have networks.
+// swarm can have networks. An update that the released version has begun lasts through all of that.
 func TestARunningSwarmIsUpgradedHostByHost(t *testing.T) {
 	t.Parallel()
 	for _, r := range releases {
@@ -35,9 +35,10 @@ func TestTheReleasedProgramsBuild(t *testing.T) {
 
 func upgrade(s *swarm) {
 	s.Helper()
+	updated, outdated := s.beginUpdate()
 	containers := s.containers()
-	if len(containers) != 10 {
-		s.Fatalf("%d containers run, want 10: %v", len(containers), containers)
+	if len(containers) != 12 {
+		s.Fatalf("%d containers run, want 12: %v", len(containers), containers)
 	}
 	s.startWriter()
 	s.checkWrites("released")
@@ -86,4 +87,6 @@ func upgrade(s *swarm) {
 	} else {
 		s.checkDefaultNetwork()
 	}
+	s.finishUpdate(updated, outdated)
+	s.checkReleasedDrain("w2")
 }
