@@ -55,7 +55,7 @@ func (p *planner) handOver(s *slot, plan *SlotPlan) {
 	case old.live(), p.mustWait(s):
 	case next.inferred: // the next plan infers that it has taken over
 	case p.prepared(next), next.Revision == p.nextRevision(s):
-		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running})
+		plan.Updates = append(plan.Updates, TaskUpdate{Task: next.ID, Desired: taskstate.Running, Interrupted: s.interrupted()})
 		s.incumbent, s.successor = next, nil
 	case !next.placed(), !old.endedByItself(), old.RanAt != 0: // the successor may never be prepared, and the old revision can run
 		p.restart(s, plan)
@@ -79,7 +79,7 @@ func (p *planner) stopIncumbent(s *slot) {
 		if !p.mayInterrupt(s) {
 			return
 		}
-		p.serving, p.interruptions = p.serving-1, p.interruptions+1
+		p.serving, p.interruptions, old.Interrupted = p.serving-1, p.interruptions+1, p.Remembers
 	}
 	if old == s.moved {
 		old.stopReason = cmp.Or(old.stopReason, "moved to balance the nodes")
@@ -159,7 +159,7 @@ func (p *planner) stillNeeded(s *slot, t *Task) bool {
 // create adds a new task to the plan of s. It replaces the task before it in the same role.
 func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
 	if plan.Create = revision; p.Remembers {
-		plan.Role, plan.Memory = role, p.memoryFor(s, revision, role)
+		plan.Role, plan.Memory, plan.Interrupted = role, p.memoryFor(s, revision), role == roleIncumbent && s.interrupted()
 	}
 	before := s.attempt
 	if role == roleIncumbent {
@@ -171,5 +171,5 @@ func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.
 }
 
 func (plan *SlotPlan) shutdown(t *Task) {
-	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.stopReason})
+	plan.Updates = append(plan.Updates, TaskUpdate{Task: t.ID, Desired: taskstate.Shutdown, Reason: t.stopReason, Interrupted: t.Interrupted})
 }

@@ -23,9 +23,7 @@ func drainSuccessor(t *Task) {
 	t.Revision, t.Node = 1, nodeN(2)
 }
 
-func justReleased(t *Task) {
-	t.Role, t.Observed, t.Memory = roleIncumbent, taskstate.Starting, &modelv1.SlotMemory{Interrupted: true}
-}
+func justReleased(t *Task) { t.Observed, t.Interrupted = taskstate.Starting, true }
 
 func shutDown(t *Task) { t.Desired, t.Observed = taskstate.Shutdown, taskstate.Shutdown }
 

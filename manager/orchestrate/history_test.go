@@ -114,6 +114,7 @@ func (h *history) plan() bool {
 			if u.Desired > t.Desired {
 				t.Desired, t.DesiredAt = u.Desired, now
 			}
+			t.Interrupted = (t.Interrupted || u.Interrupted) && (t.Observed != taskstate.Running || !t.wanted())
 		}
 		if plan.Create != 0 {
 			h.create(plan)
@@ -135,7 +136,7 @@ func (h *history) planWithAndWithoutHistory() Result {
 		text := fmt.Sprint(r.Wake, r.Service.GetUpdate())
 		for _, plan := range r.Slots {
 			if plan.Updates = slices.DeleteFunc(slices.Clone(plan.Updates), func(u TaskUpdate) bool { return h.deleted[u.Task] }); len(plan.Updates) > 0 || plan.Create != 0 {
-				text += fmt.Sprint(plan.Slot, plan.Node, plan.Updates, plan.Create, plan.Role, plan.Memory)
+				text += fmt.Sprint(plan.Slot, plan.Node, plan.Updates, plan.Create, plan.Role, plan.Memory, plan.Interrupted)
 			}
 		}
 		return text
@@ -202,7 +203,7 @@ func (h *history) create(plan SlotPlan) {
 	h.made++
 	now := h.Now.UnixNano()
 	t := Task{ID: id.ID{0: 9, 14: byte(h.made >> 8), 15: byte(h.made)}, Node: plan.Node, Revision: plan.Create, Slot: plan.Slot, CreatedIndex: uint64(h.made),
-		Role: plan.Role, Memory: plan.Memory, Desired: taskstate.Running, Observed: taskstate.Assigned, CreatedAt: now, DesiredAt: now, ObservedAt: now}
+		Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted, Desired: taskstate.Running, Observed: taskstate.Assigned, CreatedAt: now, DesiredAt: now, ObservedAt: now}
 	switch n := h.Nodes[nodeN(1+h.made%3)]; {
 	case !t.Node.IsZero():
 	case h.faults[t.Revision] == taskstate.Pending:
@@ -233,7 +234,7 @@ func (h *history) act(t *Task) bool {
 		return false
 	}
 	if t.Observed, t.ObservedAt = next, h.tick(); next == taskstate.Running {
-		t.RanAt = t.ObservedAt
+		t.RanAt, t.Interrupted = t.ObservedAt, t.Interrupted && !t.wanted()
 	}
 	return true
 }

@@ -19,7 +19,7 @@ const (
 )
 
 // memoryFor returns the memory for a new task of s, or nil if it has nothing to remember.
-func (p *planner) memoryFor(s *slot, revision uint64, role modelv1.TaskRole) *modelv1.SlotMemory {
+func (p *planner) memoryFor(s *slot, revision uint64) *modelv1.SlotMemory {
 	var m *modelv1.SlotMemory
 	switch old, attempt := s.incumbent, s.attempt; {
 	case old != nil && old.Revision == revision: // the failed successors of a drain or a move use no restart attempt
@@ -28,11 +28,7 @@ func (p *planner) memoryFor(s *slot, revision uint64, role modelv1.TaskRole) *mo
 	case attempt != nil && attempt.Revision == revision:
 		m = p.recall(attempt)
 	}
-	if role == roleHeld || s.interrupted() {
-		m = cmp.Or(m, &modelv1.SlotMemory{})
-		m.Interrupted = true
-	}
-	if !m.GetInterrupted() && m.GetEnds() == 0 && len(m.GetFailures()) == 0 {
+	if m.GetEnds() == 0 && len(m.GetFailures()) == 0 {
 		return nil
 	}
 	return m
@@ -91,7 +87,7 @@ func (p *planner) inferUnstored(tasks []Task) {
 			t.Role = roleOverlapping
 		}
 		if old != nil && old.Run == t.Run {
-			t.Memory = p.memoryFor(&earlier, t.Revision, t.Role)
+			t.Memory = p.memoryFor(&earlier, t.Revision)
 		}
 		earlier.add(t)
 	}

@@ -48,6 +48,8 @@ type TaskUpdate struct {
 	Desired taskstate.State
 	// Reason explains the change to users; it may be empty.
 	Reason string
+	// Interrupted sets that field of the task.
+	Interrupted bool
 }
 
 // A SlotPlan is the change in one slot. It applies completely or not at all.
@@ -59,9 +61,10 @@ type SlotPlan struct {
 	Updates []TaskUpdate
 	// Create is the revision of the new task; 0 creates none.
 	Create uint64
-	// Role and Memory are those of the new task. They are zero unless the situation has Remembers.
-	Role   modelv1.TaskRole
-	Memory *modelv1.SlotMemory
+	// Role, Memory and Interrupted are those of the new task. They are zero unless the situation has Remembers.
+	Role        modelv1.TaskRole
+	Memory      *modelv1.SlotMemory
+	Interrupted bool
 	// Run is the run of a job that the new task belongs to.
 	Run uint64
 }
@@ -122,6 +125,8 @@ type planner struct {
 	proven bool
 	// serving and interruptions count the slots that serve and that are interrupted, with the stops that the plan has so far.
 	serving, interruptions uint64
+	// recovering is true if a slot is resuming that planned work has not interrupted.
+	recovering bool
 	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.
 	newestUnplaced uint64
 	result         Result

@@ -30,6 +30,8 @@ type Task struct {
 	// HostLost is true if the task ended because its host rebooted. This does not count
 	// as a failure, and the successor starts without a restart delay.
 	HostLost bool
+	// Interrupted is true if planned work has stopped this task or one before it, and no task has served in the slot since.
+	Interrupted bool
 	// MayRun is true for a task of an exclusive service that has not ended, until the leases of its node have.
 	MayRun bool
 

@@ -28,8 +28,10 @@ func (p *planner) giveTurns() {
 			if p.onTrial(s) {
 				p.interruptions++
 			}
-		case p.resuming(s):
+		case p.resuming(s) && s.interrupted():
 			p.interruptions++
+		case p.resuming(s):
+			p.recovering = true
 		case t.live() && !t.placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
 		}
@@ -55,24 +57,19 @@ func (p *planner) due(s *slot) bool {
 	return s.incumbent.leaves() || p.outdated(s) || s.moved != nil && s.moved == s.incumbent
 }
 
-// interrupted reports whether a plan has stopped a task of s, and no later one has run or failed. The loss of a task
-// that ran is no interruption: a slow replacement would block a drain until its deadline stops all tasks.
+// interrupted reports whether planned work has stopped a task of s, and no later one has served or failed.
 func (s *slot) interrupted() bool {
-	t := s.incumbent
-	if t == nil || t.endedByItself() {
-		return false
-	}
-	return !t.wanted() || t.class == evicted || t.RanAt == 0 && t.Memory.GetInterrupted()
+	return s.incumbent != nil && s.incumbent.Interrupted && !s.incumbent.endedByItself()
 }
 
-// resuming reports whether s is interrupted, and waits only for nodes that work. Only such a slot delays the others,
-// because one without a node can stay empty for ever.
+// resuming reports whether s is between two tasks, and waits only for nodes that work. No other empty slot delays
+// planned work, because it can stay empty for ever.
 func (p *planner) resuming(s *slot) bool {
-	switch {
-	case !s.interrupted(), s.onFaultyNode:
+	switch t := s.incumbent; {
+	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode:
 		return false
-	case s.incumbent.live():
-		return s.incumbent.placed()
+	case t.live():
+		return t.placed()
 	}
 	return s.stopping || !p.refuses(s, p.nextRevision(s))
 }
@@ -84,10 +81,11 @@ func (p *planner) onTrial(s *slot) bool {
 }
 
 // mayInterrupt reports whether the serving incumbent of s may stop before its successor runs. The parallelism limits the
-// interruptions of a drain and an update together, and a drain leaves one of several tasks serving.
+// interruptions of a drain and an update together. The last serving task waits for a slot that recovers from a loss, and in
+// a drain for any other slot.
 func (p *planner) mayInterrupt(s *slot) bool {
 	most := p.config().GetParallelism()
-	if most > 0 && p.interruptions >= most {
+	if most > 0 && (p.interruptions >= most || p.serving == 1 && p.recovering) {
 		return false
 	}
 	return !s.incumbent.leaves() || p.serving > 1 || len(p.wanted) == 1

@@ -159,7 +159,7 @@ func TestAnUpdateContinuesAcrossTheRiseOfTheFeatureLevel(t *testing.T) {
 				for step := range 30 {
 					time.Sleep(time.Second)
 					if synctest.Wait(); step == steps {
-						tc.wantTasks(0, "with a field of level 4", tc.tasks(1, func(t *store.Task) bool { return t.Role != 0 || t.Memory != nil || t.RanAt != 0 }))
+						tc.wantTasks(0, "with a field of level 4", tc.tasks(1, func(t *store.Task) bool { return t.Role != 0 || t.Memory != nil || t.Interrupted || t.RanAt != 0 }))
 						tc.write(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
 					}
 					if n := len(tc.tasks(1, running)); n < 2 {

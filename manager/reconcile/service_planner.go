@@ -359,7 +359,8 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	out := &logv1.SlotPlan{}
 	for _, update := range plan.Updates {
 		t := sp.snap.Task(update.Task)
-		u := &logv1.TaskUpdate{Task: update.Task.Bytes(), Version: t.DecidedIndex, Desired: update.Desired, TakesOver: update.Desired == taskstate.Running}
+		u := &logv1.TaskUpdate{Task: update.Task.Bytes(), Version: t.DecidedIndex, Desired: update.Desired,
+			TakesOver: update.Desired == taskstate.Running, Interrupted: update.Interrupted}
 		if update.Reason != "" {
 			u.Reason = &update.Reason
 		} else if t.Reason != "" && t.Node.IsZero() {
@@ -370,7 +371,8 @@ func (sp *servicePlanner) addSlotPlan(plan orchestrate.SlotPlan, p placement, o 
 	// A global service creates a task only if its node accepts the task.
 	if plan.Create != 0 && (!o.global || !p.node.IsZero()) {
 		out.Create = &logv1.TaskCreate{Task: id.New().Bytes(), Revision: plan.Create, Slot: plan.Slot, Run: plan.Run,
-			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason, Role: plan.Role, Memory: plan.Memory}
+			Node: sp.nodeRef(p.node), Attachments: p.attachments, Volumes: p.volumes, Reason: p.reason,
+			Role: plan.Role, Memory: plan.Memory, Interrupted: plan.Interrupted}
 		if sp.snap.FeatureLevel() >= featurelevel.Second {
 			out.Create.MayRunWith = sp.overlappingTasks(plan)
 		}

@@ -114,7 +114,7 @@ func (r *round) planTask(t *store.Task) orchestrate.Task {
 		ID: t.ID, Node: t.Node, Revision: t.Revision, Slot: t.Slot, Run: t.Run, CreatedIndex: t.CreatedIndex,
 		Desired: t.Desired, Observed: t.Observed, Role: t.Role, Memory: t.Memory,
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, ObservedAt: t.ObservedAt, RanAt: t.RanAt,
-		HostLost: hostLost, MayRun: r.snap.MayRun(t), Reason: t.Reason,
+		HostLost: hostLost, Interrupted: t.Interrupted, MayRun: r.snap.MayRun(t), Reason: t.Reason,
 	}
 }
 

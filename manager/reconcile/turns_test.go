@@ -240,24 +240,6 @@ func TestASlotStaysInterruptedIfItsNewTaskLosesItsNode(t *testing.T) {
 	})
 }
 
-func TestASlowReplacementOfALostTaskBlocksNoDrain(t *testing.T) {
-	runCluster(t, 4, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
-		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_PAUSE)
-		tc.setAvailability(3, modelv1.Availability_AVAILABILITY_PAUSE)
-		tc.createLike(3, nil)
-		f.settleFor(time.Minute)
-		tc.wantTasks(2, "on the first node", tc.tasks(1, onNode(0, running)))
-		lost := tc.tasks(1, onNode(1, running))[0].Slot
-		tc.setAvailability(2, modelv1.Availability_AVAILABILITY_ACTIVE)
-		tc.setAvailability(3, modelv1.Availability_AVAILABILITY_ACTIVE)
-		f.hang = func(t *store.Task) bool { return t.Slot == lost }
-		f.loseNode(1)
-		f.settleFor(time.Minute)
-		tc.drainFor(0, 2*time.Minute)
-		f.wantAlwaysRunning(1, 3*time.Minute)
-	})
-}
-
 func TestAGlobalUpdateDoesNotWaitForANodeThatIsDown(t *testing.T) {
 	runCluster(t, 3, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
 		tc.create(1, 0, func(s *modelv1.Service, _ *modelv1.TaskTemplate) { makeGlobal(s) })

@@ -75,7 +75,8 @@ func (a *planApplier) updateTasks(updates []*logv1.TaskUpdate) *Conflict {
 			return bad
 		}
 		if bad := a.decideTask(old, taskDecision{desired: u.GetDesired(), node: node,
-			attachments: AttachmentsFromProto(u.GetAttachments()), volumes: u.GetVolumes(), reason: u.Reason, takesOver: u.GetTakesOver()}); bad != nil {
+			attachments: AttachmentsFromProto(u.GetAttachments()), volumes: u.GetVolumes(), reason: u.Reason,
+			takesOver: u.GetTakesOver(), interrupted: u.GetInterrupted()}); bad != nil {
 			return bad
 		}
 	}
@@ -90,7 +91,7 @@ func (a *planApplier) makeTask(m *logv1.TaskCreate) *Conflict {
 	t := &Task{
 		ID: asID(m.GetTask()), Service: asID(a.moves.GetService()), Node: node,
 		Revision: m.GetRevision(), Slot: m.GetSlot(), Run: m.GetRun(), Desired: taskstate.Running, Reason: m.GetReason(),
-		Attachments: AttachmentsFromProto(m.GetAttachments()), Role: m.GetRole(), Memory: m.GetMemory(),
+		Attachments: AttachmentsFromProto(m.GetAttachments()), Role: m.GetRole(), Memory: m.GetMemory(), Interrupted: m.GetInterrupted(),
 	}
 	if t.Held() {
 		t.Desired = taskstate.Ready

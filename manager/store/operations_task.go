@@ -159,6 +159,7 @@ type taskDecision struct {
 	volumes     []*modelv1.Volume
 	reason      *string
 	takesOver   bool
+	interrupted bool
 }
 
 // decideTask is decide for the task old.
@@ -200,8 +201,14 @@ func (s *state) decideTask(old *Task, d taskDecision) *Conflict {
 	if !changed {
 		return nil
 	}
+	t.Interrupted = (t.Interrupted || d.interrupted) && !t.serves()
 	s.setTask(&t, at, taskChange(&t, old))
 	return nil
+}
+
+// serves reports whether t runs and is meant to.
+func (t *Task) serves() bool {
+	return t.Observed == taskstate.Running && t.Desired == taskstate.Running
 }
 
 // makeIncumbent makes t, which is not published yet, the incumbent of its slot. It returns a Conflict if t has ended since the
@@ -252,7 +259,7 @@ func (s *state) recordRun(t *Task) {
 	}
 	switch t.ObservedAt = s.now; t.Observed {
 	case taskstate.Running:
-		t.RanAt = s.now
+		t.RanAt, t.Interrupted = s.now, t.Interrupted && !t.serves()
 	case taskstate.Failed:
 		t.HostLost = t.LostToReboot(s.node(t.Node[:]).GetStatus().GetRebootedAt())
 	}

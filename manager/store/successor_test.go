@@ -110,3 +110,32 @@ func TestAnExclusiveTaskIsNotReleasedAfterANewerOne(t *testing.T) {
 		t.Error("the task with the lower fencing token was released")
 	}
 }
+
+func TestATaskIsInterruptedOnlyWhileItDoesNotServe(t *testing.T) {
+	t.Parallel()
+	s := New()
+	must(t, s, opPutCluster(&modelv1.Cluster{FeatureLevel: featurelevel.Fourth}), opNode(node1), opService(web, "web"), opRevision(web, 1), opTask(task1, web, node1, 1))
+	mark := func(desired modelv1.TaskState) func() {
+		return func() {
+			update := &logv1.TaskUpdate{Task: task1.Bytes(), Version: s.Snapshot().Task(task1).DecidedIndex, Desired: desired, TakesOver: desired == taskstate.Running, Interrupted: true}
+			if conflict := applySlotPlan(s, node1, &logv1.SlotPlan{Updates: []*logv1.TaskUpdate{update}}); conflict != nil {
+				t.Fatal(conflict)
+			}
+		}
+	}
+	for _, step := range []struct {
+		name string
+		do   func()
+		want bool
+	}{
+		{"it takes over", mark(taskstate.Running), true},
+		{"it runs", func() { must(t, s, opReport(task1, node1, &modelv1.TaskStatus{State: taskstate.Running})) }, false},
+		{"a plan from before that report", mark(taskstate.Running), false},
+		{"it is stopped", mark(taskstate.Shutdown), true},
+	} {
+		step.do()
+		if got := s.Snapshot().Task(task1).Interrupted; got != step.want {
+			t.Errorf("%s: interrupted %v, want %v", step.name, got, step.want)
+		}
+	}
+}

@@ -31,6 +31,8 @@ type Task struct {
 	Role modelv1.TaskRole
 	// HostLost is true if the task has ended because its host rebooted. From feature level 4.
 	HostLost bool
+	// Interrupted is true from a planned stop in the slot until this task serves. From feature level 4.
+	Interrupted bool
 	// Log times in Unix nanoseconds: of the creation, of the last change of Desired, and
 	// of the commit of Observed. AgentAt is the agent's clock and only displayed.
 	CreatedAt, DesiredAt, ObservedAt, AgentAt int64
@@ -92,7 +94,7 @@ func (t *Task) Proto() *modelv1.Task {
 		Desired: t.Desired, Status: t.Status(),
 		CreatedAt: t.CreatedAt, DesiredAt: t.DesiredAt, Reason: t.Reason,
 		Attachments: attachmentsToProto(t.Attachments), Volumes: idsToProto(t.Volumes),
-		Role: t.Role, Memory: t.Memory, RanAt: t.RanAt, HostLost: t.HostLost,
+		Role: t.Role, Memory: t.Memory, RanAt: t.RanAt, HostLost: t.HostLost, Interrupted: t.Interrupted,
 	}
 }
 
@@ -105,7 +107,7 @@ func TaskFromProto(p *modelv1.Task) *Task {
 		CreatedIndex: p.GetCreatedIndex(), DecidedIndex: p.GetDecidedIndex(),
 		Desired: p.GetDesired(), CreatedAt: p.GetCreatedAt(), DesiredAt: p.GetDesiredAt(),
 		Reason: p.GetReason(), Attachments: AttachmentsFromProto(p.GetAttachments()), Volumes: idsFromProto(p.GetVolumes()),
-		Role: p.GetRole(), Memory: p.GetMemory(), RanAt: p.GetRanAt(), HostLost: p.GetHostLost(),
+		Role: p.GetRole(), Memory: p.GetMemory(), RanAt: p.GetRanAt(), HostLost: p.GetHostLost(), Interrupted: p.GetInterrupted(),
 	}
 	t.observe(p.GetStatus())
 	return t

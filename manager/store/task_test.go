@@ -24,7 +24,7 @@ func TestATaskSurvivesItsMessage(t *testing.T) {
 		want := &modelv1.Task{
 			Id: num(1).Bytes(), Service: num(2).Bytes(), Node: num(3).Bytes(), Revision: 4, Slot: 5,
 			Desired: taskstate.Running, Status: st, CreatedIndex: 6, DecidedIndex: 7, CreatedAt: 8, DesiredAt: 9, Reason: "r",
-			Role: modelv1.TaskRole_TASK_ROLE_HELD, Memory: &modelv1.SlotMemory{Ends: 10}, RanAt: 11, HostLost: true,
+			Role: modelv1.TaskRole_TASK_ROLE_HELD, Memory: &modelv1.SlotMemory{Ends: 10}, RanAt: 11, HostLost: true, Interrupted: true,
 		}
 		if diff := cmp.Diff(want, TaskFromProto(want).Proto(), protocmp.Transform()); diff != "" {
 			t.Errorf("round trip (-want +got):\n%s", diff)

@@ -1035,7 +1035,9 @@ type TaskUpdate struct {
 	Volumes []*v1.Volume `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// The task becomes the incumbent of its slot. This releases a held task: its desired state becomes RUNNING. From
 	// feature level 4.
-	TakesOver     bool `protobuf:"varint,9,opt,name=takes_over,json=takesOver,proto3" json:"takes_over,omitempty"`
+	TakesOver bool `protobuf:"varint,9,opt,name=takes_over,json=takesOver,proto3" json:"takes_over,omitempty"`
+	// Sets that field of Task, together with a new desired state. From feature level 4.
+	Interrupted   bool `protobuf:"varint,10,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1133,6 +1135,13 @@ func (x *TaskUpdate) GetTakesOver() bool {
 	return false
 }
 
+func (x *TaskUpdate) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
+}
+
 // TaskCreate creates a task of the service. The planner generates its id.
 type TaskCreate struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1161,6 +1170,7 @@ type TaskCreate struct {
 	// As in Task. A held task gets the desired state READY. From feature level 4.
 	Role          v1.TaskRole    `protobuf:"varint,10,opt,name=role,proto3,enum=skep.model.v1.TaskRole" json:"role,omitempty"`
 	Memory        *v1.SlotMemory `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
+	Interrupted   bool           `protobuf:"varint,12,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1270,6 +1280,13 @@ func (x *TaskCreate) GetMemory() *v1.SlotMemory {
 		return x.Memory
 	}
 	return nil
+}
+
+func (x *TaskCreate) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
+	}
+	return false
 }
 
 // Expect is a condition of a unit: the object must have this version. For a task, the
@@ -3504,7 +3521,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"n\n" +
 	"\bSlotPlan\x121\n" +
 	"\aupdates\x18\x01 \x03(\v2\x17.skep.log.v1.TaskUpdateR\aupdates\x12/\n" +
-	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xcf\x02\n" +
+	"\x06create\x18\x02 \x01(\v2\x17.skep.log.v1.TaskCreateR\x06create\"\xf1\x02\n" +
 	"\n" +
 	"TaskUpdate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -3516,8 +3533,10 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\vattachments\x18\a \x03(\v2\x19.skep.model.v1.AttachmentR\vattachments\x12/\n" +
 	"\avolumes\x18\b \x03(\v2\x15.skep.model.v1.VolumeR\avolumes\x12\x1d\n" +
 	"\n" +
-	"takes_over\x18\t \x01(\bR\ttakesOverB\t\n" +
-	"\a_reason\"\xfe\x02\n" +
+	"takes_over\x18\t \x01(\bR\ttakesOver\x12 \n" +
+	"\vinterrupted\x18\n" +
+	" \x01(\bR\vinterruptedB\t\n" +
+	"\a_reason\"\xa0\x03\n" +
 	"\n" +
 	"TaskCreate\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x1a\n" +
@@ -3532,7 +3551,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x03run\x18\t \x01(\x04R\x03run\x12+\n" +
 	"\x04role\x18\n" +
 	" \x01(\x0e2\x17.skep.model.v1.TaskRoleR\x04role\x121\n" +
-	"\x06memory\x18\v \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\"[\n" +
+	"\x06memory\x18\v \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12 \n" +
+	"\vinterrupted\x18\f \x01(\bR\vinterrupted\"[\n" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +

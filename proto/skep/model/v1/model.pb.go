@@ -7146,7 +7146,10 @@ type Task struct {
 	// Time at which the state RUNNING was committed. 0: it never was. Apply sets it, from feature level 4.
 	RanAt int64 `protobuf:"varint,33,opt,name=ran_at,json=ranAt,proto3" json:"ran_at,omitempty"`
 	// The task has ended because its host rebooted. Apply sets it, from feature level 4.
-	HostLost      bool `protobuf:"varint,34,opt,name=host_lost,json=hostLost,proto3" json:"host_lost,omitempty"`
+	HostLost bool `protobuf:"varint,34,opt,name=host_lost,json=hostLost,proto3" json:"host_lost,omitempty"`
+	// Planned work has stopped this task, or one before it in its slot, and no task has served there since. Plans set it, and
+	// apply clears it when the task serves. From feature level 4.
+	Interrupted   bool `protobuf:"varint,35,opt,name=interrupted,proto3" json:"interrupted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7310,6 +7313,13 @@ func (x *Task) GetRanAt() int64 {
 func (x *Task) GetHostLost() bool {
 	if x != nil {
 		return x.HostLost
+	}
+	return false
+}
+
+func (x *Task) GetInterrupted() bool {
+	if x != nil {
+		return x.Interrupted
 	}
 	return false
 }
@@ -8390,7 +8400,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a@\n" +
 	"\x12VolumeOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfe\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x05\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x1a\n" +
@@ -8413,7 +8423,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04role\x18\x1f \x01(\x0e2\x17.skep.model.v1.TaskRoleR\x04role\x121\n" +
 	"\x06memory\x18  \x01(\v2\x19.skep.model.v1.SlotMemoryR\x06memory\x12\x15\n" +
 	"\x06ran_at\x18! \x01(\x03R\x05ranAt\x12\x1b\n" +
-	"\thost_lost\x18\" \x01(\bR\bhostLostJ\x04\b\x0f\x10\x1e\"\xb9\x01\n" +
+	"\thost_lost\x18\" \x01(\bR\bhostLost\x12 \n" +
+	"\vinterrupted\x18# \x01(\bR\vinterruptedJ\x04\b\x0f\x10\x1e\"\xb9\x01\n" +
 	"\n" +
 	"TaskStatus\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.skep.model.v1.TaskStateR\x05state\x12\x0e\n" +
