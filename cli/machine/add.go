@@ -350,8 +350,12 @@ func (j *job) checkNames(ctx context.Context, hosts []*host) {
 	}
 }
 
-// networkTime is the time that a new node gets for its first handshakes, before their lack is a warning.
-const networkTime = 15 * time.Second
+const (
+	// networkTime is the time that a new node gets for its first handshakes, before their lack is a warning.
+	networkTime = 15 * time.Second
+	// linkTime is the time that a new node gets to receive its peers. One that has no link after it needs none.
+	linkTime = 3 * time.Second
+)
 
 // checkNetworks warns of faults in the container networks of new nodes, such as a blocked UDP port.
 func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
@@ -363,15 +367,19 @@ func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 		defer stop()
 		h.status.begin("check the network")
 		var faults []string
+		began := time.Now()
 		_ = j.await(limited, h, func() (string, error) { // the faults are the result
 			resp, err := j.api.CheckNodeNetwork(limited, &controlv1.CheckNodeNetworkRequest{Ref: idOf(h.node)})
-			if err != nil {
-				return "", nil // the node has joined, whether or not it answers this
+			if err == nil { // the node has joined, whether or not it answers this
+				faults = resp.GetNetwork().GetFaults()
 			}
-			if faults = resp.GetNetwork().GetFaults(); len(faults) == 0 {
-				return "", nil
+			switch {
+			case len(faults) > 0:
+				return formatter.Count(uint64(len(faults)), "fault"), nil
+			case len(resp.GetNetwork().GetLinks()) == 0 && time.Since(began) < linkTime:
+				return "no link to another node yet", nil
 			}
-			return formatter.Count(uint64(len(faults)), "fault"), nil
+			return "", nil
 		})
 		if len(faults) == 0 || ctx.Err() != nil {
 			return nil

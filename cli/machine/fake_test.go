@@ -45,6 +45,8 @@ type world struct {
 	services []*controlv1.ServiceView
 	tasks    []*controlv1.TaskView
 	pinned   []string
+	// networkChecks counts the checks of the node with the name firewalled.
+	networkChecks int
 	// copies are volumes of each node, with whether a pin on another node has their name.
 	copies map[string]bool
 	// silent is true if no node answers the request for its volumes.
