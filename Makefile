@@ -128,34 +128,34 @@ $(BUNDLE): $(RUNTIME)/.done
 $(LINT):
 	@echo "building golangci-lint (once; about two minutes)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/lint -trimpath -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/lint -trimpath -ldflags=-w -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 $(BUF):
 	@echo "building buf (once; two to five minutes)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/buf -trimpath -o $@ github.com/bufbuild/buf/cmd/buf
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/buf -trimpath -ldflags=-w -o $@ github.com/bufbuild/buf/cmd/buf
 
 # An external CA for tests.
 $(CFSSL)/.done:
 	@echo "building cfssl (once; half a minute)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/cfssl -trimpath -o $(@D)/ tool
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/cfssl -trimpath -ldflags=-w -o $(@D)/ tool
 	@touch $@
 
 $(GOTESTSUM):
 	@echo "building gotestsum (once; some seconds)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/gotestsum -trimpath -o $@ gotest.tools/gotestsum
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/gotestsum -trimpath -ldflags=-w -o $@ gotest.tools/gotestsum
 
 $(NFPM):
 	@echo "building nfpm (once; half a minute)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/nfpm -trimpath -o $@ .
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/nfpm -trimpath -ldflags=-w -o $@ .
 
 $(CLIENTS)/%:
 	@echo "building the client $* of Docker's API (once; prometheus half a minute, traefik about three)"
 	@mkdir -p $(@D)
-	CGO_ENABLED=0 $(GO) build -C tools/dockerclients/$* -trimpath -o $@ .
+	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/dockerclients/$* -trimpath -ldflags=-w -o $@ .
 
 $(DOCKERODE)/.done:
 	@tools/packages.sh npm=npm
