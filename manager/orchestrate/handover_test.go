@@ -234,3 +234,18 @@ func TestAScaleDownLeavesAnEvenSpread(t *testing.T) {
 		}
 	}
 }
+
+func TestAGlobalSlotIsInterruptedAtItsReleaseOnANodeThatRefusesItsOldRevision(t *testing.T) {
+	t.Parallel()
+	r := Plan(Situation{Service: svc(0, global, updating()), Nodes: nodes(func(*Node) {}, func(*Node) {}, drain), Now: epoch, Holds: true, Remembers: true,
+		Tasks: []Task{newTask(1, 0, shutDown, func(t *Task) { t.Interrupted = true }), newTask(2, 0, on(2)), newTask(3, 0, heldSuccessor), newTask(4, 0, heldSuccessor, on(2))},
+		ViolatedConstraint: func(revision uint64, node id.ID) string {
+			if revision == 1 && node == nodeN(1) {
+				return "node.labels.disk == ssd"
+			}
+			return ""
+		}})
+	if len(r.Slots) != 1 || r.Slots[0].Updates[0] != (TaskUpdate{Task: taskN(3), Desired: taskstate.Running, Interrupted: true}) {
+		t.Errorf("plan %q, want only the release of task 3", show(r))
+	}
+}

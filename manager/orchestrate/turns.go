@@ -71,7 +71,7 @@ func (p *planner) resuming(s *slot) bool {
 	case t.live():
 		return t.placed()
 	}
-	return s.stopping || !p.refuses(s, p.nextRevision(s))
+	return s.stopping || s.successor.placed() || !p.refuses(s, p.nextRevision(s))
 }
 
 // onTrial reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
