@@ -3,18 +3,13 @@
 package networks
 
 import (
-	"context"
 	"testing"
-	"time"
 
 	"github.com/skep-project/skep/integration/internal/fixture"
 )
 
 func TestNetworks(t *testing.T) {
 	s := newSwarm(t)
-	ctx, stop := context.WithTimeout(t.Context(), 10*time.Minute) // with the long ones, the stories take almost five
-	t.Cleanup(stop)
-	s.Ctx = ctx
 	for _, story := range []struct {
 		name string
 		run  func(*swarm)
