@@ -69,7 +69,7 @@ func (p *planner) leaving(n Node) Prospect {
 // drainProgress returns the progress of s while tasks leave their nodes. A slot that waits for room takes no turn from the others.
 func (p *planner) drainProgress(s *slot) progress {
 	switch t := s.incumbent; {
-	case !t.leaves() && (s.interrupted() && p.resuming(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor.placed():
+	case !t.leaves() && (s.interrupted() && p.betweenTasks(s) || t.runs() && p.pausesAfter(t.RanAt)), t.leaves() && s.successor.placed():
 		return inProgress
 	case !t.leaves():
 		return done

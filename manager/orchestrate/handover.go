@@ -79,7 +79,8 @@ func (p *planner) stopIncumbent(s *slot) {
 		if !p.mayInterrupt(s) {
 			return
 		}
-		p.serving, p.interruptions, old.Interrupted = p.serving-1, p.interruptions+1, p.Remembers
+		p.serving, p.interruptions = p.serving-1, p.interruptions+1
+		old.Interrupted = p.Remembers // older managers do not know the field
 	}
 	if old == s.moved {
 		old.stopReason = cmp.Or(old.stopReason, "moved to balance the nodes")
@@ -159,7 +160,8 @@ func (p *planner) stillNeeded(s *slot, t *Task) bool {
 // create adds a new task to the plan of s. It replaces the task before it in the same role.
 func (p *planner) create(s *slot, plan *SlotPlan, revision uint64, role modelv1.TaskRole) {
 	if plan.Create = revision; p.Remembers {
-		plan.Role, plan.Memory, plan.Interrupted = role, p.memoryFor(s, revision), role == roleIncumbent && s.interrupted()
+		plan.Role, plan.Memory = role, p.memoryFor(s, revision)
+		plan.Interrupted = role == roleIncumbent && s.interrupted()
 	}
 	before := s.attempt
 	if role == roleIncumbent {

@@ -28,9 +28,9 @@ func (p *planner) giveTurns() {
 			if p.onTrial(s) {
 				p.interruptions++
 			}
-		case p.resuming(s) && s.interrupted():
+		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
-		case p.resuming(s):
+		case p.betweenTasks(s):
 			p.recovering = true
 		case t.live() && !t.placed():
 			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
@@ -62,9 +62,9 @@ func (s *slot) interrupted() bool {
 	return s.incumbent != nil && s.incumbent.Interrupted && !s.incumbent.endedByItself()
 }
 
-// resuming reports whether s is between two tasks, and waits only for nodes that work. No other empty slot delays
+// betweenTasks reports whether s has no running task, and waits only for nodes that work. No other empty slot delays
 // planned work, because it can stay empty for ever.
-func (p *planner) resuming(s *slot) bool {
+func (p *planner) betweenTasks(s *slot) bool {
 	switch t := s.incumbent; {
 	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode:
 		return false
