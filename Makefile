@@ -56,6 +56,9 @@ STATIC  := $(PRODUCT) $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 # Phases that only compute spend memory to save collections.
 LESS_GC := GOGC=400 GOMEMLIMIT=4GiB
 
+# build-tool builds in the folder $(1) of tools/.
+build-tool = $(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/$(1) -trimpath -ldflags=-w
+
 # Packages with unit tests.
 UNITS = $$($(GO) list ./... | grep -v '/skep/integration')
 
@@ -128,34 +131,34 @@ $(BUNDLE): $(RUNTIME)/.done
 $(LINT):
 	@echo "building golangci-lint (once; about two minutes)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/lint -trimpath -ldflags=-w -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	$(call build-tool,lint) -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 $(BUF):
 	@echo "building buf (once; two to five minutes)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/buf -trimpath -ldflags=-w -o $@ github.com/bufbuild/buf/cmd/buf
+	$(call build-tool,buf) -o $@ github.com/bufbuild/buf/cmd/buf
 
 # An external CA for tests.
 $(CFSSL)/.done:
 	@echo "building cfssl (once; half a minute)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/cfssl -trimpath -ldflags=-w -o $(@D)/ tool
+	$(call build-tool,cfssl) -o $(@D)/ tool
 	@touch $@
 
 $(GOTESTSUM):
 	@echo "building gotestsum (once; some seconds)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/gotestsum -trimpath -ldflags=-w -o $@ gotest.tools/gotestsum
+	$(call build-tool,gotestsum) -o $@ gotest.tools/gotestsum
 
 $(NFPM):
 	@echo "building nfpm (once; half a minute)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/nfpm -trimpath -ldflags=-w -o $@ .
+	$(call build-tool,nfpm) -o $@ .
 
 $(CLIENTS)/%:
 	@echo "building the client $* of Docker's API (once; prometheus half a minute, traefik about three)"
 	@mkdir -p $(@D)
-	$(LESS_GC) CGO_ENABLED=0 $(GO) build -C tools/dockerclients/$* -trimpath -ldflags=-w -o $@ .
+	$(call build-tool,dockerclients/$*) -o $@ .
 
 $(DOCKERODE)/.done:
 	@tools/packages.sh npm=npm
