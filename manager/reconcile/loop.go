@@ -69,6 +69,13 @@ const (
 	maxPause   = time.Second
 )
 
+// The changes of a round make their service dirty again, but the next plan seldom differs before the agents have reported.
+// So the loop waits for any other change: reportWaitFactor times as long as it has planned, and at most maxReportWait.
+const (
+	reportWaitFactor = 50
+	maxReportWait    = 100 * time.Millisecond
+)
+
 // Run reconciles until ctx ends, and then returns nil. It returns an error if the log
 // contains an entry that this version cannot read.
 func (l *Loop) Run(ctx context.Context) error {
@@ -96,6 +103,9 @@ func (l *Loop) Run(ctx context.Context) error {
 		}
 		pause = nextPause(pause, planning, end)
 		w.wait(ctx, pause)
+		if end == advanced {
+			w.awaitChangeAfter(ctx, snap.Index()+1, min(reportWaitFactor*planning, maxReportWait))
+		}
 	}
 	return nil
 }

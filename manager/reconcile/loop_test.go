@@ -135,3 +135,31 @@ func TestNextPause(t *testing.T) {
 		t.Errorf("pause after planning for a minute is %v, want %v", got, maxPause)
 	}
 }
+
+func TestTheLoopWaitsAfterItsOwnChangesOnlyWhileNothingElseIsToPlan(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name string
+		then func(*testCluster, *watcher)
+		want time.Duration
+	}{
+		{"nothing happens", func(*testCluster, *watcher) {}, maxReportWait},
+		{"a change arrives", func(tc *testCluster, _ *watcher) { time.AfterFunc(time.Millisecond, func() { tc.scale(1, 2) }) }, time.Millisecond},
+		{"a change has arrived in the round", func(tc *testCluster, w *watcher) { tc.scale(1, 2); <-w.watch.C() }, 0},
+		{"a service is left", func(tc *testCluster, w *watcher) { w.reset(tc.store.Snapshot()) }, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			tc := newTestCluster(t)
+			tc.create(1, 1, nil)
+			w := newWatcher(tc.store)
+			defer w.close()
+			w.takeDirty()
+			own, began := tc.store.Snapshot().Index(), time.Now()
+			tt.then(tc, w)
+			w.awaitChangeAfter(t.Context(), own, maxReportWait)
+			if got := time.Since(began); got != tt.want {
+				t.Errorf("%s: waited %v, want %v", tt.name, got, tt.want)
+			}
+		})
+	}
+}

@@ -318,6 +318,19 @@ func (w *watcher) wait(ctx context.Context, pause time.Duration) {
 	}
 }
 
+// awaitChangeAfter waits at most for limit, until the state has a change after the given index. It returns at once if
+// services are left from the last round.
+func (w *watcher) awaitChangeAfter(ctx context.Context, index uint64, limit time.Duration) {
+	if limit <= 0 || len(w.dirty) > 0 || w.store.Snapshot().Index() > index {
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-w.watch.C():
+	case <-time.After(limit):
+	}
+}
+
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
