@@ -52,7 +52,7 @@ func TestContainersReachMachinesBehindEachLinkOfTheHost(t *testing.T) {
 	if !p.h1.manager.router.Differs() {
 		t.Error("the new link is not noticed")
 	}
-	want := "api on node 1 cannot reach 10.98.1.2: the setting /proc/sys/net/ipv4/conf/eth1/forwarding of the host is 0 instead of 1"
+	want := "api on node 1 cannot reach 10.98.1.2: the setting /proc/sys/net/ipv4/conf/eth1/forwarding of the host is 0 instead of 2"
 	if got := faultsFrom(t, p.h1.manager, "api", "10.98.1.2"); got != want {
 		t.Errorf("before the update: %q; want %q", got, want)
 	}
@@ -118,6 +118,24 @@ func TestTheOperatorCanRouteWithALinkThatHasTheNameOfAFormerOne(t *testing.T) {
 	must(t, p.h1.kernel.Do(func() error { return netns.SetSysctl("ipv4/conf/eth2/forwarding", "1") }))
 	p.h1.applyHere()
 	expect(t, testContainer{kernel: machine, name: "the machine of the operator"}, "10.98.1.2", "eth1 saw 10.98.2.2")
+}
+
+func TestTheOperatorCanRouteWithLinksThatTheDaemonHasOpened(t *testing.T) {
+	p := newPair(t, newWire(t))
+	p.h1.stop() // the test compares all objects itself
+	p.h1.addNetwork(1)
+	machine := testContainer{kernel: p.h1.addNetwork(2), name: "the machine of the operator"}
+	p.h1.applyHere()
+	for _, link := range []string{"eth1", "eth2"} {
+		must(t, p.h1.kernel.Do(func() error { return netns.SetSysctl("ipv4/conf/"+link+"/forwarding", "1") }))
+	}
+	if !p.h1.manager.router.Differs() {
+		t.Error("the operator's settings are not noticed")
+	}
+	p.h1.applyHere()
+	expect(t, machine, "10.98.1.2", "eth1 saw 10.98.2.2")
+	must(t, p.h1.manager.router.Remove(t.Context()))
+	expect(t, machine, "10.98.1.2", "eth1 saw 10.98.2.2")
 }
 
 func TestALinkForwardsNoPacketsBeforeTheHostHasItsRules(t *testing.T) {

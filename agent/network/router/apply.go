@@ -110,28 +110,22 @@ func (r *Router) prepareHost(host *kernel, s *state.State) (u plan.Underlay, clo
 	}
 	// Processes of the host reach published ports from loopback addresses.
 	const localnet = "ipv4/conf/" + plan.HostLink + "/route_localnet"
-	settings := map[string]string{localnet: "1"}
+	var f hostForwarding
 	err = host.Do(func() error {
-		links := append(u.Links, plan.HostLink)
-		if closed, err = recordClosed(r.cfg.files(), links); err != nil {
+		if err := adoptRecordedLinks(r.cfg.files()); err != nil {
 			return err
 		}
-		for _, name := range links {
-			settings[forwardingOf(name)] = "1"
-		}
-		if settings[forwardingOfAll], err = netns.Sysctl(forwardingOfAll); err != nil {
+		if f, err = readForwarding(u.Links); err != nil {
 			return err
 		}
-		if u.RouterOnly, err = routerOnly(r.cfg.files()); err != nil {
-			return err
-		}
+		f.settings[localnet] = "1"
 		return netns.SetSysctl(localnet, "1")
 	})
 	if err != nil {
 		return u, nil, fmt.Errorf("forward packets of the host: %w", err)
 	}
-	r.hostSettings, u.Silent = settings, r.silent
-	return u, closed, nil
+	r.hostSettings, u.RouterOnly, u.Silent = f.settings, f.routerOnly, r.silent
+	return u, f.closed, nil
 }
 
 // hostHasChanged reports whether another program has changed the host's rules or settings since they

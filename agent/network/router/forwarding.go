@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -14,8 +13,8 @@ import (
 	"github.com/skep-project/skep/internal/durable"
 )
 
-// forwardingFile lists the host's links on which this package has turned on IP forwarding, one
-// per line, and forwardingIPv6 if it has turned that on. The file exists while the host has links, rules or settings of this package.
+// forwardingFile contains forwardingIPv6 if this package has turned that setting on. The file exists while the host has
+// links, rules or settings of this package.
 const forwardingFile = "forwarding"
 
 // forwardingOfAll is the setting that makes the host forward packets on all links, forwardingOf that
@@ -24,85 +23,108 @@ const forwardingOfAll = "ipv4/ip_forward"
 
 func forwardingOf(link string) string { return "ipv4/conf/" + link + "/forwarding" }
 
-// recordForwarding adds links to the file in dir, and creates it if it is missing.
-func recordForwarding(dir string, links ...string) error {
-	return updateForwarding(dir, links, func(string) bool { return false })
+// forContainers is the value of forwardingOf for a link that would forward no packets without this package. The kernel treats
+// it like 1, so an operator takes the link over by writing 1 (decision 53).
+const forContainers = "2"
+
+// recordForwarding adds settings to the file in dir, and creates it if it is missing.
+func recordForwarding(dir string, settings ...string) error {
+	return editForwardingFile(dir, func(lines []string) ([]string, error) {
+		return slices.Compact(slices.Sorted(slices.Values(append(lines, settings...)))), nil
+	})
 }
 
-// updateForwarding is recordForwarding that first removes the links for which isGone is true.
-func updateForwarding(dir string, links []string, isGone func(link string) bool) error {
+// adoptRecordedLinks sets forContainers on the links that version 0.1 has set to 1 and listed in the file, and removes them
+// from it. The caller's thread is in the host's namespace.
+func adoptRecordedLinks(dir string) error {
+	all, err := netns.Sysctl(forwardingOfAll)
+	if err != nil {
+		return err
+	}
+	return editForwardingFile(dir, func(lines []string) (kept []string, err error) {
+		for _, line := range lines {
+			if line == forwardingIPv6 {
+				kept = append(kept, line)
+			} else if all == "0" {
+				err = errors.Join(err, changeForwarding([]string{line}, "1", forContainers))
+			}
+		}
+		return kept, err
+	})
+}
+
+func editForwardingFile(dir string, edit func(lines []string) ([]string, error)) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return fmt.Errorf("open directory: %w", err)
 	}
 	defer root.Close() //nolint:errcheck // it is only a directory
 	recorded, err := durable.ReadFile(root, forwardingFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	missing := errors.Is(err, fs.ErrNotExist)
+	if err != nil && !missing {
 		return err
 	}
-	all := slices.DeleteFunc(strings.Fields(string(recorded)), isGone)
-	for _, name := range links {
-		if !slices.Contains(all, name) {
-			all = append(all, name)
-		}
-	}
-	if text := strings.Join(all, "\n"); err != nil || text != string(recorded) {
+	lines, err := edit(strings.Fields(string(recorded)))
+	if text := strings.Join(lines, "\n"); err == nil && (missing || text != string(recorded)) {
 		return durable.WriteFile(root, forwardingFile, []byte(text))
 	}
-	return nil
+	return err
 }
 
-// recordClosed records those of the links that forward no packets, and returns them for forward. The host's rules need the
-// record, and so does the next process to undo the change. It forgets the links that are gone, because the operator may
-// route with the next link of that name. The caller's thread is in the host's namespace.
-func recordClosed(dir string, links []string) (closed []string, err error) {
-	for _, name := range links {
-		value, err := netns.Sysctl(forwardingOf(name))
-		if err := ignoreMissing(err); err != nil {
-			return nil, err
+// hostForwarding is the state of IPv4 forwarding on the links of the host.
+type hostForwarding struct {
+	// closed contains the links that containers need and that forward no packets yet.
+	closed []string
+	// routerOnly contains the links that would forward no packets without this package, also the closed ones.
+	routerOnly []string
+	// settings contains the values for all those links, and for the other needed ones, after the closed links are opened.
+	settings map[string]string
+}
+
+// readForwarding returns the state of a host whose containers need the given links and the one to the router. The caller's thread
+// is in the host's namespace.
+func readForwarding(needed []string) (hostForwarding, error) {
+	values, err := linkSettings("ipv4", "forwarding")
+	f := hostForwarding{settings: map[string]string{}}
+	for link, value := range values {
+		if value != forContainers && link != plan.HostLink && !slices.Contains(needed, link) {
+			continue
 		}
 		if value == "0" {
-			closed = append(closed, name)
+			f.closed, value = append(f.closed, link), forContainers
 		}
+		if value == forContainers && link != plan.HostLink {
+			f.routerOnly = append(f.routerOnly, link)
+		}
+		f.settings[forwardingOf(link)] = value
 	}
-	return closed, updateForwarding(dir, closed, func(name string) bool {
-		_, err := netns.Sysctl(forwardingOf(name))
-		return name != forwardingIPv6 && errors.Is(err, fs.ErrNotExist)
-	})
+	slices.Sort(f.closed)
+	slices.Sort(f.routerOnly)
+	return f, err
 }
 
-// forward lets the host forward packets that arrive on the links. Without its rules for them, the host would become a
+// forward lets the host forward packets that arrive on the closed links. Without its rules for them, the host would become a
 // router between its links. The caller's thread is in the host's namespace.
-func forward(links []string) error {
-	for _, name := range links {
-		if err := ignoreMissing(netns.SetSysctl(forwardingOf(name), "1")); err != nil {
-			return fmt.Errorf("forward packets of the host: %w", err)
-		}
-	}
-	return nil
-}
+func forward(closed []string) error { return changeForwarding(closed, "0", forContainers) }
 
-// routerOnly returns the links that would forward no packets without this package. It returns none if
-// the host now forwards packets on all links. The caller's thread is in the host's namespace.
-func routerOnly(dir string) ([]string, error) {
-	if all, err := netns.Sysctl(forwardingOfAll); err != nil || all == "1" {
-		return nil, err
-	}
-	recorded, err := os.ReadFile(filepath.Join(dir, forwardingFile))
-	links := strings.Fields(string(recorded))
-	return slices.DeleteFunc(links, func(name string) bool { return name == plan.HostLink || name == forwardingIPv6 }), err
-}
-
-// stopForwarding undoes the changes of forward, unless the host now forwards packets on all
-// links. The caller's thread is in the host's namespace.
+// stopForwarding undoes forward on the links that no other program has taken over. The caller's thread is in the host's namespace.
 func stopForwarding(dir string) error {
-	links, err := routerOnly(dir)
-	if err != nil {
+	if err := adoptRecordedLinks(dir); err != nil {
 		return err
 	}
-	for _, name := range links {
-		if err := netns.SetSysctl(forwardingOf(name), "0"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
+	f, err := readForwarding(nil)
+	return errors.Join(err, changeForwarding(f.routerOnly, forContainers, "0"))
+}
+
+// changeForwarding changes the setting of those links that still exist and have the value from.
+func changeForwarding(links []string, from, to string) error {
+	for _, link := range links {
+		value, err := netns.Sysctl(forwardingOf(link))
+		if value == from {
+			err = netns.SetSysctl(forwardingOf(link), to)
+		}
+		if err := ignoreMissing(err); err != nil {
+			return fmt.Errorf("change IP forwarding of the host: %w", err)
 		}
 	}
 	return nil

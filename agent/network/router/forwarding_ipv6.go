@@ -37,11 +37,11 @@ func forwardIPv6(dir string) error {
 // forwardOnlyIPv6 turns on the setting of all links. The kernel also changes those of each link with it,
 // and deletes the default routes from advertisements where accept_ra is not 2.
 func forwardOnlyIPv6() error {
-	before, err := linkSettings("forwarding")
+	before, err := linkSettings("ipv6", "forwarding")
 	if err != nil {
 		return err
 	}
-	accepts, err := linkSettings("accept_ra")
+	accepts, err := linkSettings("ipv6", "accept_ra")
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func routerOnlyIPv6(dir string) (links []string, err error) {
 	if recorded, err := recordedForwarding(dir); err != nil || value == "1" && !slices.Contains(recorded, forwardingIPv6) {
 		return nil, err // the host was a router before
 	}
-	all, err := linkSettings("forwarding")
+	all, err := linkSettings("ipv6", "forwarding")
 	if all["default"] == "1" { // another program, for example Docker, has made the host a router since then
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func stopForwardingIPv6(dir string) error {
 	if err != nil || !slices.Contains(recorded, forwardingIPv6) {
 		return err
 	}
-	all, err := linkSettings("forwarding")
+	all, err := linkSettings("ipv6", "forwarding")
 	delete(all, plan.HostLink)
 	for _, value := range all {
 		if value == "1" {
@@ -107,16 +107,16 @@ func recordedForwarding(dir string) ([]string, error) {
 
 func linkSetting(link, name string) string { return "ipv6/conf/" + link + "/" + name }
 
-// linkSettings returns an IPv6 setting of every link of the thread's namespace, and the one for new links
+// linkSettings returns a setting of the family "ipv4" or "ipv6" for every link of the thread's namespace, and the one for new links
 // under the name "default".
-func linkSettings(name string) (map[string]string, error) {
-	links, err := os.ReadDir("/proc/sys/net/ipv6/conf")
+func linkSettings(family, name string) (map[string]string, error) {
+	links, err := os.ReadDir("/proc/sys/net/" + family + "/conf")
 	if err != nil {
-		return nil, fmt.Errorf("list the IPv6 settings: %w", err)
+		return nil, fmt.Errorf("list the settings of links: %w", err)
 	}
 	all := map[string]string{}
 	for _, link := range links {
-		value, err := netns.Sysctl(linkSetting(link.Name(), name))
+		value, err := netns.Sysctl(family + "/conf/" + link.Name() + "/" + name)
 		if err := ignoreMissing(err); err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -71,18 +72,46 @@ func TestHostRoutesAreTheLargestNetworksThatTheHostReaches(t *testing.T) {
 func TestAHostForwardsPacketsWhileItsLinksChange(t *testing.T) {
 	k := networktest.NewLAN(t).Connect(11)
 	must(t, k.Do(func() error {
-		closed, err := recordClosed(t.TempDir(), []string{"gone", "eth0"})
+		f, err := readForwarding([]string{"gone", "eth0"})
 		if err != nil {
 			return err
 		}
-		if err := forward(append([]string{"gone"}, closed...)); err != nil {
+		if err := forward(append([]string{"gone"}, f.closed...)); err != nil {
 			return err
 		}
-		if value, err := netns.Sysctl(forwardingOf("eth0")); err != nil || value != "1" {
-			t.Errorf("forwarding of the other link is %q, %v; want 1", value, err)
+		if value, err := netns.Sysctl(forwardingOf("eth0")); err != nil || value != forContainers {
+			t.Errorf("forwarding of the other link is %q, %v; want 2", value, err)
 		}
 		return nil
 	}))
+}
+
+func TestALinkThatVersion01HasOpenedIsAdoptedOnce(t *testing.T) {
+	k, dir := networktest.NewLAN(t).Connect(11), t.TempDir()
+	for _, step := range []struct {
+		name, setting string
+		recorded      []string
+		want          string
+	}{
+		{"after the upgrade", forwardingOf("eth0"), []string{"gone", "eth0", forwardingIPv6}, forContainers},
+		{"after the operator has taken it over", forwardingOf("eth0"), nil, "1"},
+		{"on a host that has become a router", forwardingOfAll, []string{"eth0"}, "1"},
+	} {
+		must(t, recordForwarding(dir, step.recorded...))
+		must(t, k.Do(func() error {
+			if err := errors.Join(netns.SetSysctl(step.setting, "1"), adoptRecordedLinks(dir)); err != nil {
+				return err
+			}
+			got, err := netns.Sysctl(forwardingOf("eth0"))
+			if got != step.want {
+				t.Errorf("%s: forwarding is %q; want %s", step.name, got, step.want)
+			}
+			return err
+		}))
+		if got, err := recordedForwarding(dir); err != nil || !slices.Equal(got, []string{forwardingIPv6}) {
+			t.Errorf("%s: the file has %q, %v; want only the setting for IPv6", step.name, got, err)
+		}
+	}
 }
 
 func TestAProcessThatLosesItsPortIsLoggedOnce(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"slices"
 	"strconv"
 	"time"
 
@@ -62,7 +61,7 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	}
 	have.Links, u.Silent = map[string]int{}, r.silent
 	observeLink(have, link)
-	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u, r.cfg.files()) }); err != nil {
+	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err
 	}
 	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u}
@@ -92,13 +91,15 @@ func observeHostTables(ctx context.Context, o *check.Observation, families ...st
 
 // observeHostSettings reads the settings of the host and the rules of other programs. It completes u. The caller's thread is in the
 // host's namespace.
-func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Underlay, files string) (err error) {
-	if u.RouterOnly, err = routerOnly(files); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func observeHostSettings(ctx context.Context, o *check.Observation, u *plan.Underlay) error {
+	f, err := readForwarding(u.Links)
+	if err != nil {
 		return err
 	}
+	u.RouterOnly = f.routerOnly
 	settings := [][2]string{{"ipv4/conf/" + plan.HostLink + "/route_localnet", "1"}}
-	for _, name := range append(slices.Clone(u.Links), plan.HostLink) {
-		settings = append(settings, [2]string{"ipv4/conf/" + name + "/forwarding", "1"})
+	for _, name := range f.closed {
+		settings = append(settings, [2]string{forwardingOf(name), forContainers})
 	}
 	if err := observeSettings(o, "host", settings); err != nil {
 		return err
