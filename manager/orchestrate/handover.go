@@ -72,11 +72,12 @@ func (p *planner) prepared(t *Task) bool {
 	return p.serves(t) || t.held() && t.Observed == taskstate.Ready && p.Nodes[t.Node].ready()
 }
 
-// stopIncumbent evicts the live incumbent of s, unless that is one interruption too many.
+// stopIncumbent evicts the live incumbent of s, unless that is one interruption too many. A task on a silent node may
+// still serve, and its successor cannot start before that node is back or down, so it stays.
 func (p *planner) stopIncumbent(s *slot) {
 	old := s.incumbent
-	if p.serves(old) && !s.successor.runs() {
-		if !p.mayInterrupt(s) {
+	if old.runs() && !s.successor.runs() {
+		if !p.serves(old) || !p.mayInterrupt(s) {
 			return
 		}
 		p.serving, p.interruptions = p.serving-1, p.interruptions+1

@@ -114,3 +114,19 @@ func TestASlowReplacementOfALostTaskBlocksNoDrain(t *testing.T) {
 		})
 	}
 }
+
+func TestADrainKeepsItsPaceIfItsNodeIsSilentForAMoment(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 3, monitoring(5*time.Second))
+		f.hang = func(*store.Task) bool { return true }
+		tc.drainFor(0, 2*time.Minute)
+		f.settleFor(5 * time.Second)
+		f.up[0], f.hang = false, nil
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_UNKNOWN)
+		f.settleFor(5 * time.Second)
+		f.up[0] = true
+		tc.setNodeState(0, modelv1.NodeState_NODE_STATE_READY)
+		f.wantAlwaysRunning(2, time.Minute)
+		tc.wantTasks(3, "moved", tc.tasks(1, onNode(1, running)))
+	})
+}
