@@ -28,12 +28,13 @@ func (p *planner) giveTurns() {
 			if p.onTrial(s) {
 				p.interruptions++
 			}
+		case t.live() && !t.placed():
+			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
+		case s.onFaultyNode: // it may never go on, so it delays only the turns on such nodes
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
 		case p.betweenTasks(s):
 			p.recovering = true
-		case t.live() && !t.placed():
-			p.newestUnplaced = max(p.newestUnplaced, t.CreatedIndex)
 		}
 		drains = drains || s.incumbent.leaves()
 	}
@@ -62,11 +63,11 @@ func (s *slot) interrupted() bool {
 	return s.incumbent != nil && s.incumbent.Interrupted && !s.incumbent.endedByItself()
 }
 
-// betweenTasks reports whether s has no running task, and waits only for nodes that work. No other empty slot delays
+// betweenTasks reports whether s has no running task, and waits only for a stop or a start. No other empty slot delays
 // planned work, because it can stay empty for ever.
 func (p *planner) betweenTasks(s *slot) bool {
 	switch t := s.incumbent; {
-	case t == nil, t.runs(), t.endedByItself(), s.onFaultyNode:
+	case t == nil, t.runs(), t.endedByItself():
 		return false
 	case t.live():
 		return t.placed()

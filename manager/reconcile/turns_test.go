@@ -271,3 +271,16 @@ func TestAGlobalSlotStaysInterruptedIfTheNextUpdateSkipsItsNode(t *testing.T) {
 		tc.wantTasks(1, "updated when the small node serves again", tc.tasks(1, runsRevision(3)))
 	})
 }
+
+func TestADrainOfANodeWithAFullDiskKeepsTheParallelism(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createOnFirstNode(f, 4, monitoring(5*time.Second))
+		tc.setCondition(0, modelv1.NodeConditionType_NODE_CONDITION_TYPE_DISK_PRESSURE)
+		f.up[0] = false // the first task uses its grace period
+		tc.drainFor(0, 2*time.Minute)
+		f.settleFor(10 * time.Second)
+		f.up[0] = true
+		f.wantAlwaysRunning(3, time.Minute)
+		tc.wantTasks(4, "moved", tc.tasks(1, onNode(1, running)))
+	})
+}
