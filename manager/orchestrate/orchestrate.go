@@ -125,7 +125,7 @@ type planner struct {
 	proven bool
 	// serving and interruptions count the slots that serve and that are interrupted, with the stops that the plan has so far.
 	serving, interruptions uint64
-	// recovering is true if a slot that planned work has not interrupted is between tasks.
+	// recovering is true if a slot that planned work has not interrupted is between tasks, or has its task on a silent node.
 	recovering bool
 	// newestUnplaced is the CreatedIndex of the newest incumbent that waits for a node, or 0.
 	newestUnplaced uint64

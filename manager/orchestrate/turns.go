@@ -33,7 +33,7 @@ func (p *planner) giveTurns() {
 		case s.onFaultyNode: // it may never go on, so it delays only the turns on such nodes
 		case p.betweenTasks(s) && s.interrupted():
 			p.interruptions++
-		case p.betweenTasks(s):
+		case p.betweenTasks(s), t.runs():
 			p.recovering = true
 		}
 		drains = drains || s.incumbent.leaves()

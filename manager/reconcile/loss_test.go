@@ -130,3 +130,19 @@ func TestADrainKeepsItsPaceIfItsNodeIsSilentForAMoment(t *testing.T) {
 		tc.wantTasks(3, "moved", tc.tasks(1, onNode(1, running)))
 	})
 }
+
+func TestAnUpdateKeepsTheLastTaskWhileTheNodeOfTheOtherIsSilent(t *testing.T) {
+	runCluster(t, 2, func(_ *testing.T, tc *testCluster, f *fakeAgents) {
+		tc.createLike(2, nil)
+		f.settleFor(time.Minute)
+		other := int(tc.tasks(1, running)[1].Node[15])
+		f.up[other] = false
+		tc.setNodeState(other, modelv1.NodeState_NODE_STATE_UNKNOWN)
+		tc.edit(1, &modelv1.TaskTemplate{Force: 1}, nil)
+		f.settleFor(5 * time.Second)
+		tc.wantTasks(1, "of the old version on the node that works", tc.tasks(1, onNode(1-other, runsRevision(1))))
+		f.loseNode(other)
+		f.wantAlwaysRunning(1, time.Minute)
+		tc.wantTasks(2, "updated", tc.tasks(1, runsRevision(2)))
+	})
+}
