@@ -118,6 +118,9 @@ func (r *Router) prepareHost(host *kernel, s *state.State) (u plan.Underlay, clo
 		if f, err = readForwarding(u.Links); err != nil {
 			return err
 		}
+		if err := listForStepBack(r.cfg.files(), f.routerOnly); err != nil {
+			return err
+		}
 		f.settings[localnet] = "1"
 		return netns.SetSysctl(localnet, "1")
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/skep-project/skep/internal/durable"
 )
 
-// forwardingFile contains forwardingIPv6 if this package has turned that setting on. The file exists while the host has
-// links, rules or settings of this package.
+// forwardingFile contains forwardingIPv6 if this package has turned that setting on, and the links of listForStepBack.
+// The file exists while the host has links, rules or settings of this package.
 const forwardingFile = "forwarding"
 
 // forwardingOfAll is the setting that makes the host forward packets on all links, forwardingOf that
@@ -43,7 +43,7 @@ func adoptRecordedLinks(dir string) error {
 	}
 	return editForwardingFile(dir, func(lines []string) (kept []string, err error) {
 		for _, line := range lines {
-			if line == forwardingIPv6 {
+			if line == forwardingIPv6 || isIndented(line) {
 				kept = append(kept, line)
 			} else if all == "0" {
 				err = errors.Join(err, changeForwarding([]string{line}, "1", forContainers))
@@ -52,6 +52,21 @@ func adoptRecordedLinks(dir string) error {
 		return kept, err
 	})
 }
+
+// listForStepBack lists the links in the file, because version 0.1 has rules for no others. It indents them. That version
+// removes the indentation before it sets a link to 1, so adoptRecordedLinks can tell its 1 from that of an operator.
+func listForStepBack(dir string, links []string) error {
+	return editForwardingFile(dir, func(lines []string) ([]string, error) {
+		lines = slices.DeleteFunc(lines, isIndented)
+		for _, link := range links {
+			lines = append(lines, " "+link)
+		}
+		slices.Sort(lines)
+		return lines, nil
+	})
+}
+
+func isIndented(line string) bool { return strings.HasPrefix(line, " ") }
 
 func editForwardingFile(dir string, edit func(lines []string) ([]string, error)) error {
 	root, err := os.OpenRoot(dir)
@@ -64,7 +79,7 @@ func editForwardingFile(dir string, edit func(lines []string) ([]string, error))
 	if err != nil && !missing {
 		return err
 	}
-	lines, err := edit(strings.Fields(string(recorded)))
+	lines, err := edit(strings.FieldsFunc(string(recorded), func(r rune) bool { return r == '\n' }))
 	if text := strings.Join(lines, "\n"); err == nil && (missing || text != string(recorded)) {
 		return durable.WriteFile(root, forwardingFile, []byte(text))
 	}
