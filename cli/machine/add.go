@@ -368,11 +368,12 @@ func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 		h.status.begin("check the network")
 		var faults []string
 		began := time.Now()
-		_ = j.await(limited, h, func() (string, error) { // the faults are the result
+		unfinished := j.await(limited, h, func() (string, error) {
 			resp, err := j.api.CheckNodeNetwork(limited, &controlv1.CheckNodeNetworkRequest{Ref: idOf(h.node)})
-			if err == nil { // the node has joined, whether or not it answers this
-				faults = resp.GetNetwork().GetFaults()
+			if err != nil {
+				return "", err
 			}
+			faults = resp.GetNetwork().GetFaults()
 			switch {
 			case len(faults) > 0:
 				return formatter.Count(uint64(len(faults)), "fault"), nil
@@ -381,8 +382,11 @@ func (j *job) checkNetworks(ctx context.Context, hosts []*host) {
 			}
 			return "", nil
 		})
-		if len(faults) == 0 || ctx.Err() != nil {
+		if unfinished == nil || ctx.Err() != nil {
 			return nil
+		}
+		if len(faults) == 0 {
+			return fmt.Errorf(`its network was not checked; "ctl node inspect --pretty %s" tries again`, nameOf(h.node))
 		}
 		return fmt.Errorf(`%s; "ctl node inspect --pretty %s" shows %s`, faults[0], nameOf(h.node), formatter.Count(uint64(len(faults)), "fault"))
 	})

@@ -266,6 +266,15 @@ func TestAddWarnsOfABlockedPortForContainers(t *testing.T) {
 	})
 }
 
+func TestAddWarnsOfANetworkThatItCouldNotCheck(t *testing.T) {
+	inWorld(t, "m1 busy", func(w *world) {
+		w.must(w.add(worker, w.own(v1), "busy"))
+		if got := w.err.String(); !strings.Contains(got, "warning: busy: its network was not checked") {
+			t.Errorf("got the messages:\n%s", got)
+		}
+	})
+}
+
 func TestAddWarnsOfAMissingOrOldNft(t *testing.T) {
 	for version, want := range map[string]string{"": "b: the program nft is missing", "nftables v1.0.2 (Lester Gooch)": "b: nftables 1.0.2 is too old"} {
 		inWorld(t, "m1 b", func(w *world) {

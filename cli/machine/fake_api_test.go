@@ -197,9 +197,14 @@ func (w *world) RejectNode(ctx context.Context, q *controlv1.RejectNodeRequest, 
 }
 
 // CheckNodeNetwork reports a fault for a node with the name firewalled. At the first call, that node has no peers yet.
+// It fails for a node with the name busy.
 func (w *world) CheckNodeNetwork(ctx context.Context, q *controlv1.CheckNodeNetworkRequest, _ ...option) (*controlv1.CheckNodeNetworkResponse, error) {
 	return call(ctx, w, func() (*controlv1.CheckNodeNetworkResponse, error) {
-		if n, _ := w.node(q.GetRef()); hostnameOf(n) != "firewalled" {
+		n, _ := w.node(q.GetRef())
+		if hostnameOf(n) == "busy" {
+			return nil, errors.New("the node does not answer")
+		}
+		if hostnameOf(n) != "firewalled" {
 			return &controlv1.CheckNodeNetworkResponse{Network: &localv1.CheckNetworkResponse{Links: []*localv1.NetworkLink{{Node: 1}}}}, nil
 		}
 		if w.networkChecks++; w.networkChecks == 1 {
