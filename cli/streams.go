@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"math"
 	"os"
 	"os/signal"
 
@@ -18,24 +20,29 @@ func ProcessStreams() iostreams.Streams {
 		LookupEnv: os.LookupEnv,
 		Environ:   os.Environ,
 		Ask:       ask,
-		Terminal: func() (int, bool) {
-			width, _, err := term.GetSize(int(os.Stderr.Fd()))
-			return width, err == nil && width > 0
-		},
-		Width: func() int {
-			width, _, err := term.GetSize(int(os.Stdout.Fd()))
-			if err != nil {
-				return 0
-			}
-			return width
-		},
-		Console: processConsole(),
+		Terminal:  func() (int, bool) { return terminalWidth(os.Stderr) },
+		Width:     func() int { return outputWidth(os.Stdout) },
+		Console:   processConsole(),
 		Signals: func(which ...os.Signal) (<-chan os.Signal, func()) {
 			received := make(chan os.Signal, 16) // further ones are lost
 			signal.Notify(received, which...)
 			return received, func() { signal.Stop(received) }
 		},
 	}
+}
+
+// terminalWidth reports whether f is a terminal. The width is 0 if it is not known, as on a serial console.
+func terminalWidth(f *os.File) (width int, ok bool) {
+	width, _, err := term.GetSize(int(f.Fd()))
+	return max(width, 0), err == nil
+}
+
+// outputWidth returns the width of a terminal, or 0 if f is none. If the width is not known, it is one that cuts no line.
+func outputWidth(f *os.File) int {
+	if width, ok := terminalWidth(f); ok {
+		return cmp.Or(width, math.MaxUint16)
+	}
+	return 0
 }
 
 // processConsole returns the terminal of this process, or nil if the standard input is no terminal.

@@ -29,7 +29,7 @@ type Streams struct {
 	LookupEnv func(string) (string, bool)
 	// Environ returns the whole environment as KEY=VALUE. Nil means an empty environment.
 	Environ func() []string
-	// Terminal returns the width of the terminal behind Err in columns. ok is false if
+	// Terminal returns the width of the terminal behind Err in columns, or 0 if it is not known. ok is false if
 	// Err is no terminal. Nil means the same.
 	Terminal func() (width int, ok bool)
 	// Width returns the width of the terminal behind Out in columns, or 0 if Out is no
