@@ -155,3 +155,14 @@ func TestEachRoleThatMayRemoveAnObjectMayLookItUp(t *testing.T) {
 		}
 	}
 }
+
+func TestANameThatIsGivenTwiceRemovesOneObject(t *testing.T) {
+	t.Parallel()
+	for line, method := range map[string]string{"secret rm key key": "RemoveSecret", "node rm --force dev10 dev10": "RemoveNode", "node reject dev20 dev20": "RejectNode"} {
+		s := removable()
+		r := clitest.RunIn(t, t.Context(), s, iostreams.Streams{}, strings.Fields(line)...)
+		if n := strings.Count(strings.Join(s.Calls, " "), method); n != 1 {
+			t.Errorf("%s: %d calls of %s, want 1; stderr:\n%s", line, n, method, r.Err)
+		}
+	}
+}

@@ -22,3 +22,16 @@ func Each(ctx context.Context, refs []string, do func(ctx context.Context, ref s
 	}
 	return errors.Join(errs...)
 }
+
+// EachOnce is Each without repeated references. After the removal of an object, its name would match another one by the
+// beginning of its id.
+func EachOnce(ctx context.Context, refs []string, do func(ctx context.Context, ref string) error) error {
+	seen := make(map[string]bool, len(refs))
+	return Each(ctx, refs, func(ctx context.Context, ref string) error {
+		if seen[ref] {
+			return nil
+		}
+		seen[ref] = true
+		return do(ctx, ref)
+	})
+}

@@ -43,7 +43,7 @@ func pendingCommand(s *iostreams.Streams, name, usage string, do func(ctx contex
 		Flags:  []cli.Flag{conn.TimeoutFlag(conn.AnswerTimeout)},
 		Before: needNodes,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
+			return conn.EachOnce(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
 				message, err := do(ctx, api, ref)
 				if err != nil {
 					return err

@@ -26,7 +26,7 @@ func rm(s *iostreams.Streams) *cli.Command {
 		}, keys.CompromisedFlags()...),
 		Before: needNodes,
 		Action: keys.WithCompromised(s, true, conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
+			return conn.EachOnce(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
 				api.Waiting("node %s to be removed", ref)
 				confirmed, err := objects.ConfirmPrefix(objects.Node, "remove")(ctx, api, ref)
 				if err != nil {

@@ -39,7 +39,7 @@ func (r Remove) Command(s *iostreams.Streams) *cli.Command {
 		Flags:     flags,
 		Before:    r.Before,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			return conn.Each(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
+			return conn.EachOnce(ctx, c.Args().Slice(), func(ctx context.Context, ref string) error {
 				if err := r.remove(ctx, api, ref); err != nil {
 					if r.Force && c.Bool("force") && errdefs.IsNotFound(err) {
 						return nil
