@@ -101,3 +101,9 @@ func TestRefusalNamesRequiredRole(t *testing.T) {
 		"ctl: the role operator is required to change a service, and user alice is a viewer\n",
 		"ctl: hint: ask an admin for a user who has it: ctl user create NAME --role operator -o FILE\n")
 }
+
+func TestAManagerWithAnUnknownRootIsARefusalThatNamesANewContext(t *testing.T) {
+	t.Parallel()
+	c, restored := clitest.ThreeManagers().RemoteClient(t, asViewer), clitest.ThreeManagers().RemoteClient(t, asViewer)
+	check(t, c.Run("--context", "far", "--host", "tcp://"+restored.Address, "node", "ls"), 1, "", "another root CA", "ctl user renew ")
+}

@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -405,7 +406,8 @@ func (c *Conn) allFailedError(errs []error) error {
 		}
 		why = append(why, err.Error())
 	}
-	if errors.Is(errors.Join(errs...), errRejected) {
+	// Either side can lack the root of the other: the client after a restore from before a rotation.
+	if all := errors.Join(errs...); errors.Is(all, errRejected) || errors.As(all, new(x509.UnknownAuthorityError)) {
 		name := c.remote.UserContext.Name()
 		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the swarm has another root CA: %s", strings.Join(why, "; ")),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", name))

@@ -133,7 +133,7 @@ Remove nodes that will not return with "ctl node rm".
 // rejoinText describes whether the other nodes will find this one, and what to do.
 func rejoinText(others uint32, kept bool) string {
 	if kept {
-		return fmt.Sprintf("The other nodes (%d) reconnect to this one at the address that they know. If one does not, run the\nfollowing command on it; it keeps its node id, and its containers keep running:", others)
+		return fmt.Sprintf("The other nodes (%d) reconnect to this one at the address that they know, unless the root CA was rotated after the backup.\nIf one does not, run the following command on it; it keeps its node id, and its containers keep running:", others)
 	}
 	return fmt.Sprintf("The other nodes (%d) do not know the new address of their manager. Run the following command\non each of them; it keeps its node id, and its containers keep running:", others)
 }
