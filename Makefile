@@ -213,10 +213,10 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/durable internal/hosts internal/node internal/release internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
 
 # These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
-REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state
+REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state node/metrics
 
 # The programs that tests on lab hosts need.
 LAB_PROGRAMS := build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby
@@ -307,7 +307,7 @@ LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_DO
 LONGEST := membership walkthrough networks upgrade
 
 lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network namespaces (as root)
-	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 ./internal/hosts ./integration/internal/... && \
+	$(call phase,lab,$(call gotest,lab-internal) -tags lab -count=1 ./cli/lab/hosts ./integration/internal/... && \
 		$(call gotest,lab-releases) -short -tags lab -count=1 -run TheReleasedProgramsBuild ./integration/lab/upgrade && \
 		suites=$$($(GO) list -tags lab ./integration/lab/... ./integration/cmd/lab ./integration/security) && \
 		$(LAB) $(call gotest,lab) -p 3 -short -tags lab -count=1 $(LONGEST:%=./integration/lab/%) $$(grep -v /lab/quorum <<<"$$suites"))

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/cli/clitest"
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 

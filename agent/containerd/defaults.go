@@ -45,7 +45,7 @@ type defaultSet struct {
 // changes: a service keeps the number that it was created with, and an upgrade of the
 // host must not change its containers. To change a default, append a set here, its
 // description to defaultsChanges in manager/control, its number to internal/clusterspec, and
-// the feature level that it needs to manager/featurelevel.
+// the feature level that it needs to internal/featurelevel.
 var defaultSets = []defaultSet{
 	// The defaults of commit 5b875d3: Docker's capabilities without MKNOD, which
 	// creates device files, and AUDIT_WRITE, which writes to the host's audit log.

@@ -18,8 +18,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/containerd/platforms"
 
-	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/hostsfile"
 )
 
 // A statusError is an answer with the status of an error.

@@ -21,7 +21,7 @@ import (
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-project/skep/agent/containerd/hostsfile"
+	"github.com/skep-project/skep/internal/hostsfile"
 )
 
 // The time limits of a registry: to accept a connection and to finish the TLS handshake

@@ -16,8 +16,8 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
-	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/hostsfile"
 )
 
 // askLastHost asks the only host of a registry whether it has an image.

@@ -32,9 +32,9 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/skep-project/skep/agent/containerd/devices"
-	"github.com/skep-project/skep/agent/containerd/hostsfile"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/internal/hostsfile"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
 	"github.com/skep-project/skep/internal/meter"

@@ -18,7 +18,7 @@ import (
 
 	agentexec "github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/worker"
-	"github.com/skep-project/skep/internal/metrics"
+	"github.com/skep-project/skep/node/metrics"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

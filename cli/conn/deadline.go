@@ -8,7 +8,7 @@ import (
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 )
 
 // DeadlineFlag returns the flag --deadline of commands that make tasks leave a node.

@@ -1,6 +1,6 @@
 // Package daemon implements "ctl daemon", the process on each host.
 //
-// It owns the daemon's flags and passes them to internal/node, which runs the node.
+// It owns the daemon's flags and passes them to package node, which runs the node.
 package daemon
 
 import (

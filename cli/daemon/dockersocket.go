@@ -11,8 +11,8 @@ import (
 
 	"github.com/skep-project/skep/cli/dockerapi"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/node"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/node"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

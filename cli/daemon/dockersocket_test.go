@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skep-project/skep/internal/node"
+	"github.com/skep-project/skep/node"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

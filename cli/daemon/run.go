@@ -13,8 +13,8 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/firstgc"
-	"github.com/skep-project/skep/internal/metrics"
-	"github.com/skep-project/skep/internal/node"
+	"github.com/skep-project/skep/node"
+	"github.com/skep-project/skep/node/metrics"
 )
 
 // run runs the daemon until its context ends. It logs to standard error. The environment

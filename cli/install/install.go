@@ -19,11 +19,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/cli/completion"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"

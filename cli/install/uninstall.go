@@ -14,9 +14,9 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/packaging"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/release"
 	"github.com/skep-project/skep/internal/version"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/progress"
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 

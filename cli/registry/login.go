@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
-	"github.com/skep-project/skep/agent/containerd/hostsfile"
+	"github.com/skep-project/skep/internal/hostsfile"
 	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

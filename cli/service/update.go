@@ -17,7 +17,7 @@ import (
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

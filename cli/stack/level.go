@@ -8,8 +8,8 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/featurelevel"
 )
 
 // checkLevel adds a fault for each service with a setting that the swarm cannot run yet. It leaves out an empty entrypoint

@@ -14,7 +14,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/internal/node/report"
+	"github.com/skep-project/skep/internal/report"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/internal/node/report"
+	"github.com/skep-project/skep/internal/report"
 )
 
 // The lists name what enters a support file beside the texts that package report lists. Numbers, times and states always enter.

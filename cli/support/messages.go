@@ -3,7 +3,7 @@ package support
 import (
 	"regexp"
 
-	"github.com/skep-project/skep/internal/node/report"
+	"github.com/skep-project/skep/internal/report"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

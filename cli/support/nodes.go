@@ -11,7 +11,7 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/internal/node/report"
+	"github.com/skep-project/skep/internal/report"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

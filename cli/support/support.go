@@ -1,6 +1,6 @@
 // Package support implements "ctl support", which saves what others need to find a fault of a swarm.
 //
-// It owns the content of the file. Package internal/node/report collects the part of each host, lists the texts that enter and
+// It owns the content of the file. Package internal/report collects the part of each host, lists the texts that enter and
 // masks them.
 //
 // Invariants: the values of variables, arguments, labels and options never enter, and neither does the output of containers. A part

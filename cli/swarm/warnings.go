@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/internal/node"
+	"github.com/skep-project/skep/node"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 

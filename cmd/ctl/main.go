@@ -16,7 +16,7 @@ import (
 	_ "time/tzdata" // time zones of schedules, for hosts without them
 
 	"github.com/skep-project/skep/cli"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 func main() {

@@ -71,7 +71,7 @@ func documented(ts *testscript.TestScript, neg bool, args []string) {
 		}
 	}
 	for _, f := range listed {
-		ofTask := strings.Contains(f, " skep_task_") // needs a container; internal/metrics compares them with the page
+		ofTask := strings.Contains(f, " skep_task_") // needs a container; node/metrics compares them with the page
 		if !slices.Contains(shown, f) && !ofTask {
 			ts.Fatalf("docs/reference/metrics.md lists %s, which the daemon does not export", f)
 		}

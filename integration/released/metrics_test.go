@@ -15,10 +15,10 @@ import (
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/internal/meter"
-	"github.com/skep-project/skep/internal/metrics"
 	"github.com/skep-project/skep/internal/rpc"
 	skepmanager "github.com/skep-project/skep/manager"
 	"github.com/skep-project/skep/manager/stats"
+	"github.com/skep-project/skep/node/metrics"
 )
 
 // TestReleasedMetricsExist reads /metrics of a manager that has a value for every metric, and compares it

@@ -55,7 +55,7 @@ var unfuzzed = map[string]string{
 	"cli/lab/keeper":                  "reads the messages between ctl and its own keeper, which only root can send",
 	"cli/node":                        "displays certificates from a manager, and makes no decision with them",
 	"internal/clusterspec":            "passes the value of a flag to time.ParseDuration, and the managers check the result",
-	"internal/hosts":                  "reads files of the kernel, and the messages between the owner of a lab and its own inits",
+	"cli/lab/hosts":                   "reads files of the kernel, and the messages between the owner of a lab and its own inits",
 	"manager/allocate":                "reads subnets from the cluster state, which manager/control has checked",
 }
 

@@ -2,7 +2,7 @@
 // path.
 //
 // They consist of atomics. A package keeps them as fields and updates them.
-// internal/metrics reads them and adds names and labels, so other packages do not depend
+// node/metrics reads them and adds names and labels, so other packages do not depend
 // on the metrics system.
 //
 // Invariants: an update takes no lock, allocates nothing and never blocks. A counter

@@ -63,6 +63,6 @@ func commitOf(moduleVersion string, settings map[string]string) string {
 }
 
 // FeatureLevel is the highest feature level that this binary supports (see
-// manager/featurelevel). A release increases it by one if it writes data that older
+// internal/featurelevel). A release increases it by one if it writes data that older
 // versions cannot read.
 const FeatureLevel uint32 = 4

@@ -2,7 +2,7 @@
 // empty store, and checks it.
 //
 // It owns the format (docs/reference/disk-formats.md) and the consistency rules for the
-// objects of a state. Package seal encrypts and decrypts the stream, and internal/node
+// objects of a state. Package seal encrypts and decrypts the stream, and package node
 // creates a cluster from it.
 //
 // On the leader, a [Scheduler] finds a manager for each scheduled backup. That manager passes

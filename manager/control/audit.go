@@ -9,9 +9,9 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
-	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"

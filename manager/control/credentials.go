@@ -7,7 +7,7 @@ import (
 	"github.com/distribution/reference"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"

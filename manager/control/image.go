@@ -7,8 +7,8 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

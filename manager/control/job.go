@@ -6,10 +6,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"

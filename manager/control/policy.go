@@ -1,8 +1,8 @@
 package control
 
 import (
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/keys/compromise"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"

@@ -6,7 +6,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/events"
-	"github.com/skep-project/skep/manager/control/faults"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

@@ -3,9 +3,9 @@ package dispatch
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/parts"
 	"github.com/skep-project/skep/manager/dispatch/netstate"
-	"github.com/skep-project/skep/manager/featurelevel"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 

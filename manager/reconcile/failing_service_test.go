@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"

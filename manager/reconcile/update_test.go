@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

@@ -24,8 +24,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

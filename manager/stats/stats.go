@@ -4,7 +4,7 @@
 //
 // It owns the counters of proposals, applied transactions, sessions, certificates and
 // reconcile rounds. Package consensus owns those of the raft log. Package
-// internal/metrics gives all of them their names.
+// node/metrics gives all of them their names.
 //
 // Invariants: a wrapper forwards calls and errors unchanged and in order, and counting
 // never blocks. No counter is per task, service or node, so their number does not grow

@@ -3,8 +3,8 @@ package store
 import (
 	"fmt"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/invariant"
-	"github.com/skep-project/skep/manager/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	"google.golang.org/protobuf/proto"
 )

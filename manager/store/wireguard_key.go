@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -5,9 +5,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/featurelevel"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )

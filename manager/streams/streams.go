@@ -15,7 +15,7 @@
 //
 //   - Add a StreamKind to proto/skep/dispatch/v1. Its comment names the types of the messages
 //     in both directions.
-//   - Register a handler for it in internal/node.
+//   - Register a handler for it in package node.
 //   - Add a method to the Control service, whose policy states the permission that a user
 //     needs, and call Open or Call there with the context of the call.
 //

@@ -2,7 +2,7 @@
 //
 //	release ARCHIVE PROGRAM...
 //
-// Equal programs give equal bytes. Package agent/containerd/bundle reads the archive and describes its format.
+// Equal programs give equal bytes. Package internal/bundle reads the archive and describes its format.
 package main
 
 import (

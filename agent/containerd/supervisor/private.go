@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/containerd"
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/detached"
+	"github.com/skep-project/skep/internal/bundle"
 )
 
 // maxSocketPath is the kernel's limit for the path of a socket, less the length of

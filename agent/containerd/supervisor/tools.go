@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
+	"github.com/skep-project/skep/internal/bundle"
 )
 
 // tools are the programs that the supervisor needs.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/internal/wait"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/internal/wait"
 )
 

@@ -1,7 +1,7 @@
 // Package keeper runs a lab in the background. Dir.Up starts the keeper, a process that owns the hosts and their daemons until
 // Dir.Down. Each other command is a request to the keeper over a unix socket.
 //
-// It owns the directory of the lab. Package internal/hosts makes the hosts, and package nat their way to the outside.
+// It owns the directory of the lab. Package cli/lab/hosts makes the hosts, and package nat their way to the outside.
 //
 // Invariants: the keeper holds the lock of the directory, and the hosts end with the keeper. The directory names everything that the
 // lab has created, and is removed last. So Down can be repeated after a crash at any point.
@@ -20,8 +20,8 @@ import (
 
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/cli/lab/nat"
-	"github.com/skep-project/skep/internal/hosts"
 )
 
 // DefaultDir is the directory of the lab unless the user names another.

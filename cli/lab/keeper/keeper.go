@@ -16,10 +16,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/cli/lab/nat"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/wait"
 )
 

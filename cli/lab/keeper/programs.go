@@ -8,9 +8,9 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
+	"github.com/skep-project/skep/internal/bundle"
 )
 
 // copyProgram creates the directory of the hosts' programs with a copy of this one, and returns it. So this program can have

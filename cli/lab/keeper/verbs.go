@@ -8,7 +8,7 @@ import (
 	"sync"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 func (k *Keeper) execute(ctx context.Context, request Request) (Reply, error) {

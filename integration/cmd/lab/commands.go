@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/cli/lab/keeper"
 	"github.com/skep-project/skep/integration/internal/lab"
-	"github.com/skep-project/skep/internal/hosts"
 )
 
 // A hostCommand is an action on hosts.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 // fillerName is the file in a host's state directory with which FillDisk uses up the

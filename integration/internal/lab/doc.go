@@ -1,7 +1,7 @@
 // Package lab runs several hosts on one machine, to test a cluster under power cuts,
 // network faults and disk faults.
 //
-// Package internal/hosts makes the hosts and their bridge. This package owns the faults of networks,
+// Package cli/lab/hosts makes the hosts and their bridge. This package owns the faults of networks,
 // disks and clocks, and a registry on the bridge. It serves library/alpine, built from the machine's static busybox.
 // PushImages adds real programs: nginx and postgres, made from Debian packages, and redis.
 //

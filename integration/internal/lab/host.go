@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 // A Host is one host of a lab, with the faults of its network, disk and clock.

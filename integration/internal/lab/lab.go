@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/skep-project/skep/internal/hosts"
+	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 // The lab's paths as the processes of a host see them.

@@ -17,9 +17,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/consensus"
-	"github.com/skep-project/skep/manager/featurelevel"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc"

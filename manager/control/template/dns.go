@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -3,7 +3,7 @@ package template
 import (
 	"slices"
 
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/manager/orchestrate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

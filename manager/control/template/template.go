@@ -23,7 +23,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/control/faults"
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/manager/schedule"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-project/skep/manager/featurelevel"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"

@@ -8,10 +8,10 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/template"
-	"github.com/skep-project/skep/manager/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -18,7 +19,6 @@ import (
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
 	"github.com/skep-project/skep/manager/control/volumes"
-	"github.com/skep-project/skep/manager/featurelevel"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"

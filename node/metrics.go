@@ -10,7 +10,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/worker"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/metrics"
+	"github.com/skep-project/skep/node/metrics"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 

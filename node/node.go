@@ -30,16 +30,16 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/agent/containerd/bundle"
 	"github.com/skep-project/skep/agent/containerd/supervisor"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/metrics"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
+	"github.com/skep-project/skep/node/metrics"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/streams"
-	"github.com/skep-project/skep/internal/metrics"
-	"github.com/skep-project/skep/internal/node/report"
+	"github.com/skep-project/skep/internal/report"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/node/metrics"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
