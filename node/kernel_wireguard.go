@@ -9,11 +9,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// WarningHeader is the header in which the answers to Init and Join have warnings for the operator.
-const WarningHeader = "skep-warning"
 
 // wireguardModule exists if the kernel has WireGuard, also if it is built in. A node has made the kernel load the module when it
 // became a member.
@@ -35,7 +33,7 @@ func (mem *member) warnOfKernel(ctx context.Context) {
 	mem.mu.Lock()
 	encrypts := len(mem.wireguardKey) > 0
 	mem.mu.Unlock()
-	_ = grpc.SetHeader(ctx, metadata.MD{WarningHeader: kernelWarnings(spec, encrypts)}) // the node is a member also without the warning
+	_ = grpc.SetHeader(ctx, metadata.MD{rpc.WarningHeader: kernelWarnings(spec, encrypts)}) // the node is a member also without the warning
 }
 
 // kernelWarnings returns the warnings for a host without WireGuard in its kernel. spec is nil on a worker, which receives the setting

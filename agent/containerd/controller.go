@@ -23,6 +23,8 @@ import (
 	grpcstatus "google.golang.org/grpc/status"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -70,12 +72,12 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	if _, _, err := c.load(ctx); !errors.Is(err, exec.ErrGone) {
 		return err
 	}
-	tmpl, err := exec.Expand(c.spec)
+	tmpl, err := placeholder.Expand(c.spec.Placeholders())
 	if err != nil {
 		return err
 	}
 	if err := checkSupported(tmpl.GetContainer()); err != nil {
-		return exec.Rejected(err)
+		return taskstate.Reject(err)
 	}
 	if len(tmpl.GetNetworks()) > 0 && c.cfg.Network == nil {
 		return errNoNetwork
@@ -89,7 +91,7 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	}
 	defer release()
 	err = c.withImage(ctx, tmpl, step)
-	if errors.Is(err, exec.ErrRejected) {
+	if errors.Is(err, taskstate.ErrRejected) {
 		// Return the rejection in any case; Remove deletes the remains later.
 		if err := c.discard(ctx); err != nil {
 			c.cfg.Log.LogAttrs(ctx, slog.LevelWarn, "removing the remains of a rejected task failed",
@@ -188,11 +190,11 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	}
 	spec, err := c.specOpts(c.spec, tmpl, about.Config, ns, append(mounts, files...))
 	if err != nil {
-		return exec.Rejected(c.createError(err))
+		return taskstate.Reject(c.createError(err))
 	}
 	devices, err := c.devices.SpecOpts(tmpl.GetContainer().GetDevices())
 	if err != nil {
-		return exec.Rejected(err)
+		return taskstate.Reject(err)
 	}
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
 	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard())
@@ -228,7 +230,7 @@ func (c *controller) createError(err error) error {
 	if exec.Unavailable(err) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return c.wrapError("create container "+c.ContainerID(), err)
 	}
-	return exec.Rejected(err)
+	return taskstate.Reject(err)
 }
 
 // labels returns the container's labels: those of the service, and the agent's own. It
@@ -315,10 +317,10 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 		return nil, c.startError(err)
 	}
 	if err := loadProfile(ctx, spec); err != nil {
-		return nil, exec.Rejected(err)
+		return nil, taskstate.Reject(err)
 	}
 	if err := c.devices.CheckUnchanged(ctx, c.spec.Template.GetContainer().GetDevices(), spec); err != nil {
-		return nil, exec.Rejected(err)
+		return nil, taskstate.Reject(err)
 	}
 	if err := c.startGuard(ctx); err != nil { // first, because it can wait long for a lease
 		return nil, err
@@ -358,13 +360,13 @@ func (c *controller) startProcess(ctx context.Context, found client.Container, t
 
 // startError classifies an error of a start. Of those that reject the task, only the ones of runc are not marked yet.
 func (c *controller) startError(err error) error {
-	if errors.Is(err, exec.ErrRejected) {
+	if errors.Is(err, taskstate.ErrRejected) {
 		return err
 	}
 	if !refusedByRunc(err) {
 		return c.wrapError("start container "+c.ContainerID(), err)
 	}
-	return exec.Rejected(runcError{err})
+	return taskstate.Reject(runcError{err})
 }
 
 // runcError shortens an error of runc: it omits the prefixes of the layers in between.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -107,7 +107,7 @@ func TestACredentialHelperKnowsTheLogin(t *testing.T) {
 		switch {
 		case tt.want == "" && (err != nil || got != host+"/app:1@"+digest):
 			t.Errorf("%s: %q, %v; want the digest", tt.name, got, err)
-		case tt.want != "" && (!errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), tt.want)):
+		case tt.want != "" && (!errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), tt.want)):
 			t.Errorf("%s: %v, want a rejection with %q", tt.name, err, tt.want)
 		}
 		if err != nil && (strings.Contains(err.Error(), "wax") || strings.Contains(err.Error(), "pollen")) {
@@ -135,7 +135,7 @@ func TestAPullAsksTheCredentialHelper(t *testing.T) {
 	t.Cleanup(func() { r.Close() })
 	c := r.Task(th.spec(imageTemplate(host + "/app:1")))
 	helper.answer("echo expired; exit 1")
-	if err := c.Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), `"expired"`) {
+	if err := c.Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), `"expired"`) {
 		t.Errorf("Prepare: %v, want a rejection with the message of the helper", err)
 	}
 	helper.answer(beeAnswer)
@@ -200,7 +200,7 @@ func TestAFailingHelperHidesNeitherAPublicImageNorARefusedLogin(t *testing.T) {
 	}
 	_, err = r.ResolveImage(t.Context(), privateHost+"/app:1", &modelv1.RegistryAuth{Registry: privateHost, Username: "wasp", Password: []byte("wax")})
 	for _, want := range []string{"refuses user wasp", `"no instance role"`} {
-		if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+		if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), want) {
 			t.Errorf("a private image: %v, want a rejection with %q", err, want)
 		}
 	}

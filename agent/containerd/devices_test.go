@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -41,7 +41,7 @@ func TestContainerGetsTheOfferedDevice(t *testing.T) {
 	}
 
 	tmpl.Container.Devices[0].Source = "/dev/null"
-	if err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "this node does not offer device /dev/null") {
+	if err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "this node does not offer device /dev/null") {
 		t.Errorf("a device that is not offered: %v, want a rejection", err)
 	}
 }
@@ -53,11 +53,11 @@ func TestContainerDoesNotStartWithOtherDevices(t *testing.T) {
 	tmpl.Container.Devices = []*modelv1.Device{{Source: probe}}
 	changed, withdrawn := th.runtime.Task(th.spec(tmpl)), th.runtime.Task(th.spec(tmpl))
 	th.must(errors.Join(changed.Prepare(th.ctx), withdrawn.Prepare(th.ctx), os.Remove(probe)))
-	if err := withdrawn.Start(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "this node does not offer device "+probe) {
+	if err := withdrawn.Start(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "this node does not offer device "+probe) {
 		t.Errorf("start without the device: %v, want a rejection", err)
 	}
 	th.makeDevice(2)
-	if err := changed.Start(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "have changed since the container was created") {
+	if err := changed.Start(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "have changed since the container was created") {
 		t.Errorf("start with another device at the same path: %v, want a rejection", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // TestRejectionStartsWithCause checks the beginning of rejections, because a list of
@@ -39,7 +39,7 @@ func TestRejectionStartsWithCause(t *testing.T) {
 		{c.createError(errors.New(`user "ghost": no users found`)), `user "ghost": no users found`},
 		{c.startError(errors.New(runc + `exec: "/nope": no such file`)), `exec: "/nope": no such file`},
 	} {
-		if !errors.Is(tt.err, exec.ErrRejected) || !strings.HasPrefix(tt.err.Error(), tt.want) {
+		if !errors.Is(tt.err, taskstate.ErrRejected) || !strings.HasPrefix(tt.err.Error(), tt.want) {
 			t.Errorf("%v, want a rejection that starts with %q", tt.err, tt.want)
 		}
 		if refused := strings.Contains(tt.err.Error(), " refuses "); strings.Contains(tt.err.Error(), "hunter2") ||
@@ -62,11 +62,11 @@ func TestOnlyARefusalOfRuncRejectsAStart(t *testing.T) {
 		"task a: already exists":                    false,
 		"failed to create shim task: ttrpc: closed": false,
 	} {
-		if err := c.startError(errors.New(text)); errors.Is(err, exec.ErrRejected) != want {
+		if err := c.startError(errors.New(text)); errors.Is(err, taskstate.ErrRejected) != want {
 			t.Errorf("%v: rejected %v, want %v", err, !want, want)
 		}
 	}
-	if err := c.startError(exec.Rejected(errors.New("no journal"))); !errors.Is(err, exec.ErrRejected) || err.Error() != "no journal" {
+	if err := c.startError(taskstate.Reject(errors.New("no journal"))); !errors.Is(err, taskstate.ErrRejected) || err.Error() != "no journal" {
 		t.Errorf("a rejection for another reason becomes %v", err)
 	}
 }

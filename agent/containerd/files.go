@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -32,7 +33,7 @@ func (r *Runtime) writeFiles(s exec.Spec, c *modelv1.ContainerSpec, ns *exec.Net
 	hostname := orDefault(c.GetHostname(), s.Task.Short())
 	hosts, err := hostsFile(hostname, ns, c.GetHosts())
 	if err != nil {
-		return nil, exec.Rejected(err)
+		return nil, taskstate.Reject(err)
 	}
 	mounts := []specs.Mount{
 		readOnly(filepath.Join(dir, "hosts"), "/etc/hosts"),

@@ -14,10 +14,11 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // errNoGuards rejects a task of an exclusive service if there is no Config.Guards.
-var errNoGuards = exec.Rejected(errors.New("this node cannot run exclusive services"))
+var errNoGuards = taskstate.Reject(errors.New("this node cannot run exclusive services"))
 
 // fenceVariable is the variable with the creation index of the task. It is greater in each successor, so storage can
 // refuse the writes of an earlier container.

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/agent/guard/guardinit"
 	"github.com/skep-project/skep/agent/guard/guardtest"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -87,7 +88,7 @@ func TestWithoutGuardsAnExclusiveServiceIsRejected(t *testing.T) {
 	th := newTestHost(t)
 	spec := th.spec(shell("true"))
 	spec.Exclusive = true
-	if err := th.runtime.Task(spec).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) {
+	if err := th.runtime.Task(spec).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("Prepare = %v, want ErrRejected", err)
 	}
 }
@@ -115,7 +116,7 @@ read pid </run/skep/pid; kill -0 $pid && busybox readlink /proc/$pid/exe; read u
 type lostGuards struct{ *guard.Manager }
 
 func (lostGuards) Start(context.Context, id.ID, uint64) error {
-	return exec.Rejected(errors.New("given up"))
+	return taskstate.Reject(errors.New("given up"))
 }
 
 // TestWithoutALeaseAContainerUsesNoVolume: the next container of its slot can use it on another host.
@@ -126,7 +127,7 @@ func TestWithoutALeaseAContainerUsesNoVolume(t *testing.T) {
 	tmpl.Container.Mounts = []*modelv1.Mount{{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "data", Target: "/data"}}
 	spec := th.spec(tmpl)
 	spec.Exclusive = true
-	if err := th.newRuntime(th.cluster, th.node).Task(spec).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) {
+	if err := th.newRuntime(th.cluster, th.node).Task(spec).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("Prepare = %v, want ErrRejected", err)
 	}
 	if _, err := os.Stat(filepath.Join(th.Dir, "volumes", "data")); !errors.Is(err, fs.ErrNotExist) {
@@ -165,7 +166,7 @@ func TestAContainerWhoseLeaseEndedBeforeItsStartGetsAnotherOne(t *testing.T) {
 	th.guards = &shortGuards{Manager: guards, runDir: filepath.Join(th.Dir, "run")}
 	th.runtime = th.newRuntime(th.cluster, th.node)
 	_, c := th.exclusive(shell("exit 4"))
-	if err := c.Start(th.ctx); err == nil || errors.Is(err, exec.ErrRejected) {
+	if err := c.Start(th.ctx); err == nil || errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("Start after the end of the guard = %v, want an error that allows another attempt", err)
 	}
 	th.must(c.Start(th.ctx))

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -49,7 +50,7 @@ func withHealthCheck(tmpl *modelv1.TaskTemplate, img client.Image) client.NewCon
 func healthCheck(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) (*modelv1.HealthCheck, error) {
 	service := tmpl.GetContainer().GetHealth()
 	defaults, err := defaultsNumbered(tmpl.GetDefaults())
-	if err != nil || service == nil && !defaults.imageHealth || slices.Equal(service.GetTest(), []string{exec.TestNone}) {
+	if err != nil || service == nil && !defaults.imageHealth || slices.Equal(service.GetTest(), []string{containerspec.TestNone}) {
 		return nil, err
 	}
 	image, shell, err := imageHealth(ctx, img)

@@ -10,7 +10,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -58,7 +58,7 @@ func TestImageWithInvalidHealthCheckIsRejected(t *testing.T) {
 	tmpl := shell(forever)
 	tmpl.Defaults, tmpl.Container.Image = 1, "checked.test/box:1"
 	err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx)
-	if !errors.Is(err, exec.ErrRejected) || !strings.HasPrefix(err.Error(), "the health check of the image is invalid") {
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.HasPrefix(err.Error(), "the health check of the image is invalid") {
 		t.Errorf("prepare: %v, want a rejection because of the health check", err)
 	}
 	tmpl.Container.Health = &modelv1.HealthCheck{Test: []string{"NONE"}}

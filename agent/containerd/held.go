@@ -12,7 +12,8 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -22,7 +23,7 @@ const keptImageFile = "image"
 // PrepareHeld creates no container for a task with named volumes. The predecessor can have their file systems mounted on
 // another host, and the creation would fill an empty volume from an image that may never run.
 func (c *controller) PrepareHeld(ctx context.Context) error {
-	if !exec.HasNamedVolumes(c.spec.Template) {
+	if !volumespec.HasNamedVolumes(c.spec.Template) {
 		return c.Prepare(ctx)
 	}
 	return c.prepare(ctx, func(ctx context.Context, tmpl *modelv1.TaskTemplate, img client.Image) error {
@@ -44,10 +45,10 @@ func (c *controller) checkWithoutVolumes(ctx context.Context, tmpl *modelv1.Task
 	}
 	tmpl.Container.Mounts = slices.DeleteFunc(tmpl.GetContainer().GetMounts(), isVolume) // Expand has made a copy
 	if _, err := c.specOpts(c.spec, tmpl, about.Config, nil, nil); err != nil {
-		return exec.Rejected(err)
+		return taskstate.Reject(err)
 	}
 	_, err = c.devices.SpecOpts(tmpl.GetContainer().GetDevices())
-	return exec.Rejected(err)
+	return taskstate.Reject(err)
 }
 
 func (r *Runtime) keptImagePath(container string) string {

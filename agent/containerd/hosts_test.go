@@ -15,7 +15,7 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // registryClient returns a registry client whose requests answer handles.
@@ -128,7 +128,7 @@ func TestRateLimitIsRespected(t *testing.T) {
 		}
 		first := pullError("registry.test/app:1", credentials{}, get(""))
 		for _, want := range []string{"registry registry.test answers", "You have reached your pull rate limit.", "no request is sent before 2000-01-01T00:01:00Z", `"docker login registry.test"`} {
-			if !errors.Is(first, exec.ErrRejected) || !strings.Contains(first.Error(), want) {
+			if !errors.Is(first, taskstate.ErrRejected) || !strings.Contains(first.Error(), want) {
 				t.Errorf("pull error: %v, want a rejection with %q", first, want)
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -185,7 +186,7 @@ func checkPlatform(ctx context.Context, img client.Image) error {
 	if about.Architecture == "" || runnable.Match(platforms.Normalize(about.Platform)) {
 		return nil
 	}
-	return exec.Rejected(fmt.Errorf("image %s is for %s, this node runs %s",
+	return taskstate.Reject(fmt.Errorf("image %s is for %s, this node runs %s",
 		shortReference(img.Name()), platforms.Format(about.Platform), platforms.Format(hostPlatform())))
 }
 

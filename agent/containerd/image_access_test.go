@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -29,7 +29,7 @@ func TestALocalImageRunsOnlyForServicesThatMayPullIt(t *testing.T) {
 	first, second := id.New(), id.New()
 	th.must(prepare(host+"/app:1", first, login))
 	for want, auth := range map[string]*modelv1.RegistryAuth{"refuses access without credentials": nil, "refuses user bee": expired} {
-		if err := prepare(host+"/app:1", second, auth); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+		if err := prepare(host+"/app:1", second, auth); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), want) {
 			t.Errorf("a private image for another service: %v, want a rejection because the registry %s", err, want)
 		}
 	}
@@ -48,7 +48,7 @@ func TestALocalImageRunsOnlyForServicesThatMayPullIt(t *testing.T) {
 		th.must(prepare(host+"/app:1", service, expired))
 	}
 	th.must(prepare(open+"/app:1", id.New(), nil))
-	if err := prepare(host+"/app:1", id.New(), login); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "cannot be reached") {
+	if err := prepare(host+"/app:1", id.New(), login); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "cannot be reached") {
 		t.Errorf("a private image for a new service without the registry: %v, want a rejection because the registry cannot be reached", err)
 	}
 }

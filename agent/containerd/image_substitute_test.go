@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -42,7 +42,7 @@ func TestAnImageOfTheHostRunsWhileItsRegistryIsAway(t *testing.T) {
 	}
 	rejected := func(image, want string) {
 		t.Helper()
-		if err := th.runtime.Task(th.spec(imageTemplate("away.test/" + image))).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+		if err := th.runtime.Task(th.spec(imageTemplate("away.test/" + image))).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want a rejection with %q", image, err, want)
 		}
 	}
@@ -88,7 +88,7 @@ func TestAPrivateImageStaysPrivateWhileItsRegistryIsAway(t *testing.T) {
 	server.Close()
 	for _, image := range []string{"/app:1", "/app@" + digest} {
 		th.must(prepare(image, owner))
-		if err := prepare(image, id.New()); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "cannot be reached") {
+		if err := prepare(image, id.New()); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "cannot be reached") {
 			t.Errorf("%s for another service: %v, want a rejection because the registry cannot be reached", image, err)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -23,14 +24,14 @@ const maxImageVolumes = 100
 func (c *controller) attachImageVolumes(ctx context.Context, tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (volumes []attachedVolume, mounts []specs.Mount, err error) {
 	defaults, err := defaultsNumbered(tmpl.GetDefaults())
 	if err != nil {
-		return nil, nil, exec.Rejected(err)
+		return nil, nil, taskstate.Reject(err)
 	}
 	if !defaults.imageVolumes || c.cfg.Volumes == nil {
 		return nil, nil, nil
 	}
 	targets := imageVolumes(img.Volumes, tmpl.GetContainer())
 	if len(targets) > maxImageVolumes {
-		return nil, nil, exec.Rejected(fmt.Errorf("the image declares %d volumes, at most %d are supported", len(targets), maxImageVolumes))
+		return nil, nil, taskstate.Reject(fmt.Errorf("the image declares %d volumes, at most %d are supported", len(targets), maxImageVolumes))
 	}
 	for _, target := range targets {
 		v := attachedVolume{Volume: exec.Volume{Target: target}}

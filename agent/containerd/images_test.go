@@ -24,8 +24,8 @@ import (
 
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -89,7 +89,7 @@ func TestImageOfOtherArchitectureIsRejected(t *testing.T) {
 	th.must(err)
 	containerdtest.Push(t, server, "app:1", img)
 	err = th.runtime.Task(th.spec(imageTemplate("far.test/app:1"))).Prepare(th.ctx)
-	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "image far.test/app:1 is for linux/s390x, this node runs linux/") {
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "image far.test/app:1 is for linux/s390x, this node runs linux/") {
 		t.Errorf("Prepare: %v, want a rejection because of the architecture", err)
 	}
 }

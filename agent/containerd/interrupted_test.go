@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -59,7 +60,7 @@ func (r stuckRunc) interrupt(th *testHost, command string, do func(context.Conte
 		ctx, stop := context.WithTimeout(th.ctx, limit)
 		err := do(ctx)
 		stop()
-		if err == nil || errors.Is(err, exec.ErrRejected) {
+		if err == nil || errors.Is(err, taskstate.ErrRejected) {
 			th.t.Fatalf("runc %s had no answer, and the call returned %v", command, err)
 		}
 		if os.Remove(filepath.Join(r.dir, "stuck")) == nil {
@@ -73,7 +74,7 @@ func (th *testHost) startAgain(c exec.Controller) {
 	th.t.Helper()
 	th.eventually("the container starts", func() bool {
 		err := c.Start(th.ctx)
-		if errors.Is(err, exec.ErrRejected) || errors.Is(err, exec.ErrGone) {
+		if errors.Is(err, taskstate.ErrRejected) || errors.Is(err, exec.ErrGone) {
 			th.t.Fatal(err)
 		}
 		return err == nil

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -239,7 +240,7 @@ func TestInvalidTemplateIsRejected(t *testing.T) {
 			} else if _, serr := os.Stat(filepath.Join(th.Dir, "agent", "tasks", spec.Task.String())); serr == nil {
 				t.Error("the task's directory is left without a container")
 			}
-			if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), tt.message) {
+			if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), tt.message) {
 				t.Errorf("Prepare or Start: %v, want a rejection with %q", err, tt.message)
 			}
 			th.must(c.Remove(th.ctx))

@@ -13,7 +13,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -33,12 +33,12 @@ func capabilities(defaults, add, drop []string) ([]string, error) {
 		return nil, fmt.Errorf("cap add: %w", err)
 	}
 	switch {
-	case slices.Contains(added, exec.AllCapabilities):
+	case slices.Contains(added, containerspec.AllCapabilities):
 		if defaults, err = hostcaps.Current(); err != nil {
 			return nil, fmt.Errorf("cap add: %w", err)
 		}
-		added = slices.DeleteFunc(added, func(c string) bool { return c == exec.AllCapabilities })
-	case slices.Contains(dropped, exec.AllCapabilities):
+		added = slices.DeleteFunc(added, func(c string) bool { return c == containerspec.AllCapabilities })
+	case slices.Contains(dropped, containerspec.AllCapabilities):
 		defaults = nil
 	}
 	caps := slices.DeleteFunc(slices.Clone(defaults), func(c string) bool { return slices.Contains(dropped, c) })
@@ -51,7 +51,7 @@ func capabilities(defaults, add, drop []string) ([]string, error) {
 func capNames(names []string) ([]string, error) {
 	var out []string
 	for _, name := range names {
-		full, known := exec.Capability(name)
+		full, known := containerspec.Capability(name)
 		if !known {
 			return nil, fmt.Errorf("%q is not a capability", name)
 		}

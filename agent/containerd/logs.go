@@ -12,6 +12,8 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // output returns where the shim writes the container's output.
@@ -27,13 +29,13 @@ func (c *controller) output(terminal bool) (cio.Creator, error) {
 	}
 	journal, err := journalFields(c.spec)
 	if err != nil {
-		return nil, exec.Rejected(err)
+		return nil, taskstate.Reject(err)
 	}
 	stdout, stderr, err := c.cfg.Output.Create(logs.Task{
 		ID: c.spec.Task, Name: c.spec.Name(), MaxSize: driver.GetMaxSize(), MaxFiles: int(driver.GetMaxFiles()), Journal: journal,
 	})
 	if errors.Is(err, logs.ErrNoJournal) {
-		return nil, exec.Rejected(err)
+		return nil, taskstate.Reject(err)
 	}
 	if err != nil {
 		return nil, err
@@ -50,7 +52,7 @@ func journalFields(s exec.Spec) (map[string]string, error) {
 	if s.Template.GetLogDriver().GetName() != "journald" {
 		return nil, nil
 	}
-	tag, labels, err := exec.LogAttributes(s)
+	tag, labels, err := placeholder.LogAttributes(s.Placeholders())
 	if err != nil {
 		return nil, err
 	}

@@ -11,11 +11,13 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // errNoNetwork rejects a task with networks if there is no Config.Network.
-var errNoNetwork = exec.Rejected(errors.New("this node cannot connect containers to networks"))
+var errNoNetwork = taskstate.Reject(errors.New("this node cannot connect containers to networks"))
 
 // attach creates the network namespace of a task with networks. It returns nil for a task
 // without networks, which uses the network of its host.
@@ -28,7 +30,7 @@ func (c *controller) attach(ctx context.Context, tmpl *modelv1.TaskTemplate) (*e
 	}
 	ns, err := c.cfg.Network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex)
 	switch {
-	case errors.Is(err, exec.ErrRejected):
+	case errors.Is(err, taskstate.ErrRejected):
 		return nil, err
 	case err != nil:
 		return nil, fmt.Errorf("connect task %s to its networks: %w", c.ContainerID(), err)
@@ -43,7 +45,7 @@ func (c *controller) restoreNetwork(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tmpl, err := exec.Expand(c.spec)
+	tmpl, err := placeholder.Expand(c.spec.Placeholders())
 	if err == nil {
 		_, err = c.writeFiles(c.spec, tmpl.GetContainer(), ns)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/hostsfile"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // A statusError is an answer with the status of an error.
@@ -57,7 +58,7 @@ type awayError struct{ error }
 func (e awayError) Unwrap() error { return e.error }
 
 // registryAway returns a rejection that is an awayError, with the same message.
-func registryAway(err error) error { return exec.Rejected(awayError{err}) }
+func registryAway(err error) error { return taskstate.Reject(awayError{err}) }
 
 // pullError returns an error that explains the registry's answer. Every answer rejects
 // the task, so that the orchestrator can choose another node or try later. If containerd
@@ -99,11 +100,11 @@ func pullError(ref string, creds credentials, err error) error {
 		return fmt.Errorf("pull image %s: %w: %w", ref, exec.ErrUnavailable, err)
 	case errdefs.IsNotFound(err):
 		if strings.Contains(err.Error(), "no match for platform") {
-			return exec.Rejected(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.Format(hostPlatform())))
+			return taskstate.Reject(fmt.Errorf("%s: registry %s has it, but not for %s", image, at, platforms.Format(hostPlatform())))
 		}
-		return exec.Rejected(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
+		return taskstate.Reject(missingError{fmt.Errorf("no such %s: registry %s does not have it", image, at)})
 	default:
-		return exec.Rejected(fmt.Errorf("%s: %w", image, queriesRemoved{err}))
+		return taskstate.Reject(fmt.Errorf("%s: %w", image, queriesRemoved{err}))
 	}
 }
 
@@ -112,7 +113,7 @@ func answerError(ref string, creds credentials, answer statusError) error {
 	at, image := registryOf(ref), "image "+shortReference(ref)
 	switch {
 	case answer.code == http.StatusUnauthorized || answer.code == http.StatusForbidden:
-		return exec.Rejected(refusalError{fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at, answer))})
+		return taskstate.Reject(refusalError{fmt.Errorf("%s: registry %s refuses %s", image, at, creds.refusalText(at, answer))})
 	case answer.host == at:
 		return registryAway(fmt.Errorf("%s: registry %w", image, answer))
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // TestAFaultOfTheStoreOfLayersIsNamedWithoutItsSignedURL: large registries redirect the requests for parts of images to a store.
@@ -39,7 +39,7 @@ func TestAFaultOfTheStoreOfLayersIsNamedWithoutItsSignedURL(t *testing.T) {
 		})
 		containerdtest.Alias(t, hostsDir, "signs.test", "http://"+strings.TrimSuffix(image, "/app:1"))
 		_, err := r.ImagePlatforms(t.Context(), "signs.test/app:1", nil)
-		if text := fmt.Sprint(err); !errors.Is(err, exec.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, signature) || strings.Contains(text, "login") {
+		if text := fmt.Sprint(err); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(text, want) || strings.Contains(text, signature) || strings.Contains(text, "login") {
 			t.Errorf("%s: %v; want a rejection with %q, without the signature and without a hint about logins", location, err, want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestTheReasonOfTheRegistryIsShown(t *testing.T) {
 	} {
 		image := faultyRegistry(t, randomImage(t, 1, ""), "/", answers(tt.status, fmt.Sprintf(`{"errors":[{"code":"DENIED","message":%q}]}`, tt.reason)))
 		want := strings.ReplaceAll(tt.want, "HOST", strings.TrimSuffix(image, "/app:1"))
-		if _, err := r.ResolveImage(t.Context(), image, nil); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), want) {
+		if _, err := r.ResolveImage(t.Context(), image, nil); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want a rejection with %q", err, want)
 		}
 	}

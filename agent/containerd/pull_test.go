@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -50,7 +50,7 @@ func TestImageIsPulledByDigestAndTag(t *testing.T) {
 		}
 	}
 	c := th.runtime.Task(th.spec(imageTemplate("other.test/deep/path/app@sha256:" + strings.Repeat("0", 64))))
-	if err := c.Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) {
+	if err := c.Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("a digest that the registry lacks: %v, want a rejection", err)
 	}
 }
@@ -138,7 +138,7 @@ func TestPullSendsCredentialsOnlyToRegistry(t *testing.T) {
 		"refuses access without":             {Registry: "elsewhere.test", Username: "bee", Password: []byte("honey")},
 	} {
 		err := attempt("1", auth)
-		if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "registry "+host+" "+message) || strings.Contains(err.Error(), "wax") {
+		if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "registry "+host+" "+message) || strings.Contains(err.Error(), "wax") {
 			t.Errorf("Prepare: %v, want a rejection because the registry %s", err, message)
 		}
 	}
@@ -185,7 +185,7 @@ func TestRegistryCAIsReadFromHostsFile(t *testing.T) {
 	t.Cleanup(secure.Close)
 	containerdtest.Alias(t, th.HostsDir, "stranger.test", secure.URL)
 	err := th.runtime.Task(th.spec(imageTemplate("stranger.test/app:1"))).Prepare(th.ctx)
-	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "certificate signed by unknown authority") {
 		t.Errorf("without the root certificate: %v, want a rejection because of the server's certificate", err)
 	}
 	root := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw})
@@ -212,7 +212,7 @@ func TestUnreachableRegistriesFailWithinSeconds(t *testing.T) {
 	} {
 		wg.Go(func() {
 			err := th.runtime.Task(th.spec(imageTemplate(host + "/app:1"))).Prepare(th.ctx)
-			if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), message) {
+			if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), message) {
 				t.Errorf("%s: %v, want a rejection with %q", host, err, message)
 			}
 			t.Log(err)
@@ -238,7 +238,7 @@ func TestMissingImageAndMissingPlatformDiffer(t *testing.T) {
 		"far.test/nobody:1": "no such image far.test/nobody:1: registry far.test does not have it",
 	} {
 		err := th.runtime.Task(th.spec(imageTemplate(image))).Prepare(th.ctx)
-		if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), message) {
+		if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), message) {
 			t.Errorf("%s: %v, want a rejection with %q", image, err, message)
 		}
 	}
@@ -253,7 +253,7 @@ func TestPullEndsWithItsContext(t *testing.T) {
 	ctx, stop := context.WithTimeout(th.ctx, 50*time.Millisecond)
 	defer stop()
 	err = th.runtime.Task(th.spec(imageTemplate("silent.test/app:1"))).Prepare(ctx)
-	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, exec.ErrRejected) {
+	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("Prepare: %v, want the context's deadline and no rejection", err)
 	}
 }

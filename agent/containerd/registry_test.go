@@ -16,8 +16,8 @@ import (
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/hostsfile"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // askLastHost asks the only host of a registry whether it has an image.
@@ -116,7 +116,7 @@ func TestAnImageIsMissingOnlyIfTheLastHostSaysSo(t *testing.T) {
 		}
 		const ref = "registry.test/app:1"
 		_, _, err := r.resolver(t.Context(), credentials{}).Resolve(t.Context(), ref)
-		if err = pullError(ref, credentials{}, err); !errors.Is(err, exec.ErrRejected) || !strings.HasPrefix(err.Error(), tt.want) {
+		if err = pullError(ref, credentials{}, err); !errors.Is(err, taskstate.ErrRejected) || !strings.HasPrefix(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want a rejection with %q", tt.name, err, tt.want)
 		}
 	}

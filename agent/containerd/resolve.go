@@ -15,8 +15,8 @@ import (
 	"github.com/distribution/reference"
 	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,7 +43,7 @@ func (r *Runtime) ResolveImage(ctx context.Context, image string, auth *modelv1.
 	}
 	pinned, err := reference.WithDigest(named, found.Digest)
 	if err != nil {
-		return "", exec.Rejected(fmt.Errorf("image %s: digest %q: %w", shortReference(image), found.Digest, err))
+		return "", taskstate.Reject(fmt.Errorf("image %s: digest %q: %w", shortReference(image), found.Digest, err))
 	}
 	return pinned.String(), nil
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -29,7 +30,7 @@ func (r *Runtime) filesDir(container string) string {
 // container starts.
 func (c *controller) fileMounts(tmpl *modelv1.TaskTemplate) []specs.Mount {
 	var out []specs.Mount
-	for i, r := range exec.Files(tmpl) {
+	for i, r := range filespec.References(tmpl) {
 		out = append(out, specs.Mount{
 			Type: "bind", Source: filepath.Join(c.filesDir(c.ContainerID()), strconv.Itoa(i)), Destination: r.GetTarget(),
 			// Without noexec, because scripts in configs are common.
@@ -42,7 +43,7 @@ func (c *controller) fileMounts(tmpl *modelv1.TaskTemplate) []specs.Mount {
 // mountFiles writes the task's secrets and configs into a new tmpfs. It waits until the node has
 // their data.
 func (c *controller) mountFiles(ctx context.Context) error {
-	refs := exec.Files(c.spec.Template)
+	refs := filespec.References(c.spec.Template)
 	if len(refs) == 0 {
 		return nil
 	}

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/containerd"
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -139,7 +139,7 @@ func TestAStartWaitsForSecrets(t *testing.T) {
 	th.must(th.runtime.Task(spec).Prepare(th.ctx))
 	ctx, stop := context.WithTimeout(th.ctx, 100*time.Millisecond)
 	defer stop()
-	if err := th.runtime.Task(spec).Start(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, exec.ErrRejected) {
+	if err := th.runtime.Task(spec).Start(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("start without the secret: %v, want it to wait", err)
 	}
 	spec.ReadFile = fileReader(map[id.ID]string{secret: "hunter2"})

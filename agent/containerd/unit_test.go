@@ -23,6 +23,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -97,7 +98,7 @@ func TestTaskWithNetworksIsRejectedWithoutNetwork(t *testing.T) {
 	}
 	tmpl := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{}, Networks: []*modelv1.NetworkMembership{{}}}
 	err = (&Runtime{client: cl, discardLog: newDiscardLog()}).Task(exec.Spec{Task: id.New(), Template: tmpl}).Prepare(t.Context())
-	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "cannot connect containers to networks") {
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "cannot connect containers to networks") {
 		t.Errorf("Prepare: %v, want a rejection with the reason", err)
 	}
 }

@@ -16,11 +16,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // errNoVolumes rejects a task with volumes if there is no Config.Volumes.
-var errNoVolumes = exec.Rejected(errors.New("this node has no volumes"))
+var errNoVolumes = taskstate.Reject(errors.New("this node has no volumes"))
 
 func isVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME }
 
@@ -49,7 +52,7 @@ func (c *controller) attachVolumes(ctx context.Context, tmpl *modelv1.TaskTempla
 		if err != nil {
 			return nil, err
 		}
-		if exec.IsNamedVolume(m) { // another container of the slot can use its file system on another host
+		if volumespec.IsNamedVolume(m) { // another container of the slot can use its file system on another host
 			if err := c.startGuard(ctx); err != nil {
 				return nil, err
 			}
@@ -120,7 +123,7 @@ func (c *controller) mountVolumes(ctx context.Context) error {
 	if !slices.ContainsFunc(c.spec.Template.GetContainer().GetMounts(), isVolume) {
 		return nil
 	}
-	tmpl, err := exec.Expand(c.spec)
+	tmpl, err := placeholder.Expand(c.spec.Placeholders())
 	if err == nil {
 		err = c.unmountSubpaths(c.ContainerID()) // of a start that was interrupted
 	}
@@ -158,7 +161,7 @@ func (v *attachedVolume) openSubpath() (*os.File, error) {
 	}
 	f, err := root.OpenFile(v.subpath, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err = errors.Join(err, root.Close()); err != nil {
-		return nil, exec.Rejected(fmt.Errorf("volume %s: volume-subpath %s must exist in the volume: %w", v.Name, v.subpath, err))
+		return nil, taskstate.Reject(fmt.Errorf("volume %s: volume-subpath %s must exist in the volume: %w", v.Name, v.subpath, err))
 	}
 	return f, nil
 }

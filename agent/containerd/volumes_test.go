@@ -10,7 +10,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/skep-project/skep/agent/containerd/containerdtest"
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -95,7 +95,7 @@ func TestAPartOfAVolumeIsMounted(t *testing.T) {
 		th.must(c.Remove(th.ctx))
 	}
 	for _, path := range []string{"none", "out"} {
-		if err := th.runtime.Task(th.spec(part(path))).Prepare(th.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "must exist in the volume") {
+		if err := th.runtime.Task(th.spec(part(path))).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "must exist in the volume") {
 			t.Errorf("volume-subpath %s: %v, want a rejection", path, err)
 		}
 	}
@@ -116,7 +116,7 @@ func TestAContainerThatNeverRanLeavesNoFileSystemMounted(t *testing.T) {
 		c, dir := th.runtime.Task(th.spec(tmpl)), filepath.Join(th.Dir, "volumes", name)
 		th.must(c.Prepare(th.ctx))
 		if name == "refused" {
-			if err := c.Start(th.ctx); !errors.Is(err, exec.ErrRejected) {
+			if err := c.Start(th.ctx); !errors.Is(err, taskstate.ErrRejected) {
 				t.Errorf("the start of a missing program: %v, want a rejection", err)
 			}
 		}

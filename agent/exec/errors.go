@@ -10,10 +10,6 @@ import (
 )
 
 var (
-	// ErrRejected means that the task can never run on this node: its image does not
-	// exist, the source of a mount is missing, or its spec is invalid. The task ends in
-	// REJECTED without a retry.
-	ErrRejected = errors.New("rejected")
 
 	// ErrGone means that the container does not exist or that its exit is unknown. A task
 	// that was started ends in FAILED.
@@ -28,19 +24,6 @@ var (
 	// without limit, because the containers may still run.
 	ErrUnavailable = fmt.Errorf("the container runtime does not answer: %w", errdefs.ErrUnavailable)
 )
-
-// Rejected returns err marked as [ErrRejected], with the same message.
-func Rejected(err error) error {
-	if err == nil {
-		return nil
-	}
-	return rejected{err}
-}
-
-type rejected struct{ error }
-
-func (r rejected) Unwrap() error        { return r.error }
-func (r rejected) Is(target error) bool { return target == ErrRejected }
 
 // Unavailable reports whether err means that the runtime does not answer:
 // [ErrUnavailable], or the error of containerd's client for it.

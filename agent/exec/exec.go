@@ -46,7 +46,7 @@ type Runtime interface {
 	// Task returns the controller of a task's container, which need not exist yet. It
 	// does no I/O. For an existing container, a spec without a template is enough for
 	// Wait, Exec, Health, SaveHealth, Shutdown, Remove and ContainerID. Prepare of such a
-	// spec returns [ErrRejected].
+	// spec returns [taskstate.ErrRejected].
 	Task(spec Spec) Controller
 }
 
@@ -57,7 +57,7 @@ type Controller interface {
 	// nil at once if the container exists.
 	Prepare(ctx context.Context) error
 	// PrepareHeld is Prepare for a held task, whose predecessor still runs. If the task has named volumes (see
-	// [HasNamedVolumes]), it attaches none and creates no container: it fetches the image, checks the rest of the
+	// [volumespec.HasNamedVolumes]), it attaches none and creates no container: it fetches the image, checks the rest of the
 	// template, and keeps the image until Prepare, Shutdown or Remove. The caller calls Prepare before Start.
 	PrepareHeld(ctx context.Context) error
 	// Start starts the prepared container. It does nothing if the container was ever

@@ -3,17 +3,14 @@ package exec
 import (
 	"context"
 	"fmt"
-	"slices"
 
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// Files returns the references of a template to secrets and configs. The order never changes.
-func Files(t *modelv1.TaskTemplate) []*modelv1.FileReference {
-	return slices.Concat(t.GetSecrets(), t.GetConfigs())
-}
 
 // ReadFiles returns the contents of the task's secrets and configs, in the order of [Files], and their
 // total size. It waits until the node has their data, and expands those that are templates.
@@ -21,7 +18,7 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 	read := func(r *modelv1.FileReference) ([]byte, error) {
 		x, err := id.FromBytes(r.GetFile())
 		if err != nil || s.ReadFile == nil {
-			return nil, Rejected(fmt.Errorf("secret or config %s: this node cannot read it", r.GetName()))
+			return nil, taskstate.Reject(fmt.Errorf("secret or config %s: this node cannot read it", r.GetName()))
 		}
 		data, err := s.ReadFile(ctx, x)
 		if err != nil {
@@ -29,7 +26,7 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 		}
 		return data.Reveal(), nil
 	}
-	for _, r := range Files(s.Template) {
+	for _, r := range filespec.References(s.Template) {
 		data, err := read(r)
 		if err == nil && r.GetTemplate() {
 			data, err = expandReference(s, r, data, read)
@@ -44,15 +41,15 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 
 // expandReference expands the data of a secret or config that is a template.
 func expandReference(s Spec, r *modelv1.FileReference, data []byte, read func(*modelv1.FileReference) ([]byte, error)) ([]byte, error) {
-	expanded, err := Expand(s)
+	expanded, err := placeholder.Expand(s.Placeholders())
 	if err != nil {
 		return nil, err
 	}
-	t, err := ParseFileTemplate(data)
+	t, err := placeholder.ParseFileTemplate(data)
 	if err != nil { // the managers accept other templates than this version
-		return nil, Rejected(fmt.Errorf("secret or config %s: %w", r.GetName(), err))
+		return nil, taskstate.Reject(fmt.Errorf("secret or config %s: %w", r.GetName(), err))
 	}
-	if data, err = t.Expand(s, expanded.GetContainer(), read); err != nil {
+	if data, err = t.Expand(s.Placeholders(), expanded.GetContainer(), read); err != nil {
 		return nil, fmt.Errorf("secret or config %s: %w", r.GetName(), err)
 	}
 	return data, nil

@@ -26,7 +26,7 @@ type Guards interface {
 	// of the task, the process id of its program and the end of its lease. There is one from Start to End.
 	Files(task id.ID) string
 	// Start starts the guard of a task, unless it runs. It waits until the node has a lease. createdIndex is that of
-	// the task. Start returns [ErrRejected] if the managers have given up the task. Before Start has returned, another
+	// the task. Start returns [taskstate.ErrRejected] if the managers have given up the task. Before Start has returned, another
 	// container of the slot may run.
 	Start(ctx context.Context, task id.ID, createdIndex uint64) error
 	// Runs reports whether the guard of a task runs. No process can start in its namespace after its end.

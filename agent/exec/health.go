@@ -4,19 +4,13 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
-
-// The types of a health check, the first element of its test. They are Docker's.
-const (
-	TestCommand = "CMD"
-	TestShell   = "CMD-SHELL"
-	TestNone    = "NONE"
 )
 
 // A Health is the health check of a container and its state.
 type Health struct {
-	// Check has no empty fields, and its test has the type [TestCommand]. It is nil if the
+	// Check has no empty fields, and its test has the type [containerspec.TestCommand]. It is nil if the
 	// container has no check. It must not be changed.
 	Check *modelv1.HealthCheck
 	// StartedAt is the time at which the container was started.
@@ -37,7 +31,7 @@ type HealthState struct {
 
 // CompleteHealthCheck returns the health check of a container from those of its service and its
 // image, either of which may be nil. It returns nil for no check. shell runs the tests of type
-// [TestShell]; empty means /bin/sh.
+// [containerspec.TestShell]; empty means /bin/sh.
 func CompleteHealthCheck(service, image *modelv1.HealthCheck, shell []string) *modelv1.HealthCheck {
 	test := service.GetTest()
 	if len(test) == 0 {
@@ -46,13 +40,13 @@ func CompleteHealthCheck(service, image *modelv1.HealthCheck, shell []string) *m
 	if len(test) < 2 {
 		return nil
 	}
-	command := []string{TestCommand}
+	command := []string{containerspec.TestCommand}
 	switch {
-	case test[0] == TestShell && len(shell) == 0:
+	case test[0] == containerspec.TestShell && len(shell) == 0:
 		command = append(command, "/bin/sh", "-c")
-	case test[0] == TestShell:
+	case test[0] == containerspec.TestShell:
 		command = append(command, shell...)
-	case test[0] != TestCommand: // as in Docker, an image with an unknown type has no check
+	case test[0] != containerspec.TestCommand: // as in Docker, an image with an unknown type has no check
 		return nil
 	}
 	return &modelv1.HealthCheck{

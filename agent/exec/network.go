@@ -13,7 +13,7 @@ type Network interface {
 	// Attach creates the network namespace of a task and returns when the task can reach the
 	// other tasks of its networks. createdIndex is the index of the log entry that created the
 	// task: Attach waits for network state of this index or a later one. It returns
-	// [ErrRejected] if this host can never connect the task. Repeated calls return the same
+	// [taskstate.ErrRejected] if this host can never connect the task. Repeated calls return the same
 	// values, also after a reboot, when Attach creates the namespace again.
 	Attach(ctx context.Context, task id.ID, createdIndex uint64) (NetworkNamespace, error)
 	// Drain returns when no node sends new connections to a task that is to be stopped. Open

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -46,15 +47,16 @@ type Spec struct {
 	ReadFile func(ctx context.Context, file id.ID) (sealed.Secret, error)
 }
 
-// Name returns "service.slot.task", or "service.node.task" for a task without a slot.
-// This is the task's name in logs and lists.
-func (s Spec) Name() string {
-	place := s.Node.String()
-	if s.Slot != 0 {
-		place = strconv.FormatUint(s.Slot, 10)
+// Placeholders returns the values of the task that placeholders can use.
+func (s Spec) Placeholders() placeholder.Task {
+	return placeholder.Task{
+		ID: s.Task, Service: s.Service, Node: s.Node, Slot: s.Slot, Template: s.Template, ServiceName: s.ServiceName, ServiceLabels: s.ServiceLabels,
+		NodeHostname: s.NodeHostname, NodeOS: s.NodeOS, NodeArchitecture: s.NodeArchitecture,
 	}
-	return s.ServiceName + "." + place + "." + s.Task.String()
 }
+
+// Name returns the task's name in logs and lists.
+func (s Spec) Name() string { return s.Placeholders().Name() }
 
 // StopGrace returns the time between the stop signal and the kill.
 func (s Spec) StopGrace() time.Duration {

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/agent/guard/guardinit"
 	"github.com/skep-project/skep/agent/guard/guardtest"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // giveUp gives the host a new lease, after the end of those for the tasks up to index 7.
@@ -77,7 +78,7 @@ func TestATaskThatIsGivenUpWhileItsGuardStartsDoesNotRun(t *testing.T) {
 	if err := os.WriteFile(goOn, []byte("\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-started; !errors.Is(err, exec.ErrRejected) {
+	if err := <-started; !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("Start = %v, want ErrRejected", err)
 	}
 	if _, err := os.Stat(m.Namespace(task)); !errors.Is(err, fs.ErrNotExist) {

@@ -35,6 +35,7 @@ import (
 	"github.com/skep-project/skep/agent/guard/guardinit"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // Config configures a Manager. RunDir, OutputFile and Log are required.
@@ -212,7 +213,7 @@ func (m *Manager) renew(l exec.Lease, assigned func(task id.ID) bool) map[id.ID]
 const leastLease = time.Second
 
 // errGivenUp rejects a task that the managers have replaced, or will replace.
-var errGivenUp = exec.Rejected(errors.New("the managers have given up this task, because its node was lost"))
+var errGivenUp = taskstate.Reject(errors.New("the managers have given up this task, because its node was lost"))
 
 // Start implements [exec.Guards].
 func (m *Manager) Start(ctx context.Context, task id.ID, createdIndex uint64) error {

@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/agent/guard"
 	"github.com/skep-project/skep/agent/guard/guardtest"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // A host has the guards of one run directory.
@@ -296,7 +297,7 @@ func TestTheNextDaemonContinuesTheGuards(t *testing.T) {
 	if end, err := next.End(t.Context(), task); err != nil || time.Now().Before(end) {
 		t.Errorf("End = %v from now, %v; want the time at which the managers gave up the task", time.Until(end), err)
 	}
-	if err := next.Start(t.Context(), id.New(), 7); !errors.Is(err, exec.ErrRejected) {
+	if err := next.Start(t.Context(), id.New(), 7); !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("a guard for a task that the managers have given up: %v, want ErrRejected", err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -64,7 +65,7 @@ func (f *fixture) count() int {
 }
 
 func command(h *modelv1.HealthCheck) *modelv1.HealthCheck {
-	h.Test = []string{exec.TestShell, "check"}
+	h.Test = []string{containerspec.TestShell, "check"}
 	return h
 }
 
@@ -224,7 +225,7 @@ func TestRuntimeThatDoesNotAnswerChangesNothing(t *testing.T) {
 
 func TestContainerWithoutCheckIsNotChecked(t *testing.T) {
 	t.Parallel()
-	for _, check := range []*modelv1.HealthCheck{nil, {Test: []string{exec.TestNone}}, {Interval: 1}} {
+	for _, check := range []*modelv1.HealthCheck{nil, {Test: []string{containerspec.TestNone}}, {Interval: 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, check, "exit 1")
 			for name, await := range map[string]func(context.Context, exec.Controller, *slog.Logger) error{"AwaitHealthy": AwaitHealthy, "AwaitUnhealthy": AwaitUnhealthy} {

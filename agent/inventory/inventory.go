@@ -16,9 +16,9 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/worker"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -103,7 +103,7 @@ func (inv Inventory) task(c worker.Container) *controlv1.TaskView {
 		Template: clusterspec.DiscoveredTemplate(spec.Template),
 	}
 	if rpc.Grants(inv.Role, rpcv1.Need_NEED_VIEW) {
-		out.Task.Status.Error, out.Template = c.Status.GetError(), exec.VisibleTaskTemplate(spec)
+		out.Task.Status.Error, out.Template = c.Status.GetError(), placeholder.VisibleTaskTemplate(spec.Placeholders())
 	}
 	return out
 }

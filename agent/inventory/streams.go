@@ -8,8 +8,8 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/worker"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -26,7 +26,7 @@ func (inv Inventory) ReadLogs(ctx context.Context, task []byte, req *controlv1.R
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s has the log driver none, which discards the output of its tasks", name),
 			`"ctl service update --log-driver local `+name+`" stores the output of new tasks`)
 	}
-	tasks := []*controlv1.LogTask{{Id: task, Service: c.Spec.Service.Bytes(), Node: c.Spec.Node.Bytes(), Attributes: exec.LogDetails(c.Spec)}}
+	tasks := []*controlv1.LogTask{{Id: task, Service: c.Spec.Service.Bytes(), Node: c.Spec.Node.Bytes(), Attributes: placeholder.LogDetails(c.Spec.Placeholders())}}
 	own := &localv1.ReadLogsRequest{Tasks: []*localv1.LogPosition{{Task: task}}, Since: req.GetSince(), Until: req.GetUntil(), Tail: req.Tail, Follow: req.GetFollow()}
 	return inv.Agent.ReadLogs(ctx, own, func(m proto.Message) error {
 		resp, _ := m.(*localv1.ReadLogsResponse) // see Agent

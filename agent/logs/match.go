@@ -2,36 +2,19 @@ package logs
 
 import (
 	"context"
-	"strings"
 
+	"github.com/skep-project/skep/internal/logline"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
-
-// MaxMatch limits the bytes of the text of a search. The managers refuse a longer one.
-const MaxMatch = 1024
 
 // maxMatches limits the matches that a request with tail gets of a task. The newest ones stay.
 const maxMatches = 100_000
 
-// A Match selects the lines that contain a text, whatever the case. The zero value selects all.
-type Match struct{ lower string }
-
-// NewMatch returns the Match for a text.
-func NewMatch(text string) Match { return Match{strings.ToLower(text)} }
-
-// Selects reports whether the text is in a line as it was written, or in the result of Readable.
-func (m Match) Selects(line []byte) bool {
-	if m.lower == "" || strings.Contains(strings.ToLower(string(line)), m.lower) {
-		return true
-	}
-	return differsIfReadable(line) && strings.Contains(strings.ToLower(Readable(line)), m.lower)
-}
-
 // matches returns the lines of a source that a Match selects.
 type matches struct {
 	ctx context.Context //nolint:containedctx // a search can read all files without a result
-	Source
-	match Match
+	logline.Source
+	match logline.Match
 }
 
 // Next implements Source. A part of a long line counts as a line of its own.
@@ -50,7 +33,7 @@ func (m matches) Next() (*localv1.LogLine, error) {
 }
 
 // seekMatches skips all but the last count lines that a Match selects. It reads the whole log for that.
-func (c *cursor) seekMatches(ctx context.Context, m Match, count uint64) error {
+func (c *cursor) seekMatches(ctx context.Context, m logline.Match, count uint64) error {
 	scout := &cursor{task: c.task, path: c.path, since: c.since, until: c.until}
 	defer scout.close()
 	var times []int64 // of the last matches

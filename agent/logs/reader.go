@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/logline"
 	"github.com/skep-project/skep/internal/wait"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -123,15 +124,15 @@ func (r *reading) seekTail(ctx context.Context, c *cursor) error {
 	if r.req.GetMatch() == "" {
 		return c.seekTail(r.req.GetTail())
 	}
-	return c.seekMatches(ctx, NewMatch(r.req.GetMatch()), r.req.GetTail())
+	return c.seekMatches(ctx, logline.NewMatch(r.req.GetMatch()), r.req.GetTail())
 }
 
 // source returns the requested lines of a log.
-func (r *reading) source(ctx context.Context, c *cursor) Source {
+func (r *reading) source(ctx context.Context, c *cursor) logline.Source {
 	if r.req.GetMatch() == "" {
 		return c
 	}
-	return matches{ctx, c, NewMatch(r.req.GetMatch())}
+	return matches{ctx, c, logline.NewMatch(r.req.GetMatch())}
 }
 
 // isRequested reports whether the request names the task itself.
@@ -176,7 +177,7 @@ func parseFileName(name string) (service string, task id.ID) {
 
 // sendNew sends all lines that exist now.
 func (r *reading) sendNew(ctx context.Context, first bool) error {
-	var sources []Source
+	var sources []logline.Source
 	var complete []*cursor
 	for _, c := range r.cursors {
 		if c.done || c.path == "" {
@@ -193,7 +194,7 @@ func (r *reading) sendNew(ctx context.Context, first bool) error {
 			c.close()
 		}
 	}()
-	err := Merge(sources, func(l *localv1.LogLine) error {
+	err := logline.Merge(sources, func(l *localv1.LogLine) error {
 		r.response.Lines = append(r.response.Lines, l)
 		if r.size += len(l.GetText()) + prefixLen; r.size < maxResponse {
 			return nil

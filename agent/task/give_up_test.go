@@ -31,7 +31,7 @@ func TestATaskThatCannotStartIsShutDownBeforeItsEndIsReported(t *testing.T) {
 	for name, script := range map[string]exectest.Script{
 		"no preparation succeeds": {PrepareErr: refused},
 		"no start succeeds":       {StartErr: refused},
-		"the start is rejected":   {StartErr: exec.Rejected(refused)},
+		"the start is rejected":   {StartErr: taskstate.Reject(refused)},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture()

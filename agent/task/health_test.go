@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -19,7 +20,7 @@ import (
 func newCheckedFixture(script string) (*fixture, func(script string)) {
 	f := newFixture()
 	f.spec.Template.Container.Health = &modelv1.HealthCheck{
-		Test: []string{exec.TestCommand, "check"}, Interval: int64(10 * time.Second), Retries: 2,
+		Test: []string{containerspec.TestCommand, "check"}, Interval: int64(10 * time.Second), Retries: 2,
 	}
 	var current atomic.Value
 	current.Store(script)

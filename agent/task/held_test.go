@@ -22,7 +22,7 @@ func fixtureWithVolume(volumeErr error) *fixture {
 	return f
 }
 
-var errNoDisk = exec.Rejected(errors.New("no such disk"))
+var errNoDisk = taskstate.Reject(errors.New("no such disk"))
 
 func TestAHeldTaskPullsBeforeItsReleaseAndAttachesItsVolumesAfterIt(t *testing.T) {
 	t.Parallel()

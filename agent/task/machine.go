@@ -149,7 +149,7 @@ func attemptTransition(err error, failures int, good, bad State) Transition {
 	switch {
 	case err == nil:
 		return Transition{State: good}
-	case errors.Is(err, exec.ErrRejected):
+	case errors.Is(err, taskstate.ErrRejected):
 		return Transition{State: taskstate.Rejected, Error: err.Error()}
 	case errors.Is(err, exec.ErrOrphaned):
 		return Transition{State: taskstate.Orphaned, Error: err.Error()}

@@ -42,7 +42,7 @@ func TestPlan(t *testing.T) {
 
 func TestNextTransition(t *testing.T) {
 	t.Parallel()
-	noImage := exec.Rejected(errors.New("no such image: x"))
+	noImage := taskstate.Reject(errors.New("no such image: x"))
 	odd := errors.New("odd")
 	for _, tt := range []struct {
 		name     string
@@ -90,7 +90,7 @@ var (
 	desires  = []State{taskstate.Ready, taskstate.Running, taskstate.Shutdown, taskstate.Remove}
 	outcomes = []Outcome{
 		{}, {Exit: &exec.Exit{}}, {Exit: &exec.Exit{Code: 1}}, {Err: exec.ErrGone},
-		{Err: exec.ErrUnavailable}, {Err: exec.Rejected(errors.New("no"))}, {Err: errors.New("odd")},
+		{Err: exec.ErrUnavailable}, {Err: taskstate.Reject(errors.New("no"))}, {Err: errors.New("odd")},
 	}
 )
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -102,7 +103,7 @@ func TestATaskWaitsForTheDataThatEarlierTasksHad(t *testing.T) {
 			h := newDiskHost(t)
 			h.do(tt.before + " restart")
 			err := h.start()
-			if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), h.data+" "+tt.fault) || !strings.Contains(err.Error(), "ctl volume unpin db") {
+			if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), h.data+" "+tt.fault) || !strings.Contains(err.Error(), "ctl volume unpin db") {
 				t.Fatalf("error %v, want a rejection with the path, %q and the way out", err, tt.fault)
 			}
 			if len(h.m.Changed()) == 0 {
@@ -180,7 +181,7 @@ func TestTheNewNodeOfAVolumeExpectsItsData(t *testing.T) {
 	must(t, os.Remove(m.to.volumes.path("db", dataDir, "table")))
 	x, err := id.FromBytes(m.send.GetId())
 	must(t, err)
-	if _, err := m.to.volumes.Attach(t.Context(), id.New(), exec.Volume{Name: "db", Pin: &exec.Pin{ID: x, Used: true}}); !errors.Is(err, exec.ErrRejected) {
+	if _, err := m.to.volumes.Attach(t.Context(), id.New(), exec.Volume{Name: "db", Pin: &exec.Pin{ID: x, Used: true}}); !errors.Is(err, taskstate.ErrRejected) {
 		t.Errorf("a task without the data: %v, want it rejected", err)
 	}
 }

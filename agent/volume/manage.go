@@ -10,9 +10,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/internal/wait"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -52,7 +52,7 @@ func (m *Manager) describe(ctx context.Context, name string, size bool) (*modelv
 		return nil, err
 	}
 	v := &modelv1.NodeVolume{
-		Name: name, CreatedAt: r.CreatedAt.UnixNano(), Labels: r.Labels, Options: exec.VisibleVolumeOptions(r.Options),
+		Name: name, CreatedAt: r.CreatedAt.UnixNano(), Labels: r.Labels, Options: volumespec.VisibleOptions(r.Options),
 		Path: m.path(name, dataDir), Anonymous: r.Anonymous, Copy: r.copyID(), Unused: m.isUnused(name, r),
 	}
 	if x, err := id.Parse(r.ID); err == nil {
@@ -71,7 +71,7 @@ func (m *Manager) describe(ctx context.Context, name string, size bool) (*modelv
 // id, if it has none or has lost its data.
 func (m *Manager) Create(ctx context.Context, req *dispatchv1.CreateVolumeRequest) (*dispatchv1.CreateVolumeResponse, error) {
 	name := req.GetName()
-	if err := errors.Join(exec.ValidateVolumeName(name), exec.ValidateVolumeDriver("", req.GetOptions())); err != nil {
+	if err := errors.Join(volumespec.ValidateName(name), volumespec.ValidateDriver("", req.GetOptions())); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
 	}
 	leave, err := m.locks.Lock(ctx, name)
@@ -97,7 +97,7 @@ func (m *Manager) Create(ctx context.Context, req *dispatchv1.CreateVolumeReques
 // Remove deletes a volume with its data, unless tasks use it that are not in the request.
 func (m *Manager) Remove(ctx context.Context, req *dispatchv1.RemoveVolumeRequest) (*dispatchv1.RemoveVolumeResponse, error) {
 	name := req.GetName()
-	if err := exec.ValidateVolumeName(name); err != nil {
+	if err := volumespec.ValidateName(name); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
 	}
 	leave, err := m.locks.Lock(ctx, name)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -28,7 +29,7 @@ func TestAVolumeThatAnOperatorHasPreparedIsNotUnused(t *testing.T) {
 				t.Errorf("volumes %v, %v; want unused to be %v", list, err, unused)
 			}
 			other := bindTo(t.TempDir())
-			if _, err := h.m.open("db", other); errors.Is(err, exec.ErrRejected) == unused {
+			if _, err := h.m.open("db", other); errors.Is(err, taskstate.ErrRejected) == unused {
 				t.Errorf("options that would hide the directory: %v, want them accepted: %v", err, unused)
 			}
 		})

@@ -14,8 +14,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -76,7 +76,7 @@ func (m *Manager) mount(ctx context.Context, name string, options map[string]str
 		flags, data := parseMountOptions(options["o"])
 		if err := m.mountWith(ctx, options, target, flags, data); err != nil {
 			if err = fmt.Errorf("%s: %w", what, err); isFinal(err, flags&unix.MS_BIND != 0) {
-				err = exec.Rejected(err)
+				err = taskstate.Reject(err)
 			}
 			return nil, err
 		}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // mountTimeout limits the wait for the server of a network file system. After it the task is rejected, and the kernel
@@ -28,7 +28,7 @@ type mountCall struct {
 }
 
 func (c *mountCall) timeoutError() error {
-	return exec.Rejected(fmt.Errorf("%s: no answer within %v", c.what, mountTimeout))
+	return taskstate.Reject(fmt.Errorf("%s: no answer within %v", c.what, mountTimeout))
 }
 
 // limit returns the result of mount, unless mountTimeout passes or ctx ends before. Then the mount is late, and its undo runs

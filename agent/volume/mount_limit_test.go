@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 var media = exec.Volume{Name: "media", Target: "/media", Options: map[string]string{"type": "nfs", "device": ":/media", "o": "addr=192.0.2.1,password=hidden"}}
@@ -47,7 +48,7 @@ func TestASilentFileServerRejectsTheTask(t *testing.T) {
 		began := time.Now()
 		for _, task := range []id.ID{id.New(), id.New()} {
 			_, err := m.Attach(t.Context(), task, media)
-			if want := "volume media: mount :/media (type nfs): no answer within 20s"; !errors.Is(err, exec.ErrRejected) || err.Error() != want {
+			if want := "volume media: mount :/media (type nfs): no answer within 20s"; !errors.Is(err, taskstate.ErrRejected) || err.Error() != want {
 				t.Errorf("got %v, want the rejection %q", err, want)
 			}
 			_ = m.Detach(t.Context(), task) // fails for the last user
@@ -67,7 +68,7 @@ func TestALateMountLeavesNothingMountedWithoutAUser(t *testing.T) {
 			first, next := id.New(), id.New()
 			ctx, stop := context.WithTimeout(t.Context(), patience)
 			defer stop()
-			if _, err := m.Attach(ctx, first, media); err == nil || errors.Is(err, exec.ErrRejected) != (name == "rejected") {
+			if _, err := m.Attach(ctx, first, media); err == nil || errors.Is(err, taskstate.ErrRejected) != (name == "rejected") {
 				t.Errorf("a task that is %s: %v", name, err)
 			}
 			close(answer)
@@ -88,7 +89,7 @@ func TestAVolumeIsNotDeletedDuringALateMount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, answer := withSilentServer(t)
 		task, v := id.New(), exec.Volume{Target: media.Target, Options: media.Options}
-		if _, err := m.Attach(t.Context(), task, v); !errors.Is(err, exec.ErrRejected) {
+		if _, err := m.Attach(t.Context(), task, v); !errors.Is(err, taskstate.ErrRejected) {
 			t.Errorf("got %v, want a rejection", err)
 		}
 		dir := m.path(nameOf(task, v))

@@ -5,6 +5,8 @@ import (
 	"maps"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 )
 
 // changeOptions gives an existing volume the options of a task, if no task has used the volume or only the
@@ -14,9 +16,9 @@ func (m *Manager) changeOptions(name string, r *record, v exec.Volume) error {
 	if !v.CheckOptions || len(v.Options) == 0 || maps.Equal(r.Options, v.Options) {
 		return nil
 	}
-	if have, want := exec.VisibleVolumeOptions(r.Options), exec.VisibleVolumeOptions(v.Options); !m.isUnused(name, *r) && !maps.Equal(have, want) {
-		return exec.Rejected(fmt.Errorf("it exists on this node with %s, and the service has %s: remove the volume, or give the service the old options",
-			exec.DifferingOptions(have, want), exec.DifferingOptions(want, have)))
+	if have, want := volumespec.VisibleOptions(r.Options), volumespec.VisibleOptions(v.Options); !m.isUnused(name, *r) && !maps.Equal(have, want) {
+		return taskstate.Reject(fmt.Errorf("it exists on this node with %s, and the service has %s: remove the volume, or give the service the old options",
+			volumespec.DifferingOptions(have, want), volumespec.DifferingOptions(want, have)))
 	}
 	r.Options = v.Options
 	return m.write(name, *r)

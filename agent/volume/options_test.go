@@ -11,6 +11,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 )
 
 // bindTo returns a volume that is a directory of the host, as a changed service describes it.
@@ -27,7 +28,7 @@ func TestChangedOptionsNeverGiveATaskTheOldData(t *testing.T) {
 	must(t, os.Mkdir(one, 0o700))
 	must(t, os.Mkdir(two, 0o700))
 	must(t, os.WriteFile(filepath.Join(one, "f"), nil, 0o600))
-	if _, err := m.Attach(t.Context(), id.New(), bindTo(filepath.Join(host, "wrong"))); !errors.Is(err, exec.ErrRejected) {
+	if _, err := m.Attach(t.Context(), id.New(), bindTo(filepath.Join(host, "wrong"))); !errors.Is(err, taskstate.ErrRejected) {
 		t.Fatalf("a directory that does not exist: %v, want a rejection, because no later attempt would succeed", err)
 	}
 
@@ -41,7 +42,7 @@ func TestChangedOptionsNeverGiveATaskTheOldData(t *testing.T) {
 	must(t, m.Detach(t.Context(), task))
 
 	_, err = m.Attach(t.Context(), id.New(), bindTo(two))
-	if !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "device="+one) || !strings.Contains(err.Error(), "device="+two) {
+	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "device="+one) || !strings.Contains(err.Error(), "device="+two) {
 		t.Errorf("a task with another path: %v, want a rejection with both", err)
 	}
 	for name, v := range map[string]exec.Volume{

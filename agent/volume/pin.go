@@ -5,6 +5,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/wait"
 )
 
@@ -21,7 +22,7 @@ func (m *Manager) checkPin(name string, r *record, pin exec.Pin) error {
 	case r.ID == "" && pin.Used:
 		return m.missing(name, m.path(name)+" is another volume")
 	case pin.Used || !m.acceptsPin(name, *r):
-		return exec.Rejected(fmt.Errorf("this node has the data of an earlier volume %s", name))
+		return taskstate.Reject(fmt.Errorf("this node has the data of an earlier volume %s", name))
 	}
 	return m.pin(name, r, pin.ID)
 }
@@ -37,7 +38,7 @@ func (m *Manager) acceptsPin(name string, r record) bool {
 // volumes, so that the next task waits until the data is back.
 func (m *Manager) missing(name, fault string) error {
 	wait.Notify(m.changed)
-	return exec.Rejected(fmt.Errorf("its data is missing on this node: %s; mount its disk or put the files back, or give up the data: ctl volume unpin %s", fault, name))
+	return taskstate.Reject(fmt.Errorf("its data is missing on this node: %s; mount its disk or put the files back, or give up the data: ctl volume unpin %s", fault, name))
 }
 
 // pin writes the id of a pinned volume beside its data. It creates the volume if it does not exist.
@@ -54,7 +55,7 @@ func (m *Manager) pin(name string, r *record, x id.ID) error {
 func (m *Manager) checkPinned() error {
 	pinned, err := m.Pinned()
 	if err == nil && len(pinned) >= maxPinned {
-		err = exec.Rejected(fmt.Errorf("this node has %d pinned volumes, which is the limit", maxPinned))
+		err = taskstate.Reject(fmt.Errorf("this node has %d pinned volumes, which is the limit", maxPinned))
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
 
@@ -40,7 +41,7 @@ func TestAPinnedVolumeStartsOnlyWithItsData(t *testing.T) {
 			if strings.Contains(tt.want, "missing") && len(m.Changed()) == 0 {
 				t.Error("the managers do not learn that the data is missing")
 			}
-			if (err == nil) != (tt.want == "") || err != nil && (!errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), tt.want)) {
+			if (err == nil) != (tt.want == "") || err != nil && (!errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("error %v, want %q", err, tt.want)
 			}
 			if found, err := m.Pinned(); tt.want == "" && found["db"] != x {

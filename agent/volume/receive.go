@@ -14,11 +14,11 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/tarcopy"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/internal/wait"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 )
@@ -57,7 +57,7 @@ func (m *Mover) Receive(ctx context.Context, req *dispatchv1.ReceiveVolumeReques
 func (m *Mover) receive(ctx context.Context, t *transfer, req *dispatchv1.ReceiveVolumeRequest, config *tls.Config) error {
 	v := req.GetVolume()
 	name, part := v.GetName(), receivingPrefix+id.New().String()
-	if err := exec.ValidateVolumeName(name); err != nil {
+	if err := volumespec.ValidateName(name); err != nil {
 		return err
 	}
 	x, err := id.FromBytes(v.GetId())

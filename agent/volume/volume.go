@@ -40,6 +40,8 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 )
 
 // The names in the directory of a volume.
@@ -94,12 +96,12 @@ func nameOf(task id.ID, v exec.Volume) string {
 // Attach implements [exec.Volumes].
 func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string, error) {
 	name := nameOf(task, v)
-	if err := errors.Join(exec.ValidateVolumeName(name), exec.ValidateVolumeDriver("", v.Options)); err != nil {
-		return "", exec.Rejected(err)
+	if err := errors.Join(volumespec.ValidateName(name), volumespec.ValidateDriver("", v.Options)); err != nil {
+		return "", taskstate.Reject(err)
 	}
 	err := m.attach(ctx, task, name, v)
-	if errors.Is(err, exec.ErrRejected) {
-		return "", exec.Rejected(fmt.Errorf("volume %s: %w", name, err))
+	if errors.Is(err, taskstate.ErrRejected) {
+		return "", taskstate.Reject(fmt.Errorf("volume %s: %w", name, err))
 	}
 	if err != nil {
 		return "", fmt.Errorf("volume %s: %w", name, err)

@@ -15,6 +15,8 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 )
 
 func exists(path string) bool {
@@ -59,7 +61,7 @@ func TestAMissingVolumeOfAStartedTaskIsNotCreated(t *testing.T) {
 	t.Parallel()
 	m := New(t.TempDir())
 	_, err := m.Attach(t.Context(), id.New(), exec.Volume{Name: "db", MustExist: true})
-	if !errors.Is(err, exec.ErrRejected) || exists(filepath.Join(m.dir, "db")) {
+	if !errors.Is(err, taskstate.ErrRejected) || exists(filepath.Join(m.dir, "db")) {
 		t.Errorf("error %v, want a rejection and no new volume", err)
 	}
 }
@@ -70,7 +72,7 @@ func TestNamesOfVolumesAreDocker(t *testing.T) {
 		"db": true, "Db_1.x-y": true, "0a": true, strings.Repeat("a", 255): true,
 		"": false, "a": false, ".a": false, "-a": false, "a/b": false, "..": false, "a b": false, "\ufeffdb": false, "db\r": false, "é1": false, strings.Repeat("a", 256): false,
 	} {
-		if err := exec.ValidateVolumeName(name); (err == nil) != valid {
+		if err := volumespec.ValidateName(name); (err == nil) != valid {
 			t.Errorf("name %q: %v, want valid %v", name, err, valid)
 		}
 	}
@@ -91,7 +93,7 @@ func TestDriverOptions(t *testing.T) {
 		{"", map[string]string{"size": "1g"}, "option size is not supported: mount a file system of that size with the options type and device"},
 		{"", map[string]string{"sync": "1"}, `option "sync" is not supported: want type, device, o or pin`},
 	} {
-		err := exec.ValidateVolumeDriver(tt.driver, tt.options)
+		err := volumespec.ValidateDriver(tt.driver, tt.options)
 		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("driver %q, options %v: %v, want %q", tt.driver, tt.options, err, tt.want)
 		}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -59,7 +59,7 @@ func (c *change) checkFiles(w *Worker, t id.ID, a *assigned) error {
 	if !a.canStart() {
 		return nil
 	}
-	for _, r := range exec.Files(a.template.GetTemplate()) {
+	for _, r := range filespec.References(a.template.GetTemplate()) {
 		x, err := id.FromBytes(r.GetFile())
 		if err != nil {
 			return fmt.Errorf("%w: task %s: secret or config %s: %w", ErrMalformed, t.Short(), r.GetName(), err)
@@ -109,7 +109,7 @@ func (w *Worker) neededFiles() map[id.ID]bool {
 		if !a.canStart() {
 			continue
 		}
-		for _, r := range exec.Files(a.template.GetTemplate()) {
+		for _, r := range filespec.References(a.template.GetTemplate()) {
 			if x, err := id.FromBytes(r.GetFile()); err == nil {
 				needed[x] = true
 			}
@@ -119,7 +119,7 @@ func (w *Worker) neededFiles() map[id.ID]bool {
 }
 
 // readFile returns the data of a secret or config for a container that starts. After a restart of
-// the daemon it waits until a manager has sent the data. It returns [exec.ErrRejected] if the
+// the daemon it waits until a manager has sent the data. It returns [taskstate.ErrRejected] if the
 // managers do not have the data any more.
 func (w *Worker) readFile(ctx context.Context, x id.ID) (sealed.Secret, error) {
 	for waited := false; ; waited = true {
@@ -129,7 +129,7 @@ func (w *Worker) readFile(ctx context.Context, x id.ID) (sealed.Secret, error) {
 		w.mu.Unlock()
 		switch {
 		case sent && data.IsZero():
-			return data, exec.Rejected(errors.New("it was removed from the swarm"))
+			return data, taskstate.Reject(errors.New("it was removed from the swarm"))
 		case sent:
 			return data, nil
 		}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/firstgc"
 	"github.com/skep-project/skep/node"
 	"github.com/skep-project/skep/node/metrics"
@@ -79,7 +79,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 func offers(c *cli.Context) (devices []string, generic map[string]int64, err error) {
 	for _, text := range c.StringSlice("offer-device") {
 		pattern := strings.TrimSpace(text)
-		if err := exec.ValidateDevicePattern(pattern); err != nil {
+		if err := containerspec.ValidateDevicePattern(pattern); err != nil {
 			return nil, nil, iostreams.UsageError("--offer-device %v", err)
 		}
 		devices = append(devices, pattern)
@@ -92,8 +92,8 @@ func offers(c *cli.Context) (devices []string, generic map[string]int64, err err
 		}
 		generic[kind] = n
 	}
-	if len(generic) > exec.MaxGenericResources {
-		return nil, nil, iostreams.UsageError("--node-generic-resource: %d kinds, at most %d", len(generic), exec.MaxGenericResources)
+	if len(generic) > containerspec.MaxGenericResources {
+		return nil, nil, iostreams.UsageError("--node-generic-resource: %d kinds, at most %d", len(generic), containerspec.MaxGenericResources)
 	}
 	return devices, generic, nil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
@@ -36,13 +36,13 @@ func ServiceRow(v *controlv1.ServiceView) Row {
 
 // ServiceMode formats a service's mode for lists.
 func ServiceMode(v *controlv1.ServiceView) string {
-	return strings.ReplaceAll(orchestrate.ModeName(v.GetService().GetSpec()), "-", " ")
+	return strings.ReplaceAll(servicemode.Name(v.GetService().GetSpec()), "-", " ")
 }
 
 // DesiredTasks returns the number of tasks that a service should run. A global service should run one also on the nodes that it
 // leaves out. For a job, these nodes count among the completions.
 func DesiredTasks(v *controlv1.ServiceView) uint64 {
-	if orchestrate.IsJob(v.GetService().GetSpec()) {
+	if servicemode.IsJob(v.GetService().GetSpec()) {
 		return v.GetDesired()
 	}
 	return v.GetDesired() + v.GetLeftOut()
@@ -55,7 +55,7 @@ func replicas(v *controlv1.ServiceView) string {
 	if n := v.GetTemplate().GetPlacement().GetMaxReplicasPerNode(); n > 0 {
 		text += fmt.Sprintf(" (max %d per node)", n)
 	}
-	if orchestrate.IsJob(v.GetService().GetSpec()) {
+	if servicemode.IsJob(v.GetService().GetSpec()) {
 		text += fmt.Sprintf(" (%d/%d completed)", v.GetCompleted(), v.GetCompletions()+v.GetLeftOut())
 	}
 	if v.GetService().GetRemoving() {
@@ -66,7 +66,7 @@ func replicas(v *controlv1.ServiceView) string {
 
 // TaskTable returns the table for the tasks of the services. If all are jobs, it shows their runs.
 func TaskTable(services []*controlv1.ServiceView) Table {
-	if slices.ContainsFunc(services, func(v *controlv1.ServiceView) bool { return !orchestrate.IsJob(v.GetService().GetSpec()) }) {
+	if slices.ContainsFunc(services, func(v *controlv1.ServiceView) bool { return !servicemode.IsJob(v.GetService().GetSpec()) }) {
 		return Tasks
 	}
 	return JobTasks

@@ -19,12 +19,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/cli/completion"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
+	"github.com/skep-project/skep/internal/nftversion"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -137,7 +137,7 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	if err != nil {
 		return iostreams.WithHint(fmt.Errorf("install: %w", err), "remove the cause and repeat the command; a daemon that runs is not changed yet")
 	}
-	if err := nftables.CheckProgram(ctx); err != nil {
+	if err := nftversion.CheckProgram(ctx); err != nil {
 		s.Warn(err.Error() + "; until then, this host runs only services with --network host")
 	}
 	if o.noStart {

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/nftversion"
 	"github.com/skep-project/skep/internal/release"
 	"github.com/skep-project/skep/internal/rpc"
 )
@@ -184,9 +184,9 @@ func (f facts) checkSystem(space int64) error {
 
 // checkNft returns an error if the host cannot run tasks with networks. Such a host may still join.
 func (f facts) checkNft() error {
-	err := nftables.CheckVersion(f.nft)
+	err := nftversion.CheckOutput(f.nft)
 	if f.nft == "" {
-		err = nftables.ErrNoProgram
+		err = nftversion.ErrNoProgram
 	}
 	if err != nil {
 		return fmt.Errorf("%w; until then, the host runs only services with --network host", err)

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -37,7 +37,7 @@ func (e *RunError) Error() string {
 // jobReport returns the progress of the last run of a job. The run also counts if an earlier command started it:
 // a command that is repeated after a failure must not report success.
 func (v *View) jobReport() Report {
-	run := orchestrate.LastRun(v.service.GetService())
+	run := servicemode.LastRun(v.service.GetService())
 	if run == nil && !v.goal.NoRun { // the schedule that it had has started none
 		return Report{Converged: true, Monitored: true}
 	}

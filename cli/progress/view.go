@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -126,7 +126,7 @@ func (v *View) Report() Report {
 	if svc == nil || svc.GetMeta().GetVersion() < v.goal.Version {
 		return Report{}
 	}
-	if orchestrate.IsJob(svc.GetSpec()) {
+	if servicemode.IsJob(svc.GetSpec()) {
 		return v.jobReport()
 	}
 	state := svc.GetUpdate().GetState()
@@ -286,7 +286,7 @@ func isFailure(state modelv1.TaskState) bool {
 // number names the slots of a replicated service or job "1/3" and so on. It adds slots without a
 // task in their place, so that the other lines do not move.
 func (v *View) number(r *Report) {
-	if orchestrate.HasNodeSlots(v.service.GetService().GetSpec()) || r.Total > maxSlotLines {
+	if servicemode.HasNodeSlots(v.service.GetService().GetSpec()) || r.Total > maxSlotLines {
 		return
 	}
 	for number := 1; uint64(len(r.Slots)) < r.Total; number++ {

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -69,10 +69,10 @@ type device struct {
 }
 
 func newDevice(d *modelv1.Device) device {
-	if exec.IsCDIDevice(d.GetSource()) {
+	if containerspec.IsCDIDevice(d.GetSource()) {
 		return device{PathOnHost: d.GetSource()}
 	}
-	return device{d.GetSource(), cmp.Or(d.GetTarget(), d.GetSource()), cmp.Or(d.GetPermissions(), exec.AllDevicePermissions)}
+	return device{d.GetSource(), cmp.Or(d.GetTarget(), d.GetSource()), cmp.Or(d.GetPermissions(), containerspec.AllDevicePermissions)}
 }
 
 // deviceTexts formats devices as --device accepts them.

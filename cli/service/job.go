@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/cli/formatter"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -61,10 +61,10 @@ func overlap(s *modelv1.Schedule) string {
 }
 
 func newJobStatus(v *controlv1.ServiceView) *jobStatus {
-	if !orchestrate.IsJob(v.GetService().GetSpec()) {
+	if !servicemode.IsJob(v.GetService().GetSpec()) {
 		return nil
 	}
-	job, last := v.GetService().GetJob(), orchestrate.LastRun(v.GetService())
+	job, last := v.GetService().GetJob(), servicemode.LastRun(v.GetService())
 	out := &jobStatus{JobIteration: version{last.GetNumber()}, LastExecution: formatter.Time(last.GetStartedAt()),
 		NextRun: formatter.Time(v.GetNextRun()), SkippedAt: formatter.Time(job.GetSkippedAt()), SkippedReason: job.GetSkippedReason()}
 	for _, r := range job.GetRuns() {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -16,7 +16,7 @@ func (p *parser) devices(name string) []*modelv1.Device {
 	var out []*modelv1.Device
 	for _, text := range p.trimmed(name) {
 		d := parseDevice(text)
-		if err := exec.ValidateDevice(d); err != nil {
+		if err := containerspec.ValidateDevice(d); err != nil {
 			p.refuse(name, text, err)
 		}
 		p.check(!slices.ContainsFunc(out, func(o *modelv1.Device) bool { return o.GetSource() == d.GetSource() }),
@@ -48,16 +48,16 @@ func parseDevice(text string) *modelv1.Device {
 // orderPermissions returns the letters of mode in the order of "rwm", and "" for all of them. A mode with
 // other letters is invalid, and stays as it is.
 func orderPermissions(mode string) string {
-	if strings.Trim(mode, exec.AllDevicePermissions) != "" {
+	if strings.Trim(mode, containerspec.AllDevicePermissions) != "" {
 		return mode
 	}
 	ordered := ""
-	for _, r := range exec.AllDevicePermissions {
+	for _, r := range containerspec.AllDevicePermissions {
 		if strings.ContainsRune(mode, r) {
 			ordered += string(r)
 		}
 	}
-	if ordered == exec.AllDevicePermissions {
+	if ordered == containerspec.AllDevicePermissions {
 		return ""
 	}
 	return ordered
@@ -77,7 +77,7 @@ func ParseGenericResource(text string) (kind string, n int64, err error) {
 	kind, number, _ := strings.Cut(text, "=")
 	kind = strings.TrimSpace(kind)
 	count, err := ParseCount(strings.TrimSpace(number))
-	if err != nil || count == 0 || !exec.ValidResourceKind(kind) {
+	if err != nil || count == 0 || !containerspec.ValidResourceKind(kind) {
 		return "", 0, fmt.Errorf("%s: want KIND=NUMBER, such as gpu=1", quote(text))
 	}
 	return kind, int64(count), nil

@@ -6,7 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/calendar"
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -42,7 +43,7 @@ func (p *parser) job(svc *modelv1.ServiceSpec) {
 		return
 	}
 	switch {
-	case !orchestrate.IsJob(svc):
+	case !servicemode.IsJob(svc):
 		p.check(false, "--schedule: only a job runs at certain times; want --mode replicated-job or global-job")
 	case !p.f.IsSet("schedule") && svc.GetSchedule() == nil:
 		p.check(false, "--schedule is missing: the other schedule flags need it")
@@ -73,9 +74,9 @@ func (p *parser) schedule(svc *modelv1.ServiceSpec) {
 		s.Deadline = p.duration("schedule-deadline")
 	}
 	if p.f.IsSet("schedule-keep") {
-		s.Keep = uint32(p.between("schedule-keep", 0, orchestrate.MaxKeptRuns)) //nolint:gosec // in this range, or an error
+		s.Keep = uint32(p.between("schedule-keep", 0, servicemode.MaxKeptRuns)) //nolint:gosec // in this range, or an error
 	}
-	if _, err := orchestrate.ParseCalendar(s); err != nil {
+	if _, err := calendar.Parse(s); err != nil {
 		p.check(false, "--schedule "+err.Error())
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -51,7 +51,7 @@ func (p *parser) changeCapabilities(c *modelv1.ContainerSpec) {
 	}
 	for _, stored := range [][]string{c.CapAdd, c.CapDrop} {
 		for i, name := range stored {
-			stored[i] = exec.CapabilityName(name) // services of 5b875d3 can have CAP_ALL
+			stored[i] = containerspec.CapabilityName(name) // services of 5b875d3 can have CAP_ALL
 		}
 	}
 	add, resetAdded := p.capabilities("cap-add")

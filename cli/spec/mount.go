@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -20,11 +20,11 @@ func (p *parser) mounts(name string) []*modelv1.Mount {
 	for _, text := range p.f.StringSlice(name) {
 		m, err := ParseMount(text)
 		if err != nil {
-			p.refuse(name, exec.HidePasswords(text), err)
+			p.refuse(name, volumespec.HidePasswords(text), err)
 			continue
 		}
 		p.check(!slices.ContainsFunc(out, func(o *modelv1.Mount) bool { return o.Target == m.Target }),
-			fmt.Sprintf("--%s %s: target %s is mounted twice", name, quote(exec.HidePasswords(text)), m.Target))
+			fmt.Sprintf("--%s %s: target %s is mounted twice", name, quote(volumespec.HidePasswords(text)), m.Target))
 		out = append(out, m)
 	}
 	return out

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,7 +27,7 @@ var (
 
 func (p *parser) policies(svc *modelv1.ServiceSpec) {
 	p.restart(svc)
-	if orchestrate.IsJob(svc) {
+	if servicemode.IsJob(svc) {
 		p.jobRestart(svc.GetRestart())
 		p.refuseUpdateFlags()
 		return

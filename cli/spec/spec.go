@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -131,7 +131,7 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 
 // Scale returns a copy of svc with n replicas, which are the completions of a job.
 func Scale(svc *modelv1.ServiceSpec, n uint64) (*modelv1.ServiceSpec, error) {
-	if orchestrate.HasNodeSlots(svc) {
+	if servicemode.HasNodeSlots(svc) {
 		return nil, iostreams.WithHint(errors.New("scale "+svc.GetName()+": a "+globalService(svc)+" has one task on each node"),
 			"add nodes, or limit its nodes with --constraint-add")
 	}
@@ -353,14 +353,14 @@ func (p *parser) mode(svc *modelv1.ServiceSpec) {
 
 // globalService returns what a service with one task on each node is called.
 func globalService(svc *modelv1.ServiceSpec) string {
-	if orchestrate.IsJob(svc) {
+	if servicemode.IsJob(svc) {
 		return "global job"
 	}
 	return "global service"
 }
 
 func (p *parser) replicas(svc *modelv1.ServiceSpec) {
-	if orchestrate.HasNodeSlots(svc) {
+	if servicemode.HasNodeSlots(svc) {
 		p.check(false, "--replicas: a "+globalService(svc)+" has one task on each node")
 		return
 	}

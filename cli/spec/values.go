@@ -11,8 +11,8 @@ import (
 
 	units "github.com/docker/go-units"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -233,7 +233,7 @@ func (p *parser) capabilities(name string) (out []string, reset bool) {
 			reset = true
 			continue
 		}
-		out = append(out, exec.CapabilityName(c))
+		out = append(out, containerspec.CapabilityName(c))
 	}
 	return out, reset
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 )
 
 // allAtOnce begins the warning about a dependency that a deployment cannot follow.
@@ -61,7 +61,7 @@ func (d *deployment) selectDependencies(services []stackspec.Service) bool {
 // obstacle returns why the deployment cannot meet a dependency on one of the services, or "".
 func (d *deployment) obstacle(on stackspec.Dependency, services map[string]stackspec.Service) string {
 	other, exists := services[on.Service]
-	switch isJob := orchestrate.IsJob(other.Spec); {
+	switch isJob := servicemode.IsJob(other.Spec); {
 	case !exists:
 		return "the deployment has no service " + on.Service
 	case on.Condition == stackspec.Started:

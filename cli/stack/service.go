@@ -9,13 +9,13 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/progress"
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -239,7 +239,7 @@ func withVolumeOptions(t, other *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 
 func hasPassword(t *modelv1.TaskTemplate) bool {
 	for _, m := range t.GetContainer().GetMounts() {
-		if options := m.GetVolumeOptions()["o"]; exec.HidePasswords(options) != options {
+		if options := m.GetVolumeOptions()["o"]; volumespec.HidePasswords(options) != options {
 			return true
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -98,7 +98,7 @@ func (s settings) add(at string, m protoreflect.Message) {
 			v.Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
 				text := value.String()
 				if f.Name() == "volume_options" {
-					text = exec.HidePasswords(text) // as the managers return them
+					text = volumespec.HidePasswords(text) // as the managers return them
 				}
 				s[path+"."+key.String()] = text
 				return true

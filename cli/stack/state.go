@@ -8,11 +8,11 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -125,9 +125,9 @@ func (d *deployment) checkState(ctx context.Context) error {
 func checkPins(old, template *modelv1.TaskTemplate) error {
 	for _, m := range template.GetContainer().GetMounts() {
 		wasPinned := slices.ContainsFunc(old.GetContainer().GetMounts(), func(o *modelv1.Mount) bool {
-			return o.GetSource() == m.GetSource() && exec.IsPinned(o)
+			return o.GetSource() == m.GetSource() && volumespec.IsPinned(o)
 		})
-		if wasPinned && !exec.IsPinned(m) {
+		if wasPinned && !volumespec.IsPinned(m) {
 			return fmt.Errorf("volume %s is pinned, and the files do not have its option pin, which the service has; "+
 				"add driver_opts: {pin: \"true\"} to the volume, or remove the service first", m.GetSource())
 		}

@@ -11,8 +11,8 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/backup"
-	"github.com/skep-project/skep/manager/orchestrate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -84,8 +84,8 @@ Join tokens: %s
 		})
 	}
 	for _, v := range p.Services {
-		mode, replicas := strings.ReplaceAll(orchestrate.ModeName(v.Spec), "-", " "), fmt.Sprintf("%d/%d", v.Running, v.Replicas)
-		if orchestrate.HasNodeSlots(v.Spec) {
+		mode, replicas := strings.ReplaceAll(servicemode.Name(v.Spec), "-", " "), fmt.Sprintf("%d/%d", v.Running, v.Replicas)
+		if servicemode.HasNodeSlots(v.Spec) {
 			replicas = fmt.Sprint(v.Running)
 		}
 		services = append(services, formatter.Row{

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/skep-project/skep/cli/conn"
-	"github.com/skep-project/skep/node"
+	"github.com/skep-project/skep/internal/rpc"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
@@ -17,5 +17,5 @@ func callWithWarnings[Q, A any](ctx context.Context, api *conn.Conn, method conn
 	a, err := conn.CallLocal(ctx, api, func(c localv1.LocalClient, ctx context.Context, q Q, options ...grpc.CallOption) (A, error) {
 		return method(c, ctx, q, append(options, grpc.Header(&header))...)
 	}, q)
-	return a, header.Get(node.WarningHeader), err
+	return a, header.Get(rpc.WarningHeader), err
 }

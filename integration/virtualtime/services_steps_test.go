@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -31,7 +32,7 @@ func imageScript(tpl *modelv1.TaskTemplate) exectest.Script {
 	case strings.HasSuffix(image, "slow"):
 		script.PrepareDelay = slowPull
 	case strings.HasSuffix(image, "missing"):
-		script.PrepareErr = exec.Rejected(errors.New("no such image: " + image))
+		script.PrepareErr = taskstate.Reject(errors.New("no such image: " + image))
 	case strings.HasSuffix(image, "exits"):
 		script.Ends = true
 	case strings.HasSuffix(image, "crashes"):
@@ -41,7 +42,7 @@ func imageScript(tpl *modelv1.TaskTemplate) exectest.Script {
 }
 
 // rejecting is the script of a node that lacks something for a task.
-var rejecting = exectest.Script{PrepareErr: exec.Rejected(errors.New("bind source path does not exist: /srv/site"))}
+var rejecting = exectest.Script{PrepareErr: taskstate.Reject(errors.New("bind source path does not exist: /srv/site"))}
 
 // A rejection is a worker that cannot start the tasks of a service.
 type rejection struct{ worker, service string }

@@ -39,3 +39,6 @@ func (h requestHeader) add(ctx context.Context, value string) context.Context {
 func (h requestHeader) values(ctx context.Context) []string {
 	return metadata.ValueFromIncomingContext(ctx, requestHeaders[h])
 }
+
+// WarningHeader is the header in which the answers to Init and Join have warnings for the operator.
+const WarningHeader = "skep-warning"

@@ -10,7 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/manager/control/template"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -23,7 +23,7 @@ import (
 // one error with all faults. old is the present spec of the service, nil for a new service. The result keeps the
 // settings of old for updates and restarts that stack files do not have.
 func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
-	spec, tpl, err := template.Complete(spec, tpl)
+	spec, tpl, err := servicespec.Complete(spec, tpl)
 	if err != nil {
 		return nil, nil, err
 	}

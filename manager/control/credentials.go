@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/manager/control/template"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -42,7 +42,7 @@ func validateCredentials(spec *modelv1.ServiceSpec, auth *modelv1.RegistryAuth, 
 	f.Check(proto.Size(auth) <= maxAuth, "registry credentials for %s: %d bytes, at most %d", faults.Truncate(auth.GetRegistry()), proto.Size(auth), maxAuth)
 	f.Check(len(auth.GetUsername()) <= 256 && printable(auth.GetUsername()),
 		"registry credentials for %s: the user name is longer than 256 bytes or has characters that cannot be printed", faults.Truncate(auth.GetRegistry()))
-	return f.Err(template.Subject(spec))
+	return f.Err(servicespec.Subject(spec))
 }
 
 func printable(text string) bool {
@@ -75,7 +75,7 @@ func updateAuths(tx *store.Tx, svc *modelv1.Service, fresh *modelv1.RegistryAuth
 		auths = append(auths, fresh)
 	}
 	used := []string{registry(svc.GetCurrent()), registry(svc.GetPrevious()), registry(svc.GetTarget())}
-	if run := orchestrate.LastRun(svc); run.GetEndedAt() == 0 {
+	if run := servicemode.LastRun(svc); run.GetEndedAt() == 0 {
 		used = append(used, registry(run.GetRevision()))
 	}
 	svc.RegistryAuths = slices.DeleteFunc(auths, func(a *modelv1.RegistryAuth) bool { return !slices.Contains(used, a.GetRegistry()) })

@@ -12,10 +12,10 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -162,7 +162,7 @@ func (ft fileType) check(spec *modelv1.FileSpec, data []byte) error {
 	switch driver := spec.GetTemplateDriver(); driver {
 	case "":
 	case templateDriver:
-		_, err := exec.ParseFileTemplate(data)
+		_, err := placeholder.ParseFileTemplate(data)
 		f.AddError("data", err)
 	default:
 		f.Check(false, "template driver %q: want %s", faults.Truncate(driver), templateDriver)

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -13,7 +13,7 @@ import (
 
 // modePasses reports whether want is empty or contains the mode of the service.
 func modePasses(spec *modelv1.ServiceSpec, want []string) bool {
-	return oneOf(orchestrate.ModeName(spec), want)
+	return oneOf(servicemode.Name(spec), want)
 }
 
 // taskFilter is a Filter with its references resolved to ids.

@@ -6,9 +6,9 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -33,7 +33,7 @@ func usedRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
 // those of tasks that are stopping and that of each slot, because the update can pause before they are replaced. The run
 // of a job in progress still creates tasks of its revision.
 func taskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
-	if run := orchestrate.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
+	if run := servicemode.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
 		out = append(out, run.GetRevision())
 	}
 	// The rollback of an update that was not completed has the current revision as its target.

@@ -6,8 +6,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/calendar"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
@@ -18,7 +20,7 @@ import (
 
 // checkJobLevel returns an error if spec describes a job and some managers may not know jobs.
 func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
-	if level < featurelevel.Second && orchestrate.IsJob(spec) {
+	if level < featurelevel.Second && servicemode.IsJob(spec) {
 		return request.RefuseLevel("jobs need", featurelevel.Second, level)
 	}
 	return nil
@@ -27,7 +29,7 @@ func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
 // checkNewZone returns an error if spec, which replaces old, gets a time zone that not every leader has. A stored one stays.
 func checkNewZone(old, spec *modelv1.ServiceSpec) error {
 	zone := spec.GetSchedule().GetTimezone()
-	if err := orchestrate.CheckNewZone(zone); err != nil && zone != old.GetSchedule().GetTimezone() {
+	if err := calendar.CheckNewZone(zone); err != nil && zone != old.GetSchedule().GetTimezone() {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: schedule: %v", spec.GetName(), err)
 	}
 	return nil
@@ -37,7 +39,7 @@ func checkNewZone(old, spec *modelv1.ServiceSpec) error {
 // from now. forced requests a run; without a schedule, each new template does. now is Unix
 // nanoseconds of log time.
 func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forced bool, now int64) {
-	if !orchestrate.IsJob(svc.GetSpec()) {
+	if !servicemode.IsJob(svc.GetSpec()) {
 		return
 	}
 	is, was := svc.GetSpec().GetSchedule(), old.GetSchedule()
@@ -48,7 +50,7 @@ func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forc
 		svc.Job.ScheduledUntil = time.Now().UnixNano() // schedules follow the clock, and log time can be ahead of it
 	}
 	// A scheduled run does not continue with more completions, so more of them need a new run.
-	last := orchestrate.LastRun(svc)
+	last := servicemode.LastRun(svc)
 	more := svc.GetSpec().GetReplicatedJob().GetCompletions() > old.GetReplicatedJob().GetCompletions()
 	ended := last == nil || last.GetScheduledAt() != 0 && last.GetEndedAt() != 0
 	if forced || is == nil && (newTemplate || more && ended) {
@@ -58,7 +60,7 @@ func updateJob(svc *modelv1.Service, old *modelv1.ServiceSpec, newTemplate, forc
 
 // oldRunWarnings returns a warning if a run of a job is in progress with another revision than the target.
 func oldRunWarnings(svc *modelv1.Service) []string {
-	run, name := orchestrate.LastRun(svc), svc.GetSpec().GetName()
+	run, name := servicemode.LastRun(svc), svc.GetSpec().GetName()
 	if run == nil || run.GetEndedAt() != 0 || run.GetRevision() == svc.GetTarget() {
 		return nil
 	}
@@ -69,8 +71,8 @@ func oldRunWarnings(svc *modelv1.Service) []string {
 // countRun sets the counts of view for the last run of its job.
 func countRun(snap *store.Snapshot, view *controlv1.ServiceView) {
 	svc := view.GetService()
-	spec, run := svc.GetSpec(), orchestrate.LastRun(svc)
-	if !orchestrate.IsJob(spec) {
+	spec, run := svc.GetSpec(), servicemode.LastRun(svc)
+	if !servicemode.IsJob(spec) {
 		return
 	}
 	for t := range snap.TasksByService(idOf(svc.GetId())) {
@@ -87,7 +89,7 @@ func countRun(snap *store.Snapshot, view *controlv1.ServiceView) {
 		view.Completions = view.GetCompleted() + view.GetDesired()
 	}
 	if schedule := spec.GetSchedule(); schedule != nil {
-		if c, err := orchestrate.ParseCalendar(schedule); err == nil {
+		if c, err := calendar.Parse(schedule); err == nil {
 			if next := c.Next(time.Now()); !next.IsZero() { // log time can be ahead
 				view.NextRun = next.UnixNano()
 			}

@@ -12,9 +12,9 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -42,9 +42,9 @@ func publishes(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) bool {
 // keepChosenPorts gives each port whose published port is open the one that managers have chosen
 // for the same target before.
 func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
-	taken := make(map[schedule.Port]bool, len(ports))
+	taken := make(map[portspec.Port]bool, len(ports))
 	for _, p := range ports {
-		taken[schedule.PortOf(p)] = true
+		taken[portspec.Of(p)] = true
 	}
 	chosen := make(map[uint32][]*modelv1.PublishedPort) // by target
 	for _, o := range old {
@@ -57,12 +57,12 @@ func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
 			continue
 		}
 		for _, o := range chosen[p.GetTarget()] {
-			if taken[schedule.PortOf(o)] {
+			if taken[portspec.Of(o)] {
 				continue
 			}
 			kept := proto.CloneOf(p)
 			if kept.Published = o.GetPublished(); proto.Equal(kept, o) {
-				p.Published, taken[schedule.PortOf(o)] = o.GetPublished(), true
+				p.Published, taken[portspec.Of(o)] = o.GetPublished(), true
 				break
 			}
 		}
@@ -110,14 +110,14 @@ func validatePublishedPorts(f *faults.List, spec *modelv1.ServiceSpec, tpl *mode
 		return
 	}
 	all := slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
-	seen := make(map[schedule.Port]bool)
+	seen := make(map[portspec.Port]bool)
 	for i, p := range all {
-		port := schedule.PortOf(p)
+		port := portspec.Of(p)
 		if port.Number == 0 {
 			continue
 		}
 		where := ""
-		if i >= len(spec.GetPorts()) && slices.ContainsFunc(spec.GetPorts(), func(o *modelv1.PublishedPort) bool { return schedule.PortOf(o) == port }) {
+		if i >= len(spec.GetPorts()) && slices.ContainsFunc(spec.GetPorts(), func(o *modelv1.PublishedPort) bool { return portspec.Of(o) == port }) {
 			// The rollback of a failed update restores only the ports in mode host.
 			where = fmt.Sprintf(", on every node and in mode host; --publish-rm target=%d,mode=host removes the second one", p.GetTarget())
 		}
@@ -142,7 +142,7 @@ func hostNetworkFault(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) stri
 	}
 	for _, p := range tpl.GetHostPorts() {
 		if p.GetPublished() != p.GetTarget() {
-			return fmt.Sprintf("port %s cannot lead to port %d of the containers, because they share the network of their host", schedule.PortOf(p), p.GetTarget())
+			return fmt.Sprintf("port %s cannot lead to port %d of the containers, because they share the network of their host", portspec.Of(p), p.GetTarget())
 		}
 	}
 	return ""
@@ -160,7 +160,7 @@ func portUse(snap *store.Snapshot, p *modelv1.PublishedPort) string {
 // PortUse returns what Skep or its operators use a port of the nodes for, or "". managers are the addresses of the
 // managers, "host:port".
 func PortUse(p *modelv1.PublishedPort, networks *modelv1.NetworkSettings, managers []string) string {
-	port := schedule.PortOf(p)
+	port := portspec.Of(p)
 	if port.UDP {
 		if port.Number == clusterspec.DataPathPort(networks) {
 			return "the nodes send each other the packets of containers through it"
@@ -226,7 +226,7 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 // refuseTakenPort returns an error if another service has published p in a way that excludes svc.
 // It releases the claims of services that no longer use p.
 func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
-	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), schedule.PortOf(p)
+	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
 	const hint = "choose another port"
 	if owner, held := tx.Holder(store.ClaimPort, store.PortKey(p)); held && owner != x {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s", name, port, tx.Service(owner).GetSpec().GetName()), hint)
@@ -259,10 +259,10 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 
 // usesHostPort reports whether one of these revisions of a service publishes the port in mode
 // host.
-func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port schedule.Port, revisions ...uint64) bool {
+func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port portspec.Port, revisions ...uint64) bool {
 	return slices.ContainsFunc(revisions, func(number uint64) bool {
 		return slices.ContainsFunc(snap.Revision(idOf(svc.GetId()), number).GetTemplate().GetHostPorts(),
-			func(p *modelv1.PublishedPort) bool { return schedule.PortOf(p) == port })
+			func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == port })
 	})
 }
 
@@ -293,7 +293,7 @@ func choosePort(tx *store.Tx, p *modelv1.PublishedPort, others []*modelv1.Publis
 	start := rand.N[uint32](count)
 	for i := range uint32(count) {
 		p.Published = clusterspec.FirstChosenPort + (start+i)%count
-		taken := slices.ContainsFunc(others, func(o *modelv1.PublishedPort) bool { return o != p && schedule.PortOf(o) == schedule.PortOf(p) })
+		taken := slices.ContainsFunc(others, func(o *modelv1.PublishedPort) bool { return o != p && portspec.Of(o) == portspec.Of(p) })
 		if !taken && portUse(tx.Snapshot, p) == "" && tx.Publisher(p) == nil {
 			return nil
 		}
@@ -308,15 +308,15 @@ func checkDataPathPort(snap *store.Snapshot, s *modelv1.NetworkSettings) error {
 	p := &modelv1.PublishedPort{Published: clusterspec.DataPathPort(s), Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}
 	if svc := snap.Publisher(p); svc != nil {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "swarm: data path port %d is already published by service %s", p.GetPublished(), svc.GetSpec().GetName()),
-			otherPortHint(snap, svc, schedule.PortOf(p)))
+			otherPortHint(snap, svc, portspec.Of(p)))
 	}
 	return nil
 }
 
 // otherPortHint returns the command with which a service releases a UDP port.
-func otherPortHint(snap *store.Snapshot, svc *modelv1.Service, port schedule.Port) string {
+func otherPortHint(snap *store.Snapshot, svc *modelv1.Service, port portspec.Port) string {
 	name := svc.GetSpec().GetName()
-	is := func(p *modelv1.PublishedPort) bool { return schedule.PortOf(p) == port }
+	is := func(p *modelv1.PublishedPort) bool { return portspec.Of(p) == port }
 	if all := svc.GetSpec().GetPorts(); slices.ContainsFunc(all, is) {
 		target := all[slices.IndexFunc(all, is)].GetTarget()
 		return fmt.Sprintf("let the service publish another port: ctl service update --publish-rm %d/udp --publish-add PORT:%[1]d/udp %s", target, name)

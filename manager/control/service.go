@@ -14,9 +14,10 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
@@ -93,7 +94,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		}
 		tpl.Networks = networks
 		badFiles := resolveFiles(tx, name, tpl, nil)
-		spec, tpl, err := template.Complete(msg.GetSpec(), tpl)
+		spec, tpl, err := servicespec.Complete(msg.GetSpec(), tpl)
 		if err := joinRefusals(badNetworks, badFiles, err); err != nil {
 			return err
 		}
@@ -243,7 +244,7 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 	restorePasswords(next, running, tx.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate())
 	// This follows the change of the networks, because the valid settings of a container
 	// depend on them.
-	spec, next, err := template.Complete(msg.GetSpec(), next)
+	spec, next, err := servicespec.Complete(msg.GetSpec(), next)
 	if err := joinRefusals(badTemplate, err); err != nil {
 		return err
 	}
@@ -343,7 +344,7 @@ func checkImmutableFields(old, spec *modelv1.ServiceSpec) error {
 	if spec.GetName() != old.GetName() {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "renaming services is not supported: %s cannot become %s", old.GetName(), spec.GetName())
 	}
-	if orchestrate.ModeName(spec) != orchestrate.ModeName(old) {
+	if servicemode.Name(spec) != servicemode.Name(old) {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "service mode change is not allowed: remove service %s and create it again", old.GetName())
 	}
 	if spec.GetExclusive() != old.GetExclusive() {

@@ -13,8 +13,8 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -171,7 +171,7 @@ func validateNetworkCount(f *faults.List, count int) {
 func validateAliases(f *faults.List, network string, aliases []string) {
 	f.Check(len(aliases) <= maxAliases, "network %s: %d aliases, at most %d", network, len(aliases), maxAliases)
 	for _, a := range aliases {
-		f.Check(len(a) <= maxHostName && template.IsHostName(a), "alias %q: want letters, digits, -, _ and dots", faults.Truncate(a))
+		f.Check(len(a) <= maxHostName && servicespec.IsHostName(a), "alias %q: want letters, digits, -, _ and dots", faults.Truncate(a))
 	}
 }
 

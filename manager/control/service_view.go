@@ -1,11 +1,11 @@
 package control
 
 import (
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -29,13 +29,13 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 	count, lost := snap.ServiceCount(x), v.lost[x]
 	view := &controlv1.ServiceView{
 		Service:          withoutAuths(svc),
-		Template:         exec.VisibleTemplate(snap.Revision(x, svc.GetTarget()).GetTemplate()),
-		PreviousTemplate: exec.VisibleTemplate(snap.Revision(x, svc.GetPrevious()).GetTemplate()),
+		Template:         volumespec.VisibleTemplate(snap.Revision(x, svc.GetTarget()).GetTemplate()),
+		PreviousTemplate: volumespec.VisibleTemplate(snap.Revision(x, svc.GetPrevious()).GetTemplate()),
 		Desired:          svc.GetSpec().GetReplicated().GetReplicas(),
 		Running:          uint64(count.Running - lost), //nolint:gosec // lost is at most count.Running
 	}
 	view.Networks = networkSummaries(snap, svc, view.GetTemplate())
-	if orchestrate.HasNodeSlots(svc.GetSpec()) {
+	if servicemode.HasNodeSlots(svc.GetSpec()) {
 		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
 		view.LeftOut = v.leftOut(svc)
 	}
@@ -49,7 +49,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 // leftOut counts the nodes that a global service or job leaves out. They are no part of the desired tasks, because
 // clients wait until all of those run.
 func (v serviceViewer) leftOut(svc *modelv1.Service) uint64 {
-	if run := orchestrate.LastRun(svc); run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
+	if run := servicemode.LastRun(svc); run.GetState() == modelv1.JobRunState_JOB_RUN_STATE_COMPLETED {
 		return run.GetLeftOut() // later changes of nodes do not concern it
 	}
 	return uint64(len(v.coverage.LeftOut(svc)))

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -62,7 +62,7 @@ func dockerSocketWarnings(name string, tpl *modelv1.TaskTemplate) []string {
 // outageWarnings returns the warnings for a new template with which a service runs nowhere, or writes one volume twice.
 func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
 	spec, revision := svc.GetSpec(), snap.Revision(idOf(svc.GetId()), svc.GetTarget())
-	if spec.GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && slices.ContainsFunc(revision.GetTemplate().GetContainer().GetMounts(), exec.IsPinned) {
+	if spec.GetUpdate().GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST && slices.ContainsFunc(revision.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {
 		warnings = append(warnings, fmt.Sprintf("service %s: under start-first, the old and the new task use a pinned volume at the same time; "+
 			"for a database, use --update-order stop-first", spec.GetName()))
 	}

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -54,7 +54,7 @@ func (s *Server) ListTasks(ctx context.Context, msg *controlv1.ListTasksRequest)
 		if mayOnlyDiscover(ctx) {
 			v = discoveredTask(v)
 		} else if msg.GetTemplates() {
-			v.Template = exec.VisibleTaskTemplate(display.TaskSpec(snap, t))
+			v.Template = placeholder.VisibleTaskTemplate(display.TaskPlaceholders(snap, t))
 		}
 		if !p.addItem(t.ID.Bytes(), v) {
 			break

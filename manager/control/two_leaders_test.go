@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -119,10 +119,10 @@ func givenTwice(snap *store.Snapshot) string {
 			}
 		}
 	}
-	services := map[schedule.Port]string{} // by the ports of every node
+	services := map[portspec.Port]string{} // by the ports of every node
 	for svc := range snap.Services() {
 		for _, p := range svc.GetSpec().GetPorts() {
-			port, name := schedule.PortOf(p), svc.GetSpec().GetName()
+			port, name := portspec.Of(p), svc.GetSpec().GetName()
 			if svc.GetRemoving() {
 				continue
 			}
@@ -134,8 +134,8 @@ func givenTwice(snap *store.Snapshot) string {
 	}
 	for svc := range snap.Services() {
 		for _, p := range snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetHostPorts() {
-			if other, taken := services[schedule.PortOf(p)]; taken && !svc.GetRemoving() {
-				return fmt.Sprintf("service %s publishes port %s on the hosts of its tasks, and service %s on every node", svc.GetSpec().GetName(), schedule.PortOf(p), other)
+			if other, taken := services[portspec.Of(p)]; taken && !svc.GetRemoving() {
+				return fmt.Sprintf("service %s publishes port %s on the hosts of its tasks, and service %s on every node", svc.GetSpec().GetName(), portspec.Of(p), other)
 			}
 		}
 	}

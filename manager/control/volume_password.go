@@ -3,7 +3,7 @@ package control
 import (
 	"maps"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -14,7 +14,7 @@ import (
 // who does not know the password could have it sent to another server.
 func restorePasswords(next *modelv1.TaskTemplate, known ...*modelv1.TaskTemplate) {
 	for _, m := range next.GetContainer().GetMounts() {
-		if !exec.HasHiddenPassword(m.GetVolumeOptions()) {
+		if !volumespec.HasHiddenPassword(m.GetVolumeOptions()) {
 			continue
 		}
 		for _, t := range known {
@@ -30,7 +30,7 @@ func restorePasswords(next *modelv1.TaskTemplate, known ...*modelv1.TaskTemplate
 // same options as m. It prefers the one with the same target.
 func sameVolumeOptions(t *modelv1.TaskTemplate, m *modelv1.Mount) (options string, found bool) {
 	for _, old := range t.GetContainer().GetMounts() {
-		if !maps.Equal(exec.VisibleVolumeOptions(exec.DriverOptions(old)), exec.DriverOptions(m)) {
+		if !maps.Equal(volumespec.VisibleOptions(volumespec.DriverOptions(old)), volumespec.DriverOptions(m)) {
 			continue
 		}
 		if options, found = old.GetVolumeOptions()["o"], true; old.GetTarget() == m.GetTarget() {

@@ -7,8 +7,8 @@ import (
 	"github.com/distribution/reference"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/dispatch/netstate"
@@ -147,7 +147,7 @@ func canStart(t *store.Task) bool {
 
 // referToFiles adds the references of a new task to the secrets and configs of its revision.
 func (w *assignedWork) referToFiles(t *store.Task, rev *modelv1.Revision) {
-	for _, r := range exec.Files(rev.GetTemplate()) {
+	for _, r := range filespec.References(rev.GetTemplate()) {
 		if x, err := id.FromBytes(r.GetFile()); err == nil {
 			k := objectKey{kind: dispatchv1.ObjectKind_OBJECT_KIND_FILE, id: x}
 			w.objects.refer(k)

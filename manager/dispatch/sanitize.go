@@ -7,9 +7,10 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -92,16 +93,16 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 	}
 	if r := d.GetResources(); r != nil {
 		out.Resources = &modelv1.Resources{NanoCpus: r.GetNanoCpus(), MemoryBytes: r.GetMemoryBytes()}
-		for _, kind := range firstKeys(r.GetGeneric(), exec.MaxGenericResources) {
+		for _, kind := range firstKeys(r.GetGeneric(), containerspec.MaxGenericResources) {
 			if out.Resources.Generic == nil {
 				out.Resources.Generic = map[string]int64{}
 			}
-			if exec.ValidResourceKind(kind) {
+			if containerspec.ValidResourceKind(kind) {
 				out.Resources.Generic[kind] = r.GetGeneric()[kind]
 			}
 		}
 	}
-	for _, name := range d.GetDevices()[:min(exec.MaxOfferedDevices, len(d.GetDevices()))] {
+	for _, name := range d.GetDevices()[:min(containerspec.MaxOfferedDevices, len(d.GetDevices()))] {
 		out.Devices = append(out.Devices, rpc.OneLine(name, maxName))
 	}
 	for _, text := range d.GetRoutes()[:min(maxRoutes, len(d.GetRoutes()))] {
@@ -113,7 +114,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		if out.Volumes == nil {
 			out.Volumes = map[string][]byte{}
 		}
-		if x := d.GetVolumes()[name]; len(x) == id.Size && exec.ValidateVolumeName(name) == nil {
+		if x := d.GetVolumes()[name]; len(x) == id.Size && volumespec.ValidateName(name) == nil {
 			out.Volumes[name] = x
 		}
 	}

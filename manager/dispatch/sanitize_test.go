@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -151,17 +151,17 @@ const maxRelay = 16 << 20
 
 func TestANodeOffersALimitedNumberOfDevicesAndResources(t *testing.T) {
 	t.Parallel()
-	d := &modelv1.NodeDescription{Devices: slices.Repeat([]string{"/dev/a\x1b"}, exec.MaxOfferedDevices+1),
+	d := &modelv1.NodeDescription{Devices: slices.Repeat([]string{"/dev/a\x1b"}, containerspec.MaxOfferedDevices+1),
 		Resources: &modelv1.Resources{Generic: map[string]int64{"a b": 1}}}
-	for i := range exec.MaxGenericResources {
+	for i := range containerspec.MaxGenericResources {
 		d.Resources.Generic[fmt.Sprintf("gpu%03d", i)] = 1
 	}
 	got := sanitizeDescription(d)
-	if names := got.GetDevices(); len(names) != exec.MaxOfferedDevices || names[0] != "/dev/a?" {
-		t.Errorf("%d devices, the first is %q; want %d printable ones", len(names), names[0], exec.MaxOfferedDevices)
+	if names := got.GetDevices(); len(names) != containerspec.MaxOfferedDevices || names[0] != "/dev/a?" {
+		t.Errorf("%d devices, the first is %q; want %d printable ones", len(names), names[0], containerspec.MaxOfferedDevices)
 	}
-	if amounts := got.GetResources().GetGeneric(); len(amounts) != exec.MaxGenericResources-1 || amounts["gpu000"] != 1 || amounts["a b"] != 0 {
-		t.Errorf("%d generic resources: %v; want the first %d without the invalid one", len(amounts), amounts, exec.MaxGenericResources)
+	if amounts := got.GetResources().GetGeneric(); len(amounts) != containerspec.MaxGenericResources-1 || amounts["gpu000"] != 1 || amounts["a b"] != 0 {
+		t.Errorf("%d generic resources: %v; want the first %d without the invalid one", len(amounts), amounts, containerspec.MaxGenericResources)
 	}
 }
 

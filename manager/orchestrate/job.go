@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -58,7 +59,7 @@ const (
 func (p *jobPlanner) plan() {
 	started := p.followSchedule()
 	p.dropOldRuns()
-	if LastRun(p.svc) == nil || started {
+	if servicemode.LastRun(p.svc) == nil || started {
 		return
 	}
 	p.readRun()
@@ -71,7 +72,7 @@ func (p *jobPlanner) plan() {
 
 // readRun derives the state of the slots in the last run.
 func (p *jobPlanner) readRun() {
-	p.run, p.busy = LastRun(p.svc), 0
+	p.run, p.busy = servicemode.LastRun(p.svc), 0
 	p.collectSlots()
 	for i := range p.slots {
 		p.classifyJobSlot(&p.slots[i])
@@ -273,12 +274,12 @@ func (p *jobPlanner) finishRun() {
 	case p.frozen(), ended && unfinished == 0, !ended && unfinished > 0:
 	case !ended && total == 0 && p.global():
 		if p.hasLaterNode() {
-			p.editService(func(s *modelv1.Service) { LastRun(s).StartedAt = p.now })
+			p.editService(func(s *modelv1.Service) { servicemode.LastRun(s).StartedAt = p.now })
 		}
 	case ended:
 		p.editService(func(s *modelv1.Service) {
-			LastRun(s).Revision = p.revision()
-			endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_RUNNING, "", 0)
+			servicemode.LastRun(s).Revision = p.revision()
+			endRun(servicemode.LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_RUNNING, "", 0)
 		})
 	case failures > 0:
 		p.endLastRun(modelv1.JobRunState_JOB_RUN_STATE_FAILED, fmt.Sprintf("%d of %d tasks failed", failures, total))
@@ -293,7 +294,7 @@ const maxLeftOutReasons = 10
 // endLastRun records the end of the run, with the nodes that it has left out.
 func (p *jobPlanner) endLastRun(state modelv1.JobRunState, message string) {
 	p.editService(func(svc *modelv1.Service) {
-		run := LastRun(svc)
+		run := servicemode.LastRun(svc)
 		endRun(run, state, message, p.now)
 		for i := range p.slots {
 			if s := &p.slots[i]; p.Remembers && s.wanted && s.state == open && p.skipsNode(s) {

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -36,7 +37,7 @@ func TestARunNamesTheNodesThatItLeavesOut(t *testing.T) {
 	j.settle(t)
 	j.end(taskstate.Complete, anyTask)
 	j.settle(t)
-	run, want := LastRun(j.Service), []string{"dev1 is down", "dev2 is paused"}
+	run, want := servicemode.LastRun(j.Service), []string{"dev1 is down", "dev2 is paused"}
 	if run.GetState() != stateCompleted || run.GetLeftOut() != 2 || !slices.Equal(run.GetLeftOutReasons(), want) {
 		t.Errorf("run %v, want that it has completed without %q", run, want)
 	}

@@ -4,14 +4,13 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 const (
 	// lateAfter is the delay after which a run counts as late. A change of leader takes less.
 	lateAfter = time.Minute
-	// MaxKeptRuns limits the runs in a service record.
-	MaxKeptRuns = 100
 )
 
 // StartRun starts a run of the job s, which the caller must own. It stops the run that is in
@@ -22,7 +21,7 @@ func StartRun(s *modelv1.Service, scheduledAt, now int64) {
 		s.Job = &modelv1.JobStatus{}
 	}
 	number := uint64(1)
-	if last := LastRun(s); last != nil {
+	if last := servicemode.LastRun(s); last != nil {
 		number = last.GetNumber() + 1
 		if last.GetEndedAt() == 0 {
 			endRun(last, modelv1.JobRunState_JOB_RUN_STATE_STOPPED, fmt.Sprintf("run %d replaced it", number), now)
@@ -33,15 +32,6 @@ func StartRun(s *modelv1.Service, scheduledAt, now int64) {
 		State: modelv1.JobRunState_JOB_RUN_STATE_RUNNING,
 	})
 	s.Job.ScheduledUntil = max(s.Job.GetScheduledUntil(), scheduledAt)
-}
-
-// LastRun returns the run of a job that is in progress or ended last, or nil.
-func LastRun(s *modelv1.Service) *modelv1.JobRun {
-	runs := s.GetJob().GetRuns()
-	if len(runs) == 0 {
-		return nil
-	}
-	return runs[len(runs)-1]
 }
 
 func endRun(r *modelv1.JobRun, state modelv1.JobRunState, message string, now int64) {

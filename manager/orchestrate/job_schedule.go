@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skep-project/skep/internal/calendar"
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -21,7 +23,7 @@ func (p *jobPlanner) followSchedule() (started bool) {
 	}
 	clock := p.clock()
 	p.enforceDeadline(time.Duration(schedule.GetDeadline()), clock)
-	c, err := ParseCalendar(schedule)
+	c, err := calendar.Parse(schedule)
 	if err != nil {
 		return false // control accepts only valid schedules, so a newer version wrote this one
 	}
@@ -81,7 +83,7 @@ func (p *jobPlanner) hasRunFor(due, clock time.Time) bool {
 
 // startDue starts or skips the run of a scheduled time. clock is the present time.
 func (p *jobPlanner) startDue(schedule *modelv1.Schedule, due, clock int64) (started bool) {
-	last := LastRun(p.svc)
+	last := servicemode.LastRun(p.svc)
 	running := last != nil && last.GetEndedAt() == 0
 	deadline := schedule.GetDeadline()
 	switch {
@@ -96,7 +98,7 @@ func (p *jobPlanner) startDue(schedule *modelv1.Schedule, due, clock int64) (sta
 	default:
 		p.editService(func(s *modelv1.Service) {
 			StartRun(s, due, p.now)
-			LastRun(s).Late = clock-due > int64(lateAfter)
+			servicemode.LastRun(s).Late = clock-due > int64(lateAfter)
 		})
 		return true
 	}
@@ -149,7 +151,7 @@ func (p *jobPlanner) skip(due int64, reason string) {
 // enforceDeadline ends the run in progress if its deadline has passed. The deadline of a run that
 // an operator started counts from its start, which is a log time.
 func (p *jobPlanner) enforceDeadline(deadline time.Duration, clock time.Time) {
-	last := LastRun(p.svc)
+	last := servicemode.LastRun(p.svc)
 	if deadline == 0 || last == nil || last.GetEndedAt() != 0 {
 		return
 	}
@@ -162,7 +164,7 @@ func (p *jobPlanner) enforceDeadline(deadline time.Duration, clock time.Time) {
 		return
 	}
 	p.editService(func(s *modelv1.Service) {
-		endRun(LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT, "it had not ended at its deadline", p.now)
+		endRun(servicemode.LastRun(s), modelv1.JobRunState_JOB_RUN_STATE_TIMED_OUT, "it had not ended at its deadline", p.now)
 	})
 }
 
@@ -175,8 +177,8 @@ func (p *jobPlanner) dropOldRuns() {
 	if keep == 0 {
 		keep = defaultKeptRuns
 	}
-	if keep < 0 || keep > MaxKeptRuns {
-		keep = MaxKeptRuns
+	if keep < 0 || keep > servicemode.MaxKeptRuns {
+		keep = servicemode.MaxKeptRuns
 	}
 	runs := p.svc.GetJob().GetRuns()
 	ended := len(runs)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -77,7 +78,7 @@ func TestAClockThatWasADayAheadMovesNoSchedule(t *testing.T) {
 			j.Now, j.Clock = j.Now.Add(wait), j.Clock.Add(wait*10/9)
 		}
 		j.settle(t)
-		run := LastRun(j.Service)
+		run := servicemode.LastRun(j.Service)
 		if at := time.Unix(0, run.GetScheduledAt()); !at.Equal(next) || run.GetLate() || j.Clock.Sub(next) > time.Second {
 			t.Errorf("at %v a run started for %v, late %v; want one for %v in time", j.Clock, at, run.GetLate(), next)
 		}
@@ -187,8 +188,8 @@ func TestARunThatOnlyRetriesFailsAtTheNextTime(t *testing.T) {
 		}
 		j.Now = next
 		j.settle(t)
-		if got := j.runs(); got != tt.want || tt.retry != taskstate.Complete && LastRun(j.Service).GetRevision() != 2 {
-			t.Errorf("%s: runs %q with %v, want %q with the correction", tt.name, got, LastRun(j.Service), tt.want)
+		if got := j.runs(); got != tt.want || tt.retry != taskstate.Complete && servicemode.LastRun(j.Service).GetRevision() != 2 {
+			t.Errorf("%s: runs %q with %v, want %q with the correction", tt.name, got, servicemode.LastRun(j.Service), tt.want)
 		}
 	}
 }

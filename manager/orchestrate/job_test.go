@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -181,7 +182,7 @@ func TestAFailedTaskOfAJobIsRetriedByThePolicy(t *testing.T) {
 	j.end(taskstate.Failed, anyTask)
 	j.settle(t)
 	j.want(t, "without attempts", "1 failed 1", 0)
-	if got, want := LastRun(j.Service).GetMessage(), "1 of 2 tasks failed"; got != want {
+	if got, want := servicemode.LastRun(j.Service).GetMessage(), "1 of 2 tasks failed"; got != want {
 		t.Errorf("message %q, want %q", got, want)
 	}
 }
@@ -310,7 +311,7 @@ func TestJobInvariants(t *testing.T) {
 		if r := j.step(); r.Service != nil || len(r.Slots) > 0 {
 			t.Errorf("the plan is not empty at the end: %s", show(r))
 		}
-		last := LastRun(j.Service)
+		last := servicemode.LastRun(j.Service)
 		if state := last.GetState(); state != stateCompleted && state != stateFailed {
 			t.Errorf("run %d is %v at the end", last.GetNumber(), state)
 		}
@@ -354,7 +355,7 @@ func (j *simulatedJob) event(t *rapid.T) {
 func (j *simulatedJob) checkPlan(t *rapid.T) {
 	before, made := j.mayRun(), j.made
 	completedSlots := make(map[uint64]bool)
-	run := LastRun(j.Service).GetNumber()
+	run := servicemode.LastRun(j.Service).GetNumber()
 	for _, task := range j.Tasks {
 		if task.Run == run && succeeded(task) {
 			completedSlots[task.Slot] = true
@@ -404,7 +405,7 @@ func TestRunContinuesWithTheCurrentRevision(t *testing.T) {
 	if got, want := show(j.step()), "2: make r2"; got != want {
 		t.Errorf("plan %q after scaling, want %q", got, want)
 	}
-	if run := LastRun(j.Service); run.GetRevision() != 2 || run.GetState() != stateRunning {
+	if run := servicemode.LastRun(j.Service); run.GetRevision() != 2 || run.GetState() != stateRunning {
 		t.Errorf("run %v, want it running with revision 2", run)
 	}
 }

@@ -38,6 +38,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -100,7 +101,7 @@ func Plan(s Situation) Result {
 	switch {
 	case s.Service.GetRemoving():
 		p.removeUnwanted()
-	case IsJob(s.Service.GetSpec()):
+	case servicemode.IsJob(s.Service.GetSpec()):
 		(&jobPlanner{planner: p}).plan()
 	default:
 		p.planService()
@@ -191,7 +192,7 @@ func (p *planner) wakeAt(nanos int64) {
 }
 
 // global reports whether the service has one slot per node.
-func (p *planner) global() bool { return HasNodeSlots(p.Service.GetSpec()) }
+func (p *planner) global() bool { return servicemode.HasNodeSlots(p.Service.GetSpec()) }
 
 func (p *planner) emit(plan SlotPlan) {
 	if len(plan.Updates) > 0 || plan.Create != 0 {

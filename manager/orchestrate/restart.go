@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -32,7 +33,7 @@ func (p *planner) restart(s *slot, plan *SlotPlan) {
 // deferReplacements finds the tasks that have waited for a node, and would now start beside another task of their slot. None
 // waits for a node with a condition, which may never confirm the stop.
 func (p *planner) deferReplacements() {
-	if p.successorRole() == roleOverlapping && !IsJob(p.svc.GetSpec()) {
+	if p.successorRole() == roleOverlapping && !servicemode.IsJob(p.svc.GetSpec()) {
 		return
 	}
 	for i := range p.slots {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -14,7 +15,7 @@ import (
 // gets no update. The revision of a job applies to its next run, so a job has no updates.
 func Revise(s *modelv1.Service, revision uint64, now int64) {
 	s.LastRevision = max(s.GetLastRevision(), revision)
-	if s.GetCurrent() == 0 || IsJob(s.GetSpec()) {
+	if s.GetCurrent() == 0 || servicemode.IsJob(s.GetSpec()) {
 		s.Current, s.Target = revision, revision
 		return
 	}

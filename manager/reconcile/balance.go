@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -75,9 +75,9 @@ func (r *round) whyFixed(service id.ID, svc *modelv1.Service) string {
 	switch {
 	case svc == nil, svc.GetRemoving():
 		return "it is being removed"
-	case orchestrate.IsJob(svc.GetSpec()):
+	case servicemode.IsJob(svc.GetSpec()):
 		return "it is a job"
-	case orchestrate.HasNodeSlots(svc.GetSpec()):
+	case servicemode.HasNodeSlots(svc.GetSpec()):
 		return "it is global"
 	case update == modelv1.UpdateState_UPDATE_STATE_PAUSED, update == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED:
 		return "its update is paused"
@@ -103,7 +103,7 @@ var sharedVolumes = []string{"nfs", "nfs4", "cifs", "smb3"}
 // hasLocalData reports whether m is a volume whose data does not follow a task to another node. An
 // anonymous volume is deleted with its task anyway.
 func hasLocalData(m *modelv1.Mount) bool {
-	return featurelevel.IsVolume(m) && m.GetSource() != "" && (!IsShared(m) || exec.IsPinned(m))
+	return featurelevel.IsVolume(m) && m.GetSource() != "" && (!IsShared(m) || volumespec.IsPinned(m))
 }
 
 // IsShared reports whether the volume of m has the same data on each node.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -24,7 +25,7 @@ func (sp *servicePlanner) refusal(number uint64, node id.ID, ownRoom bool, o *ou
 		if reason, lacksResources = sp.scheduler().Refusal(g, node); reason == "" {
 			_, reason = sp.attachable(sp.templateNetworks(number), 1, o)
 		}
-	case !g.NeedsRoom(), orchestrate.IsJob(sp.service.GetSpec()), // a run waits for room
+	case !g.NeedsRoom(), servicemode.IsJob(sp.service.GetSpec()), // a run waits for room
 		slices.ContainsFunc(sp.inSlot(slot), func(t *store.Task) bool { return t.Revision == number }):
 		reason = g.Refusal(&sp.nodes[node].place)
 	default:

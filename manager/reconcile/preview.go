@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
@@ -198,7 +199,7 @@ type Step struct {
 // tasks that it places take room from those of later calls.
 func (p *Preview) Steps(service id.ID) (steps []Step) {
 	sp := p.round.plannerOf(service)
-	o := outcome{global: orchestrate.HasNodeSlots(sp.service.GetSpec())}
+	o := outcome{global: servicemode.HasNodeSlots(sp.service.GetSpec())}
 	s := sp.situation(&o)
 	s.Holds, s.Nodes = false, p.nodesWithoutDeadlines()
 	slots := sp.plan(s).Slots

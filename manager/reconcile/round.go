@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
@@ -116,7 +117,7 @@ func (r *round) service(service id.ID) outcome {
 	if svc == nil {
 		return outcome{}
 	}
-	o := outcome{global: orchestrate.HasNodeSlots(svc.GetSpec())}
+	o := outcome{global: servicemode.HasNodeSlots(svc.GetSpec())}
 	sp := r.plannerOf(service)
 	defer sp.borrowBuffers()()
 	sp.pages.service, sp.pages.version = service, svc.GetMeta().GetVersion()

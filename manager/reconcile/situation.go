@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -81,7 +81,7 @@ func (sp *servicePlanner) holds() bool {
 	}
 	if sp.hasOldAgents {
 		for r := range sp.snap.Revisions(sp.id) {
-			if exec.HasNamedVolumes(r.GetTemplate()) {
+			if volumespec.HasNamedVolumes(r.GetTemplate()) {
 				return false
 			}
 		}
@@ -98,8 +98,8 @@ func (sp *servicePlanner) excludesAnew(number uint64, node id.ID) bool {
 // pinsAnew reports whether the target revision pins a volume that the given one does not.
 func (sp *servicePlanner) pinsAnew(number uint64) bool {
 	return slices.ContainsFunc(sp.template(sp.service.GetTarget()).GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return exec.IsPinned(m) && !slices.ContainsFunc(sp.template(number).GetContainer().GetMounts(), func(own *modelv1.Mount) bool {
-			return exec.IsPinned(own) && own.GetSource() == m.GetSource()
+		return volumespec.IsPinned(m) && !slices.ContainsFunc(sp.template(number).GetContainer().GetMounts(), func(own *modelv1.Mount) bool {
+			return volumespec.IsPinned(own) && own.GetSource() == m.GetSource()
 		})
 	})
 }

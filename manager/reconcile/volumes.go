@@ -7,9 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -17,7 +18,7 @@ import (
 
 // hasPinnedVolumes reports whether a new task of a revision has pinned volumes in a slot.
 func (sp *servicePlanner) hasPinnedVolumes(number, slot uint64) bool {
-	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), exec.IsPinned) || len(sp.followed(number, slot)) > 0
+	return slices.ContainsFunc(sp.snap.Revision(sp.id, number).GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) || len(sp.followed(number, slot)) > 0
 }
 
 // placePinned places tasks of a revision that has pinned volumes. Their names can differ between the
@@ -55,7 +56,7 @@ func (sp *servicePlanner) placePinned(number uint64, requests []placementRequest
 // pinnedVolumes returns the pinned volumes of a slot. Those that do not exist yet have a new id. All
 // services of the round share them.
 func (sp *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume, error) {
-	pinned, err := exec.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot)
+	pinned, err := placeholder.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +71,7 @@ func (sp *servicePlanner) pinnedVolumes(number, slot uint64) ([]schedule.Volume,
 		}
 	}
 	for _, v := range sp.followed(number, slot) {
-		if !slices.ContainsFunc(pinned, func(p exec.PinnedVolume) bool { return p.Name == v.GetName() }) {
+		if !slices.ContainsFunc(pinned, func(p placeholder.PinnedVolume) bool { return p.Name == v.GetName() }) {
 			volumes = append(volumes, schedule.VolumeOf(v))
 		}
 	}

@@ -5,11 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -44,7 +45,7 @@ type volumeUse struct {
 // Volumes returns the pinned volumes that a new task of a revision follows in a slot.
 func (f *Follower) Volumes(number, slot uint64) (out []*modelv1.Volume) {
 	for _, m := range f.mounts(number) {
-		if v := NamedVolume(f.snap, f.service, m, slot); v != nil && !exec.IsPinned(m) && !slices.Contains(out, v) && f.follows(number, m, v) {
+		if v := NamedVolume(f.snap, f.service, m, slot); v != nil && !volumespec.IsPinned(m) && !slices.Contains(out, v) && f.follows(number, m, v) {
 			out = append(out, v)
 		}
 	}
@@ -55,7 +56,7 @@ func (f *Follower) Volumes(number, slot uint64) (out []*modelv1.Volume) {
 func (f *Follower) Needs(name string, slots uint64) bool {
 	for _, m := range f.mounts(f.service.GetTarget()) {
 		prefix, _, varies := strings.Cut(m.GetSource(), "{{")
-		if exec.IsPinned(m) || !strings.HasPrefix(name, prefix) {
+		if volumespec.IsPinned(m) || !strings.HasPrefix(name, prefix) {
 			continue
 		}
 		for slot := uint64(1); slot == 1 || varies && slot <= slots; slot++ {
@@ -84,7 +85,7 @@ func NamedVolume(snap *store.Snapshot, service *modelv1.Service, m *modelv1.Moun
 	if !featurelevel.IsVolume(m) || !hasVolumes(snap) {
 		return nil
 	}
-	name, err := exec.VolumeName(m, service, slot)
+	name, err := placeholder.VolumeName(m, service, slot)
 	if err != nil {
 		return nil
 	}
@@ -105,7 +106,7 @@ func (f *Follower) mounts(number uint64) []*modelv1.Mount {
 
 // follows reports whether the tasks of a revision follow v, which their mount m names.
 func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) bool {
-	if orchestrate.HasNodeSlots(f.service.GetSpec()) {
+	if servicemode.HasNodeSlots(f.service.GetSpec()) {
 		return false
 	}
 	switch use := f.useOf(v); {
@@ -222,8 +223,8 @@ func (sp *servicePlanner) withoutUnmarked(volumes []schedule.Volume, number, slo
 	if featurelevel.OfNode(sp.snap.Node(node).GetDescription()) >= featurelevel.Third {
 		return volumes
 	}
-	own, _ := exec.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot) // the caller has read them
+	own, _ := placeholder.PinnedVolumes(sp.snap.Revision(sp.id, number).GetTemplate(), sp.service, slot) // the caller has read them
 	return slices.DeleteFunc(slices.Clone(volumes), func(v schedule.Volume) bool {
-		return !v.Used && !slices.ContainsFunc(own, func(p exec.PinnedVolume) bool { return p.Name == v.Name })
+		return !v.Used && !slices.ContainsFunc(own, func(p placeholder.PinnedVolume) bool { return p.Name == v.Name })
 	})
 }

@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -31,7 +32,7 @@ func (sp *servicePlanner) locateData(volumes []schedule.Volume) {
 // usesVolume reports whether t, a task of any service on the node of v, uses v with a pin or without one.
 func (sp *servicePlanner) usesVolume(t *store.Task, v schedule.Volume) bool {
 	return slices.Contains(t.Volumes, v.ID) || slices.ContainsFunc(sp.snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		name, err := exec.VolumeName(m, sp.snap.Service(t.Service), t.Slot)
+		name, err := placeholder.VolumeName(m, sp.snap.Service(t.Service), t.Slot)
 		return err == nil && featurelevel.IsVolume(m) && name == v.Name
 	})
 }
@@ -51,10 +52,10 @@ func (sp *servicePlanner) unpinnedUsers() map[string]*store.Task {
 			continue
 		}
 		for _, m := range sp.snap.Revision(sp.id, t.Revision).GetTemplate().GetContainer().GetMounts() {
-			name, err := exec.VolumeName(m, sp.service, t.Slot)
+			name, err := placeholder.VolumeName(m, sp.service, t.Slot)
 			switch {
 			case m.GetType() != modelv1.MountType_MOUNT_TYPE_VOLUME || err != nil: // no pinned volume has such a name
-			case exec.IsPinned(m):
+			case volumespec.IsPinned(m):
 				delete(sp.lastUsers, name)
 			default:
 				sp.lastUsers[name] = t

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/id"
 )
 
@@ -228,6 +229,6 @@ func (l *nodeLoad) isMuchFuller(o *nodeLoad) bool {
 // balanced as before.
 func (g *Group) mayChange(from, to *nodeLoad) bool {
 	return from.byService[g.Service]-to.byService[g.Service] == 1 &&
-		!slices.ContainsFunc(g.Spread, func(p Spread) bool { return p.value(&from.Node) != p.value(&to.Node) }) &&
+		!slices.ContainsFunc(g.Spread, func(p constraint.Spread) bool { return valueOf(&from.Node, p.Key) != valueOf(&to.Node, p.Key) }) &&
 		to.failedAt(g) == 0 && from.accepts(g, fixedFilters) && to.accepts(g, filters)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -55,7 +56,7 @@ func (d distribution) group() *Group {
 		}
 	}
 	for _, key := range []string{"node.labels.zone", "node.labels.rack"}[:d.levels] {
-		p, err := ParseSpread(key)
+		p, err := constraint.ParseSpread(key)
 		if err != nil {
 			panic(err)
 		}

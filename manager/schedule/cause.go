@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -67,8 +68,8 @@ func (b *Board) MissingLabels(g *Group, node id.ID) (missing []string) {
 	l.Availability, l.Labels = modelv1.Availability_AVAILABILITY_ACTIVE, make(map[string]string)
 	maps.Copy(l.Labels, b.byID[node].Labels)
 	for _, c := range g.Constraints {
-		if _, has := l.Labels[c.label]; c.attribute == attributeLabel && !c.negated && !has {
-			l.Labels[c.label], missing = c.value, append(missing, c.label+"="+c.value)
+		if _, has := l.Labels[c.Label]; c.Attribute == constraint.NodeLabel && !c.Negated && !has {
+			l.Labels[c.Label], missing = c.Value, append(missing, c.Label+"="+c.Value)
 		}
 	}
 	if !l.accepts(g, filters) {

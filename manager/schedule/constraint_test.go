@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -42,42 +43,20 @@ func TestConstraintMatch(t *testing.T) {
 		{"node.labels.none!=a", true},
 		{"engine.labels.gpu==yes", true},
 	} {
-		c, err := ParseConstraint(tt.constraint)
+		c, err := constraint.Parse(tt.constraint)
 		if err != nil {
 			t.Errorf("ParseConstraint(%q): %v", tt.constraint, err)
 			continue
 		}
-		if got := c.Match(node); got != tt.match {
+		if got := satisfies(node, c); got != tt.match {
 			t.Errorf("%q matches: %t, want %t", tt.constraint, got, tt.match)
 		}
 		if c.String() != tt.constraint {
 			t.Errorf("String of %q is %q", tt.constraint, c)
 		}
 	}
-	if (Constraint{}).Match(node) {
+	if satisfies(node, constraint.Constraint{}) {
 		t.Error("the zero constraint matches a node, want no match")
-	}
-}
-
-func TestParseConstraintErrors(t *testing.T) {
-	t.Parallel()
-	for constraint, want := range map[string]string{
-		"":                          `want "key==value"`,
-		"node.role=manager":         `want "key==value"`,
-		"node.role==":               "no value after the operator",
-		"==a":                       "no key before the operator",
-		"node.role==boss":           `role "boss"`,
-		"node.colour==red":          `unknown key "node.colour"`,
-		"node.labels.==a":           "is not the name of a label",
-		"node.labels.a b==c":        "is not the name of a label",
-		"node.ip==10.1.2":           `"10.1.2" is neither an address nor a network`,
-		"node.hostname==a==b":       "contains an invalid character",
-		"node.labels.a==b\nsecret!": "contains an invalid character",
-	} {
-		_, err := ParseConstraint(constraint)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("ParseConstraint(%q) = %v, want an error with %s", constraint, err, want)
-		}
 	}
 }
 
@@ -89,19 +68,19 @@ func FuzzParseConstraint(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		c, err := ParseConstraint(s)
+		c, err := constraint.Parse(s)
 		if err != nil {
 			if !strings.HasPrefix(err.Error(), "constraint ") {
 				t.Errorf("error for %q does not begin with constraint: %v", s, err)
 			}
 			return
 		}
-		n := &Node{Hostname: s, Address: "10.0.0.1", Labels: map[string]string{c.label: c.value}}
-		same, err := ParseConstraint(c.String())
-		if err != nil || same != c || same.Match(n) != c.Match(n) {
+		n := &Node{Hostname: s, Address: "10.0.0.1", Labels: map[string]string{c.Label: c.Value}}
+		same, err := constraint.Parse(c.String())
+		if err != nil || same != c || satisfies(n, same) != satisfies(n, c) {
 			t.Errorf("ParseConstraint(%q) of its own String = %+v, %v; want %+v", s, same, err, c)
 		}
-		if c.attribute == attributeLabel && c.Match(n) == c.negated {
+		if c.Attribute == constraint.NodeLabel && satisfies(n, c) == c.Negated {
 			t.Errorf("%q does not match a node with this label", s)
 		}
 	})
@@ -128,11 +107,11 @@ func TestAValueThatTheNodeHasNotReportedEvictsNoTask(t *testing.T) {
 		{"node.role==manager", false},
 		{"node.id==0", false},
 	} {
-		c, err := ParseConstraint(tt.constraint)
+		c, err := constraint.Parse(tt.constraint)
 		if err != nil {
 			t.Fatal(err)
 		}
-		g := &Group{Constraints: []Constraint{c}}
+		g := &Group{Constraints: []constraint.Constraint{c}}
 		if got := g.EvictingConstraint(&known); got != tt.constraint {
 			t.Errorf("%s: a node with another value keeps the task", tt.constraint)
 		}
@@ -154,11 +133,11 @@ func TestANodeWithoutAnAddressOfItsOwnHasThatOfItsSession(t *testing.T) {
 		if n.Address != want {
 			t.Errorf("session from %q: address %q, want %q", observed, n.Address, want)
 		}
-		c, err := ParseConstraint("node.ip==10.9.9.9")
+		c, err := constraint.Parse("node.ip==10.9.9.9")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if g := (&Group{Constraints: []Constraint{c}}); g.EvictingConstraint(&n) != "" || g.ViolatedConstraint(&n) == "" {
+		if g := (&Group{Constraints: []constraint.Constraint{c}}); g.EvictingConstraint(&n) != "" || g.ViolatedConstraint(&n) == "" {
 			t.Errorf("session from %q: the node loses its tasks or gets new ones, want neither", observed)
 		}
 	}

@@ -139,7 +139,7 @@ type branch struct {
 func (b *branch) count(g *Group, l *nodeLoad, level int) {
 	b.tasks += l.replicas(g)
 	if level < len(g.Spread) && l.replicas(g) > 0 {
-		b.child(g.Spread[level].value(&l.Node)).count(g, l, level+1)
+		b.child(valueOf(&l.Node, g.Spread[level].Key)).count(g, l, level+1)
 	}
 }
 
@@ -153,7 +153,7 @@ func (b *branch) addNode(g *Group, l *nodeLoad, level int) {
 		b.nodes = append(b.nodes, l)
 		return
 	}
-	b.child(g.Spread[level].value(&l.Node)).addNode(g, l, level+1)
+	b.child(valueOf(&l.Node, g.Spread[level].Key)).addNode(g, l, level+1)
 }
 
 // child returns the child for value and creates it if necessary. The children are sorted

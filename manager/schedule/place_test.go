@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -105,10 +106,10 @@ func TestPlace(t *testing.T) {
 			reason: "no suitable node among 4 (1 already uses port 53/udp, 3 already use port 8080)",
 			nodes:  []Node{ready(1, nil), ready(2, nil), ready(3, nil), ready(4, nil)},
 			put: func(b *Board) {
-				b.AddTask(nodeN(1), db, Resources{Ports: []Port{{Number: 80}, {Number: 8080}}}, true)
-				b.AddTask(nodeN(2), web, Resources{Ports: []Port{{Number: 8080}}}, false)
-				b.AddTask(nodeN(3), db, Resources{Ports: []Port{{Number: 53, UDP: true}}}, true)
-				b.AddTask(nodeN(4), db, Resources{Ports: []Port{{Number: 53}, {Number: 8080, UDP: true}}}, true)
+				b.AddTask(nodeN(1), db, Resources{Ports: []portspec.Port{{Number: 80}, {Number: 8080}}}, true)
+				b.AddTask(nodeN(2), web, Resources{Ports: []portspec.Port{{Number: 8080}}}, false)
+				b.AddTask(nodeN(3), db, Resources{Ports: []portspec.Port{{Number: 53, UDP: true}}}, true)
+				b.AddTask(nodeN(4), db, Resources{Ports: []portspec.Port{{Number: 53}, {Number: 8080, UDP: true}}}, true)
 			},
 			template: &modelv1.TaskTemplate{HostPorts: []*modelv1.PublishedPort{
 				{Published: 8080, Target: 80, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_TCP}, {Published: 53, Target: 53, Protocol: modelv1.PortProtocol_PORT_PROTOCOL_UDP}}}},
@@ -223,7 +224,7 @@ func TestPlaceInvariants(t *testing.T) {
 		board := func() *Board {
 			b := NewBoard(nodes)
 			for i, n := range put {
-				b.AddTask(nodeN(n), []id.ID{web, db}[i%2], Resources{MemoryBytes: 1, Ports: []Port{{Number: 80 + uint32(i%4)}}}, i%3 != 0)
+				b.AddTask(nodeN(n), []id.ID{web, db}[i%2], Resources{MemoryBytes: 1, Ports: []portspec.Port{{Number: 80 + uint32(i%4)}}}, i%3 != 0)
 			}
 			return b
 		}

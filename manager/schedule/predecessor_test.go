@@ -4,11 +4,12 @@ import (
 	"testing"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 )
 
 func TestASuccessorSharesTheRoomOfItsPredecessorAndOfNoOtherTask(t *testing.T) {
 	t.Parallel()
-	port := []Port{{Number: 80}}
+	port := []portspec.Port{{Number: 80}}
 	for _, tt := range []struct {
 		name     string
 		old, new int64 // memory, of 10

@@ -22,10 +22,11 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strconv"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -73,32 +74,12 @@ type Resources struct {
 	// Generic are the amounts of the resources that operators define, by kind.
 	Generic map[string]int64
 	// Ports are the ports of the node that lead to the task. A node has each of them once.
-	Ports []Port
+	Ports []portspec.Port
 }
 
 // ResourcesOf converts r; nil gives the zero value.
 func ResourcesOf(r *modelv1.Resources) Resources {
 	return Resources{NanoCPUs: r.GetNanoCpus(), MemoryBytes: r.GetMemoryBytes(), Generic: r.GetGeneric()}
-}
-
-// A Port is a port of a node.
-type Port struct {
-	Number uint32
-	UDP    bool
-}
-
-// PortOf returns the port of the node that p publishes.
-func PortOf(p *modelv1.PublishedPort) Port {
-	return Port{Number: p.GetPublished(), UDP: p.GetProtocol() == modelv1.PortProtocol_PORT_PROTOCOL_UDP}
-}
-
-// String formats the port for users, for example "8080" or "53/udp".
-func (p Port) String() string {
-	text := strconv.FormatUint(uint64(p.Number), 10)
-	if p.UDP {
-		text += "/udp"
-	}
-	return text
 }
 
 // NodeOf returns the properties of n that placement needs.
@@ -172,13 +153,13 @@ type Group struct {
 	Reserve    Resources
 	// Devices are the devices that a node must offer.
 	Devices     []string
-	Constraints []Constraint
+	Constraints []constraint.Constraint
 	// Platforms are those of the image. Empty allows any node.
 	Platforms []string
 	// MaxPerNode is the maximum number of tasks of the service per node. Zero means no
 	// limit.
 	MaxPerNode uint64
-	Spread     []Spread
+	Spread     []constraint.Spread
 	// Volumes are the pinned volumes of the tasks. They can differ between the tasks of a revision, so
 	// GroupOf leaves the field empty.
 	Volumes []Volume
@@ -206,20 +187,20 @@ func GroupOf(service id.ID, r *modelv1.Revision) (Group, error) {
 		Platforms:    t.GetPlacement().GetPlatforms(),
 	}
 	for _, p := range t.GetHostPorts() {
-		g.Reserve.Ports = append(g.Reserve.Ports, PortOf(p))
+		g.Reserve.Ports = append(g.Reserve.Ports, portspec.Of(p))
 	}
 	for _, d := range t.GetContainer().GetDevices() {
 		g.Devices = append(g.Devices, d.GetSource())
 	}
 	for _, s := range t.GetPlacement().GetConstraints() {
-		c, err := ParseConstraint(s)
+		c, err := constraint.Parse(s)
 		if err != nil {
 			return g, err
 		}
 		g.Constraints = append(g.Constraints, c)
 	}
 	for _, s := range t.GetPlacement().GetSpread() {
-		p, err := ParseSpread(s)
+		p, err := constraint.ParseSpread(s)
 		if err != nil {
 			return g, err
 		}
@@ -231,24 +212,24 @@ func GroupOf(service id.ID, r *modelv1.Revision) (Group, error) {
 // ViolatedConstraint returns the first constraint of the group that n does not satisfy, as the user
 // typed it, or "". Such a node gets no new task.
 func (g *Group) ViolatedConstraint(n *Node) string {
-	return g.firstConstraint(func(c Constraint) bool { return !c.Match(n) })
+	return g.firstConstraint(func(c constraint.Constraint) bool { return !satisfies(n, c) })
 }
 
 // EvictingConstraint is like ViolatedConstraint, for a task that runs on n. It omits constraints on values that n has not
 // reported: an agent that does not know them yet sends empty ones.
 func (g *Group) EvictingConstraint(n *Node) string {
-	return g.firstConstraint(func(c Constraint) bool { return !c.Match(n) && c.isKnown(n) })
+	return g.firstConstraint(func(c constraint.Constraint) bool { return !satisfies(n, c) && isKnown(n, c.Key) })
 }
 
 // ExcludesAnew reports whether g has a constraint that former lacks, and that a value of n violates. Here the address of a
 // session counts: the constraint has changed, not what the managers know of n.
 func (g *Group) ExcludesAnew(former *Group, n *Node) bool {
-	return g.firstConstraint(func(c Constraint) bool {
-		return !c.Match(n) && c.attribute.of(n, c.label) != "" && !slices.ContainsFunc(former.Constraints, c.equal)
+	return g.firstConstraint(func(c constraint.Constraint) bool {
+		return !satisfies(n, c) && valueOf(n, c.Key) != "" && !slices.ContainsFunc(former.Constraints, c.Equal)
 	}) != ""
 }
 
-func (g *Group) firstConstraint(want func(Constraint) bool) string {
+func (g *Group) firstConstraint(want func(constraint.Constraint) bool) string {
 	if i := slices.IndexFunc(g.Constraints, want); i >= 0 {
 		return g.Constraints[i].String()
 	}
@@ -258,7 +239,7 @@ func (g *Group) firstConstraint(want func(Constraint) bool) string {
 // Zones returns the values of n for the spread preferences of the group.
 func (g *Group) Zones(n *Node) (values []string) {
 	for _, p := range g.Spread {
-		values = append(values, p.value(n))
+		values = append(values, valueOf(n, p.Key))
 	}
 	return values
 }

@@ -24,7 +24,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"tags.cncf.io/container-device-interface/pkg/cdi"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,12 +34,12 @@ type Offers struct {
 	cdi      *cdi.Cache // nil if no pattern is for CDI devices
 }
 
-// New returns the offers for patterns, which [exec.ValidateDevicePattern] checks. cdiDirs has the
+// New returns the offers for patterns, which [containerspec.ValidateDevicePattern] checks. cdiDirs has the
 // directories with descriptions of CDI devices; none means the standard ones.
 func New(patterns []string, cdiDirs ...string) (*Offers, error) {
 	o := &Offers{patterns: patterns}
 	for _, p := range patterns {
-		if err := exec.ValidateDevicePattern(p); err != nil {
+		if err := containerspec.ValidateDevicePattern(p); err != nil {
 			return nil, fmt.Errorf("offered device %w", err)
 		}
 	}
@@ -52,7 +52,7 @@ func New(patterns []string, cdiDirs ...string) (*Offers, error) {
 }
 
 // List returns the names of the offered devices that the host has now, in order and at most
-// [exec.MaxOfferedDevices].
+// [containerspec.MaxOfferedDevices].
 func (o *Offers) List() []string {
 	var out []string
 	left := maxFiles
@@ -68,7 +68,7 @@ func (o *Offers) List() []string {
 	out = append(out, o.listCDI()...)
 	slices.Sort(out)
 	out = slices.Compact(out)
-	return out[:min(len(out), exec.MaxOfferedDevices)]
+	return out[:min(len(out), containerspec.MaxOfferedDevices)]
 }
 
 // maxFiles is the number of files that List examines, so that a pattern such as "/*" does not read whole
@@ -131,7 +131,7 @@ func (o *Offers) SpecOpts(devices []*modelv1.Device) (oci.SpecOpts, error) {
 		if _, found := slices.BinarySearch(offered, d.GetSource()); !found {
 			return nil, fmt.Errorf("this node does not offer device %s", d.GetSource())
 		}
-		if exec.IsCDIDevice(d.GetSource()) {
+		if containerspec.IsCDIDevice(d.GetSource()) {
 			names = append(names, d.GetSource())
 			continue
 		}
@@ -152,7 +152,7 @@ func withDevice(d *modelv1.Device) oci.SpecOpts {
 			return fmt.Errorf("device %s: %w", d.GetSource(), err)
 		}
 		before := len(s.Linux.Devices)
-		add := oci.WithDevices(file, cmp.Or(d.GetTarget(), d.GetSource()), cmp.Or(d.GetPermissions(), exec.AllDevicePermissions))
+		add := oci.WithDevices(file, cmp.Or(d.GetTarget(), d.GetSource()), cmp.Or(d.GetPermissions(), containerspec.AllDevicePermissions))
 		if err := add(ctx, client, c, s); err != nil {
 			return fmt.Errorf("device %s: %w", d.GetSource(), err)
 		}

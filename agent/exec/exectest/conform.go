@@ -9,6 +9,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -244,7 +245,7 @@ func rejects(t *testing.T, r *conformanceRun) {
 		c := r.runtime().Task(r.spec(template))
 		r.cleanup(t, c)
 		err := c.Prepare(r.ctx)
-		if !errors.Is(err, exec.ErrRejected) {
+		if !errors.Is(err, taskstate.ErrRejected) {
 			t.Errorf("%s: prepare: %v, want a rejection", name, err)
 		}
 	}

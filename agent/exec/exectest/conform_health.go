@@ -8,12 +8,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func keepsHealth(t *testing.T, r *conformanceRun) {
 	template := proto.CloneOf(r.Forever)
-	template.Container.Health = &modelv1.HealthCheck{Test: []string{exec.TestShell, "exit 0"}, Retries: 7}
+	template.Container.Health = &modelv1.HealthCheck{Test: []string{containerspec.TestShell, "exit 0"}, Retries: 7}
 	began := time.Now()
 	s, c := r.started(t, template)
 	h, err := r.runtime().Task(s).Health(r.ctx)

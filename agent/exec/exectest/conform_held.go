@@ -6,7 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -34,7 +35,7 @@ func releasesHeld(t *testing.T, r *conformanceRun) {
 			must(t, name+": prepare held", c.PrepareHeld(r.ctx))
 		}
 		l, ok := r.listed(t, s.Task)
-		if !ok || l.Started || l.CreatedAt.IsZero() != exec.HasNamedVolumes(template) {
+		if !ok || l.Started || l.CreatedAt.IsZero() != volumespec.HasNamedVolumes(template) {
 			t.Errorf("%s: List returned %+v, %v; want a task that has not started, and has a container only without a volume", name, l, ok)
 		}
 		released := r.runtime().Task(s)
@@ -51,7 +52,7 @@ func rejectsHeld(t *testing.T, r *conformanceRun) {
 		for name, template := range withAndWithoutVolume(faulty) {
 			c := r.runtime().Task(r.spec(template))
 			r.cleanup(t, c)
-			if err := c.PrepareHeld(r.ctx); !errors.Is(err, exec.ErrRejected) {
+			if err := c.PrepareHeld(r.ctx); !errors.Is(err, taskstate.ErrRejected) {
 				t.Errorf("%s, %s: %v, want a rejection", fault, name, err)
 			}
 		}

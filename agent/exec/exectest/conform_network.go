@@ -13,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -146,9 +147,9 @@ func drains(t *testing.T, r *conformanceRun) {
 }
 
 func rejectsNetwork(t *testing.T, r *conformanceRun) {
-	r.network.SetError(exec.Rejected(errors.New("no such network")))
+	r.network.SetError(taskstate.Reject(errors.New("no such network")))
 	c := r.runtime().Task(r.spec(networked(r.Forever)))
-	if err := c.Prepare(r.ctx); !errors.Is(err, exec.ErrRejected) || !strings.Contains(err.Error(), "no such network") {
+	if err := c.Prepare(r.ctx); !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "no such network") {
 		t.Errorf("prepare: %v, want a rejection with the reason", err)
 	}
 	r.network.SetError(nil)

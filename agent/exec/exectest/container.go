@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/placeholder"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 )
 
 // container is one container of a host. The host's mutex guards it.
@@ -83,7 +87,7 @@ func (c *controller) find() (found *container, news <-chan struct{}, script Scri
 }
 
 func (c *controller) PrepareHeld(ctx context.Context) error {
-	if !exec.HasNamedVolumes(c.spec.Template) {
+	if !volumespec.HasNamedVolumes(c.spec.Template) {
 		return c.Prepare(ctx)
 	}
 	found, _, script, err := c.find()
@@ -108,9 +112,9 @@ func (c *controller) fetch(ctx context.Context, script Script) error {
 		return ctx.Err()
 	}
 	if c.spec.Template.GetContainer() == nil {
-		return exec.Rejected(errors.New("the task has no container template"))
+		return taskstate.Reject(errors.New("the task has no container template"))
 	}
-	if _, err := exec.Expand(c.spec); err != nil {
+	if _, err := placeholder.Expand(c.spec.Placeholders()); err != nil {
 		return err
 	}
 	if err := pause(ctx, script.PrepareDelay); err != nil {
@@ -128,7 +132,7 @@ func (c *controller) Prepare(ctx context.Context) error {
 	if err := c.fetch(ctx, script); err != nil {
 		return err
 	}
-	if script.VolumeErr != nil && exec.HasNamedVolumes(c.spec.Template) {
+	if script.VolumeErr != nil && volumespec.HasNamedVolumes(c.spec.Template) {
 		return script.VolumeErr
 	}
 	if err := c.attach(ctx); err != nil {
@@ -156,7 +160,7 @@ func (c *controller) attach(ctx context.Context) error {
 	}
 	c.recordRemains()
 	_, err := c.host.network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex)
-	if errors.Is(err, exec.ErrRejected) {
+	if errors.Is(err, taskstate.ErrRejected) {
 		c.host.mu.Lock()
 		defer c.host.mu.Unlock()
 		delete(c.host.remnants, c.spec.Task)
@@ -209,7 +213,7 @@ func (c *controller) readFiles(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 	files := make(map[string]string)
-	for i, r := range exec.Files(c.spec.Template) {
+	for i, r := range filespec.References(c.spec.Template) {
 		files[r.GetTarget()] = string(contents[i].Reveal())
 	}
 	return files, nil

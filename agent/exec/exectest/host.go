@@ -23,6 +23,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -94,11 +95,11 @@ func ReadScript(s exec.Spec) Script {
 	c := s.Template.GetContainer()
 	image := c.GetImage()
 	if name, _, _ := strings.Cut(image[strings.LastIndex(image, "/")+1:], ":"); name == "missing" {
-		return Script{PrepareErr: exec.Rejected(fmt.Errorf("no such image: %s", image))}
+		return Script{PrepareErr: taskstate.Reject(fmt.Errorf("no such image: %s", image))}
 	}
 	for _, m := range c.GetMounts() {
 		if m.GetType() == modelv1.MountType_MOUNT_TYPE_BIND && !m.GetCreateSource() && strings.HasSuffix(m.GetSource(), "/missing") {
-			return Script{PrepareErr: exec.Rejected(fmt.Errorf("mount at %q: source on this node: stat %s: no such file or directory", m.GetTarget(), m.GetSource()))}
+			return Script{PrepareErr: taskstate.Reject(fmt.Errorf("mount at %q: source on this node: stat %s: no such file or directory", m.GetTarget(), m.GetSource()))}
 		}
 	}
 	words := strings.Fields(strings.Join(slices.Concat(c.GetCommand(), c.GetArgs()), " "))

@@ -10,13 +10,14 @@ import (
 	"github.com/skep-project/skep/agent/network/nftables"
 	"github.com/skep-project/skep/agent/network/overlay"
 	"github.com/skep-project/skep/agent/network/plan"
+	"github.com/skep-project/skep/internal/nftversion"
 )
 
 // Fault returns why this host cannot connect containers to networks, in one sentence. It returns
 // nil if it can, with or without encryption. It tries the links and rules in a network namespace of
 // their own, so the host stays as it is.
 func Fault(ctx context.Context) error {
-	if err := nftables.CheckProgram(ctx); err != nil {
+	if err := nftversion.CheckProgram(ctx); err != nil {
 		return err
 	}
 	return netns.DoNew(func() error {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -19,7 +19,7 @@ const gpusAreDevices = "services name their GPUs under devices, such as nvidia.c
 func (t *translator) devices(at Path, all []types.DeviceMapping) (out []*modelv1.Device) {
 	for i, m := range all {
 		d := device(m)
-		if err := exec.ValidateDevice(d); err != nil {
+		if err := containerspec.ValidateDevice(d); err != nil {
 			t.fault(at.With(strconv.Itoa(i)), "%v", err)
 		}
 		out = append(out, d)
@@ -30,7 +30,7 @@ func (t *translator) devices(at Path, all []types.DeviceMapping) (out []*modelv1
 // device translates one device. compose-go fills in the defaults, which the model leaves empty, and takes the
 // permissions in "/dev/fuse:rw" for a path.
 func device(m types.DeviceMapping) *modelv1.Device {
-	if m.Target != "" && strings.Trim(m.Target, exec.AllDevicePermissions) == "" {
+	if m.Target != "" && strings.Trim(m.Target, containerspec.AllDevicePermissions) == "" {
 		m.Target, m.Permissions = "", m.Target
 	}
 	if m.Target == m.Source {
@@ -38,9 +38,9 @@ func device(m types.DeviceMapping) *modelv1.Device {
 	}
 	letters := []rune(m.Permissions)
 	slices.SortFunc(letters, func(a, b rune) int {
-		return cmp.Compare(strings.IndexRune(exec.AllDevicePermissions, a), strings.IndexRune(exec.AllDevicePermissions, b))
+		return cmp.Compare(strings.IndexRune(containerspec.AllDevicePermissions, a), strings.IndexRune(containerspec.AllDevicePermissions, b))
 	})
-	if string(letters) == exec.AllDevicePermissions {
+	if string(letters) == containerspec.AllDevicePermissions {
 		letters = nil
 	}
 	return &modelv1.Device{Source: m.Source, Target: m.Target, Permissions: string(letters)}
@@ -52,7 +52,7 @@ func (t *translator) genericResources(at Path, all []types.GenericResource) map[
 	out := make(map[string]int64, len(all))
 	for i, r := range all {
 		d := valueOr(r.DiscreteResourceSpec, types.DiscreteGenericResource{})
-		if !exec.ValidResourceKind(d.Kind) || d.Value <= 0 {
+		if !containerspec.ValidResourceKind(d.Kind) || d.Value <= 0 {
 			t.fault(at.With(strconv.Itoa(i)), "want discrete_resource_spec with a kind, such as gpu, and a value above 0")
 		}
 		out[d.Kind] = d.Value

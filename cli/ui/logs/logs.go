@@ -7,8 +7,8 @@ import (
 	"context"
 	"strconv"
 
-	agentlogs "github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/internal/logline"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
@@ -72,7 +72,7 @@ func (r *Reader) lines(m *controlv1.ReadServiceLogsResponse) (lines []Line) {
 		}
 		r.positions[id].After = max(r.positions[id].GetAfter(), l.GetTime(), 1) // 1: the line has no time
 		task := r.tasks[id]
-		line := Line{At: l.GetTime(), Service: task.GetServiceName(), Slot: task.GetNodeName(), Text: agentlogs.Readable(l.GetText()), written: l.GetText()}
+		line := Line{At: l.GetTime(), Service: task.GetServiceName(), Slot: task.GetNodeName(), Text: logline.Readable(l.GetText()), written: l.GetText()}
 		if task.GetSlot() != 0 {
 			line.Slot = strconv.FormatUint(task.GetSlot(), 10)
 		}

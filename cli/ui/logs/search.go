@@ -4,7 +4,7 @@ import (
 	"regexp"
 	"strings"
 
-	agentlogs "github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/internal/logline"
 )
 
 const (
@@ -31,7 +31,7 @@ func NewQuery(text string) Query {
 
 // Matches reports whether q selects a line.
 func (q Query) Matches(l Line) bool {
-	match := agentlogs.NewMatch(q.text)
+	match := logline.NewMatch(q.text)
 	return match.Selects([]byte(l.Text)) || match.Selects(l.written)
 }
 

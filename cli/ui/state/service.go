@@ -7,8 +7,8 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/shell"
-	"github.com/skep-project/skep/manager/orchestrate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -58,13 +58,13 @@ func (s *Service) ShortName() string {
 }
 
 // IsJob reports whether the tasks are meant to end.
-func (s *Service) IsJob() bool { return orchestrate.IsJob(s.Spec()) }
+func (s *Service) IsJob() bool { return servicemode.IsJob(s.Spec()) }
 
 // IsGlobal reports whether the service has a task on each node.
-func (s *Service) IsGlobal() bool { return orchestrate.HasNodeSlots(s.Spec()) }
+func (s *Service) IsGlobal() bool { return servicemode.HasNodeSlots(s.Spec()) }
 
 // LastRun returns the last run of a job, or nil.
-func (s *Service) LastRun() *modelv1.JobRun { return orchestrate.LastRun(s.GetService()) }
+func (s *Service) LastRun() *modelv1.JobRun { return servicemode.LastRun(s.GetService()) }
 
 // UpdateState returns the state of the last update.
 func (s *Service) UpdateState() modelv1.UpdateState { return s.GetService().GetUpdate().GetState() }

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/logline"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -313,7 +313,7 @@ func (s *Swarm) usage(seconds uint64) (all []*controlv1.WatchStatsResponse) {
 
 // ReadServiceLogs implements the Control service. It knows only ids as refs, and no tail.
 func (m *Manager) ReadServiceLogs(ctx context.Context, q *controlv1.ReadServiceLogsRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[controlv1.ReadServiceLogsResponse], error) {
-	after, refs, match, read := map[string]int64{}, q.GetRefs(), logs.NewMatch(q.GetMatch()), 0
+	after, refs, match, read := map[string]int64{}, q.GetRefs(), logline.NewMatch(q.GetMatch()), 0
 	for _, p := range q.GetPositions() {
 		after[string(p.GetTask())] = p.GetAfter()
 	}

@@ -4,8 +4,8 @@ import (
 	"sync"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -69,8 +69,8 @@ func NewCoverage(snap *store.Snapshot) Coverage {
 // LeftOut returns the nodes that satisfy the constraints of a global service and are not drained, but have no task that should
 // run. Of a job, it considers the nodes of the last run, and a completed task counts too.
 func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
-	x, revision, run := idOf(svc.GetId()), svc.GetTarget(), orchestrate.LastRun(svc)
-	if !orchestrate.HasNodeSlots(svc.GetSpec()) || svc.GetRemoving() || run == nil && orchestrate.IsJob(svc.GetSpec()) {
+	x, revision, run := idOf(svc.GetId()), svc.GetTarget(), servicemode.LastRun(svc)
+	if !servicemode.HasNodeSlots(svc.GetSpec()) || svc.GetRemoving() || run == nil && servicemode.IsJob(svc.GetSpec()) {
 		return nil
 	}
 	if run != nil {

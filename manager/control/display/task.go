@@ -8,7 +8,7 @@ import (
 
 	units "github.com/docker/go-units"
 
-	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/exclusive"
@@ -97,11 +97,11 @@ func NextTaskAt(snap *store.Snapshot, t *store.Task, preview func() *reconcile.P
 	return 0
 }
 
-// TaskSpec returns the values that the agent of a task has for placeholders.
-func TaskSpec(snap *store.Snapshot, t *store.Task) exec.Spec {
+// TaskPlaceholders returns the values that the agent of a task has for placeholders.
+func TaskPlaceholders(snap *store.Snapshot, t *store.Task) placeholder.Task {
 	spec, host := snap.Service(t.Service).GetSpec(), snap.Node(t.Node).GetDescription()
-	return exec.Spec{
-		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: snap.Revision(t.Service, t.Revision).GetTemplate(),
+	return placeholder.Task{
+		ID: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: snap.Revision(t.Service, t.Revision).GetTemplate(),
 		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(),
 		NodeHostname: host.GetHostname(), NodeOS: host.GetOs(), NodeArchitecture: host.GetArchitecture(),
 	}

@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -100,5 +100,5 @@ func image(snap *store.Snapshot, svc *modelv1.Service) string {
 }
 
 func mode(svc *modelv1.Service) string {
-	return orchestrate.ModeName(svc.GetSpec())
+	return servicemode.Name(svc.GetSpec())
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -15,7 +15,7 @@ import (
 
 // refusingNodes adds the nodes that get no task of a global service or job. tasks are the current ones.
 func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
-	if !orchestrate.HasNodeSlots(svc.GetSpec()) && svc.GetRefusal() == "" {
+	if !servicemode.HasNodeSlots(svc.GetSpec()) && svc.GetRefusal() == "" {
 		return
 	}
 	name, text := svc.GetSpec().GetName(), svc.GetRefusal()
@@ -34,7 +34,7 @@ func (e *explainer) refusingNodes(svc *modelv1.Service, tasks []*store.Task) {
 		e.add(rankFailing, name+": "+text, command, append(RefusalLines(refusals), evidence)...)
 		return
 	}
-	if orchestrate.LastRun(svc).GetEndedAt() != 0 { // the run has its own list
+	if servicemode.LastRun(svc).GetEndedAt() != 0 { // the run has its own list
 		return
 	}
 	leftOut := make(map[id.ID]bool)

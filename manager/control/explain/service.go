@@ -6,11 +6,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/calendar"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -20,7 +21,7 @@ import (
 // should run, or else the newest. A successor counts also after its failure, until the managers replace it or give it up.
 // Of a job, it returns those of the last run.
 func (e *explainer) currentTasks(svc *modelv1.Service) (tasks []*store.Task) {
-	run, index := orchestrate.LastRun(svc).GetNumber(), make(map[display.Slot]int)
+	run, index := servicemode.LastRun(svc).GetNumber(), make(map[display.Slot]int)
 	for t := range e.snap.TasksByService(idOf(svc.GetId())) { // oldest first
 		if t.Desired == taskstate.Remove && !svc.GetRemoving() || t.Run != run {
 			continue
@@ -205,13 +206,13 @@ func (e *explainer) failureText(t *store.Task) string {
 
 // job adds the result of the last run of a job, and the times without a run.
 func (e *explainer) job(svc *modelv1.Service) {
-	if !orchestrate.IsJob(svc.GetSpec()) {
+	if !servicemode.IsJob(svc.GetSpec()) {
 		return
 	}
-	name, run, job := svc.GetSpec().GetName(), orchestrate.LastRun(svc), svc.GetJob()
+	name, run, job := svc.GetSpec().GetName(), servicemode.LastRun(svc), svc.GetJob()
 	next := e.nextRun(svc)
 	if schedule := svc.GetSpec().GetSchedule(); schedule != nil {
-		if _, err := orchestrate.ParseCalendar(schedule); err != nil { // a former leader had a file for its time zone
+		if _, err := calendar.Parse(schedule); err != nil { // a former leader had a file for its time zone
 			e.add(rankStopped, name+": its schedule starts no runs", "ctl service update --schedule-timezone ZONE "+name, next)
 		}
 	}
@@ -247,7 +248,7 @@ func (e *explainer) nextRun(svc *modelv1.Service) string {
 	if svc.GetSpec().GetSchedule() == nil {
 		return ""
 	}
-	c, err := orchestrate.ParseCalendar(svc.GetSpec().GetSchedule())
+	c, err := calendar.Parse(svc.GetSpec().GetSchedule())
 	if err != nil {
 		return "its schedule cannot be read: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	}

@@ -9,9 +9,9 @@ import (
 
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -142,7 +142,7 @@ func countFailures(count int) string {
 // ended explains the end of a task that has no successor yet. The result is empty if the task was to end.
 func (e *explainer) ended(t *store.Task) reason {
 	svc := e.snap.Service(t.Service)
-	if t.Desired > taskstate.Running || t.Observed == taskstate.Complete && orchestrate.IsJob(svc.GetSpec()) {
+	if t.Desired > taskstate.Running || t.Observed == taskstate.Complete && servicemode.IsJob(svc.GetSpec()) {
 		return reason{}
 	}
 	at, again := e.preview.Restart(t)
@@ -191,7 +191,7 @@ func (e *explainer) loop(t *store.Task) reason {
 	switch count, last := e.preview.Failures(t); {
 	case count > 1 && last == before:
 		return e.failed(before, next, true)
-	case before.Observed == taskstate.Complete && before.Reason == "" && !orchestrate.IsJob(e.snap.Service(t.Service).GetSpec()):
+	case before.Observed == taskstate.Complete && before.Reason == "" && !servicemode.IsJob(e.snap.Service(t.Service).GetSpec()):
 		return endsAgain(before, next)
 	}
 	return reason{}

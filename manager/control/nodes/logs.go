@@ -11,9 +11,9 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
 
-	"github.com/skep-project/skep/agent/exec"
-	"github.com/skep-project/skep/agent/logs"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/logline"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/wait"
 	"github.com/skep-project/skep/manager/control/display"
@@ -40,8 +40,8 @@ func (s *Server) ReadServiceLogs(msg *controlv1.ReadServiceLogsRequest, stream g
 	if s.cfg.OpenNode == nil {
 		return rpc.Errorf(errdefs.ErrNotImplemented, "this manager cannot ask nodes")
 	}
-	if n := len(msg.GetMatch()); n > logs.MaxMatch {
-		return rpc.Errorf(errdefs.ErrInvalidArgument, "search the logs: the text has %d bytes, want at most %d", n, logs.MaxMatch)
+	if n := len(msg.GetMatch()); n > logline.MaxMatch {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "search the logs: the text has %d bytes, want at most %d", n, logline.MaxMatch)
 	}
 	snap := s.snapshot()
 	tasks, err := selectTasks(snap, msg.GetRefs())
@@ -145,7 +145,7 @@ func (s *logStream) addNodes(ctx context.Context, later bool) {
 
 // mergeOlder sends the lines that exist already.
 func (s *logStream) mergeOlder(ctx context.Context) error {
-	var sources []logs.Source
+	var sources []logline.Source
 	for _, n := range s.nodes {
 		sources = append(sources, &olderLines{ctx: ctx, node: n})
 	}
@@ -156,7 +156,7 @@ func (s *logStream) mergeOlder(ctx context.Context) error {
 		lines, size = nil, 0
 		return err
 	}
-	err := logs.Merge(sources, func(l *localv1.LogLine) error {
+	err := logline.Merge(sources, func(l *localv1.LogLine) error {
 		lines = append(lines, l)
 		if size += len(l.GetText()); size < maxLogText && len(lines) < maxLogLines {
 			return nil
@@ -197,7 +197,7 @@ func logTask(snap *store.Snapshot, task id.ID) *controlv1.LogTask {
 	if t := snap.Task(task); t != nil {
 		out.Service, out.Slot, out.Node = t.Service.Bytes(), t.Slot, t.Node.Bytes()
 		out.ServiceName, out.NodeName = snap.Service(t.Service).GetSpec().GetName(), display.NodeName(snap.Node(t.Node))
-		out.Attributes = exec.LogDetails(display.TaskSpec(snap, t))
+		out.Attributes = placeholder.LogDetails(display.TaskPlaceholders(snap, t))
 	}
 	return out
 }
@@ -377,7 +377,7 @@ type olderLines struct {
 	lines []*localv1.LogLine
 }
 
-// Next implements [logs.Source]. It waits for the node.
+// Next implements [logline.Source]. It waits for the node.
 func (o *olderLines) Next() (*localv1.LogLine, error) {
 	for len(o.lines) == 0 {
 		select {

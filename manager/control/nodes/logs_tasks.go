@@ -9,8 +9,8 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/store"
 )
 
@@ -145,7 +145,7 @@ func (s *taskSelection) serviceNames(snap *store.Snapshot) (names []string) {
 func (s *taskSelection) checkDriver(snap *store.Snapshot) error {
 	name := ""
 	for t := range s.all(snap) {
-		if snap.Revision(t.Service, t.Revision).GetTemplate().GetLogDriver().GetName() != template.LogDriverNone {
+		if snap.Revision(t.Service, t.Revision).GetTemplate().GetLogDriver().GetName() != servicespec.LogDriverNone {
 			return nil
 		}
 		name = snap.Service(t.Service).GetSpec().GetName()

@@ -6,9 +6,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -24,7 +24,7 @@ import (
 // service follows it and must find its data.
 func (n newPins) addUser(snap *store.Snapshot, v *controlv1.ServiceView) (names []string) {
 	for name, m := range slotMounts(v, slotsOf(snap, v.GetService())) {
-		if p, asked := n[name]; asked && !p.known && !exec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
+		if p, asked := n[name]; asked && !p.known && !volumespec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
 			p.hadData = true
 			n[name], names = p, append(names, name)
 		}

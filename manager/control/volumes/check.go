@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -73,6 +73,6 @@ func CheckNewPins(old, next *controlv1.ServiceView, services []*controlv1.Servic
 // newGlobalVolumes returns the mounts of the named volumes that next adds to a global service or job.
 func newGlobalVolumes(spec *modelv1.ServiceSpec, next, running *modelv1.TaskTemplate) []*modelv1.Mount {
 	return slices.DeleteFunc(slices.Clone(next.GetContainer().GetMounts()), func(m *modelv1.Mount) bool {
-		return !orchestrate.HasNodeSlots(spec) || !featurelevel.IsVolume(m) || m.GetSource() == "" || mountOf(running, m) != nil
+		return !servicemode.HasNodeSlots(spec) || !featurelevel.IsVolume(m) || m.GetSource() == "" || mountOf(running, m) != nil
 	})
 }

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -36,7 +36,7 @@ func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string)
 // serviceVolumes returns the pinned volumes that new tasks in the first slots of a service need, if they exist.
 func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.Volume) {
 	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
-	varies := slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return template.HasPlaceholders(m.GetSource()) })
+	varies := slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return servicespec.HasPlaceholders(m.GetSource()) })
 	follower, checked := reconcile.NewFollower(snap, svc), 0
 	for slot := range slotsOf(snap, svc) {
 		for _, v := range slotVolumes(snap, svc, follower, svc.GetTarget(), slot) {

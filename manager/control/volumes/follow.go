@@ -6,12 +6,12 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -48,7 +48,7 @@ func followPins(snap *store.Snapshot, svc *modelv1.Service, spec *modelv1.Servic
 			continue
 		}
 		m.WaitForPin = snap.FeatureLevel() >= featurelevel.Third
-		if v := reconcile.NamedVolume(snap, &modelv1.Service{Id: svc.GetId(), Spec: spec}, m, 0); v != nil && orchestrate.HasNodeSlots(spec) {
+		if v := reconcile.NamedVolume(snap, &modelv1.Service{Id: svc.GetId(), Spec: spec}, m, 0); v != nil && servicemode.HasNodeSlots(spec) {
 			return refuseGlobalPin(spec.GetName(), v.GetName(), volumeNode(snap, v))
 		}
 	}
@@ -105,7 +105,7 @@ func OwnVolumes(snap *store.Snapshot, svc *modelv1.Service, tasks []*store.Task)
 			if v == nil || t.Terminal() || !reconcile.IsAwayFrom(snap, t, v) {
 				continue
 			}
-			left := exec.IsPinned(m) || !reconcile.HasOwnData(snap, t, v)
+			left := volumespec.IsPinned(m) || !reconcile.HasOwnData(snap, t, v)
 			if left && t.Desired > taskstate.Running { // it has its successor, for example on a node that is lost
 				continue
 			}
@@ -181,7 +181,7 @@ func NeededBy(snap *store.Snapshot, t *store.Task) []*modelv1.Volume {
 // slotVolumes returns the pinned volumes that a new task of a revision needs in a slot, if they exist.
 func slotVolumes(snap *store.Snapshot, svc *modelv1.Service, follower *reconcile.Follower, number, slot uint64) (out []*modelv1.Volume) {
 	for _, m := range snap.Revision(idOf(svc.GetId()), number).GetTemplate().GetContainer().GetMounts() {
-		if v := reconcile.NamedVolume(snap, svc, m, slot); v != nil && exec.IsPinned(m) {
+		if v := reconcile.NamedVolume(snap, svc, m, slot); v != nil && volumespec.IsPinned(m) {
 			out = append(out, v)
 		}
 	}

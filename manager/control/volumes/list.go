@@ -11,9 +11,9 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -197,7 +197,7 @@ func volumeUsers(snap *store.Snapshot, node []byte, v *modelv1.NodeVolume) (serv
 func mayMount(snap *store.Snapshot, service id.ID, name string) bool {
 	svc := snap.Service(service)
 	return !svc.GetRemoving() && slices.ContainsFunc(snap.Revision(service, svc.GetTarget()).GetTemplate().GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return featurelevel.IsVolume(m) && (m.GetSource() == name || template.HasPlaceholders(m.GetSource()))
+		return featurelevel.IsVolume(m) && (m.GetSource() == name || servicespec.HasPlaceholders(m.GetSource()))
 	})
 }
 

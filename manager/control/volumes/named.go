@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -33,10 +33,10 @@ func addNamingServices(snap *store.Snapshot, views ...*controlv1.VolumeView) {
 			if svc.GetRemoving() || !featurelevel.IsVolume(m) {
 				continue
 			}
-			pattern, err := exec.VolumeName(m, svc, anySlot)
+			pattern, err := placeholder.VolumeName(m, svc, anySlot)
 			for node, found := range byNode {
 				if err != nil { // a name with the id of a task stays empty, and matches no volume
-					pattern, _ = exec.VolumeNameOn(m, svc, anySlot, snap.Node(node))
+					pattern, _ = placeholder.VolumeNameOn(m, svc, anySlot, snap.Node(node))
 				}
 				addService(found, pattern, svc.GetSpec().GetName())
 			}

@@ -7,11 +7,11 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/control/template"
+	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -23,9 +23,9 @@ import (
 // they are: tasks of services that older versions created must still start. The caller owns next.
 func checkChangedOptions(level uint32, next, running *modelv1.TaskTemplate) {
 	for _, m := range next.GetContainer().GetMounts() {
-		m.CheckOptions = level >= featurelevel.Third && featurelevel.IsVolume(m) && m.GetSource() != "" && len(exec.DriverOptions(m)) > 0
+		m.CheckOptions = level >= featurelevel.Third && featurelevel.IsVolume(m) && m.GetSource() != "" && len(volumespec.DriverOptions(m)) > 0
 		for _, old := range running.GetContainer().GetMounts() {
-			if old.GetSource() == m.GetSource() && maps.Equal(exec.DriverOptions(old), exec.DriverOptions(m)) {
+			if old.GetSource() == m.GetSource() && maps.Equal(volumespec.DriverOptions(old), volumespec.DriverOptions(m)) {
 				m.CheckOptions = old.GetCheckOptions()
 			}
 		}
@@ -40,7 +40,7 @@ func newOptions(next, running *modelv1.TaskTemplate) (mounts []*modelv1.Mount) {
 		if !featurelevel.IsVolume(m) || m.GetSource() == "" || len(want) == 0 || maps.Equal(want, visibleOptions(mountOf(running, m))) {
 			continue
 		}
-		if !template.HasPlaceholders(m.GetSource()) && !slices.ContainsFunc(slices.Collect(maps.Values(want)), template.HasPlaceholders) {
+		if !servicespec.HasPlaceholders(m.GetSource()) && !slices.ContainsFunc(slices.Collect(maps.Values(want)), servicespec.HasPlaceholders) {
 			mounts = append(mounts, m)
 		}
 	}
@@ -49,7 +49,7 @@ func newOptions(next, running *modelv1.TaskTemplate) (mounts []*modelv1.Mount) {
 
 // visibleOptions returns the options of a mount as the list of volumes would show them.
 func visibleOptions(m *modelv1.Mount) map[string]string {
-	return sanitizeVolume(&modelv1.NodeVolume{Options: exec.VisibleVolumeOptions(exec.DriverOptions(m))}).GetOptions()
+	return sanitizeVolume(&modelv1.NodeVolume{Options: volumespec.VisibleOptions(volumespec.DriverOptions(m))}).GetOptions()
 }
 
 // CheckOptions returns an error if next gives a service other options for a volume than its data has. An
@@ -81,7 +81,7 @@ func refuseOtherOptions(service string, mounts []*modelv1.Mount, found []*contro
 			concerned := name == m.GetSource() && v.GetVolume().GetPath() != "" && (v.GetPinned() || slices.Contains(v.GetServices(), service))
 			if concerned && !v.GetVolume().GetUnused() && !maps.Equal(have, want) {
 				return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: volume %s exists on node %s with %s, and the service would have %s",
-					service, name, v.GetNodeName(), exec.DifferingOptions(have, want), exec.DifferingOptions(want, have)),
+					service, name, v.GetNodeName(), volumespec.DifferingOptions(have, want), volumespec.DifferingOptions(want, have)),
 					"keep the options, or use another name for the volume; or remove its services and then the volume with its data: ctl volume rm "+nodeRef(v)+"/"+name)
 			}
 		}

@@ -13,14 +13,15 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -154,14 +155,14 @@ func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.Service
 // pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already. snap can be nil.
 func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPins {
 	pins, had, grows := make(newPins), make(map[string]bool), slotCount(next.GetService()) > slotCount(old.GetService())
-	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), exec.IsPinned) {
+	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {
 		return pins
 	}
 	for name, m := range slotMounts(old, slotsOf(snap, next.GetService())) {
-		had[name] = had[name] || exec.IsPinned(m)
+		had[name] = had[name] || volumespec.IsPinned(m)
 	}
 	for name, m := range slotMounts(next, slotsOf(snap, next.GetService())) {
-		if exec.IsPinned(m) && (!had[name] || grows) {
+		if volumespec.IsPinned(m) && (!had[name] || grows) {
 			pinned, mounted := had[name]
 			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !reconcile.IsShared(m), labels: m.GetVolumeLabels()}
 		}
@@ -178,10 +179,10 @@ func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[stri
 				continue
 			}
 			for slot := range slots {
-				if name, err := exec.VolumeName(m, v.GetService(), slot); err == nil && !yield(name, m) {
+				if name, err := placeholder.VolumeName(m, v.GetService(), slot); err == nil && !yield(name, m) {
 					return
 				}
-				if !template.HasPlaceholders(m.GetSource()) {
+				if !servicespec.HasPlaceholders(m.GetSource()) {
 					break
 				}
 			}
@@ -224,8 +225,8 @@ func locatedByTasks(snap *store.Snapshot, svc *modelv1.Service) map[string]id.ID
 			continue
 		}
 		for _, m := range snap.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts() {
-			if name, err := exec.VolumeName(m, svc, t.Slot); err == nil && featurelevel.IsVolume(m) && t.CreatedIndex >= newest[name] {
-				if located[name], newest[name] = t.Node, t.CreatedIndex; exec.IsPinned(m) || t.Desired == taskstate.Remove {
+			if name, err := placeholder.VolumeName(m, svc, t.Slot); err == nil && featurelevel.IsVolume(m) && t.CreatedIndex >= newest[name] {
+				if located[name], newest[name] = t.Node, t.CreatedIndex; volumespec.IsPinned(m) || t.Desired == taskstate.Remove {
 					delete(located, name)
 				}
 			}
@@ -394,7 +395,7 @@ func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *mod
 // A new pin then goes to the node that has the data.
 func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *controlv1.CreateVolumeRequest, m *modelv1.Mount) (*modelv1.Node, []string, error) {
 	n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode())
-	if err != nil || msg.GetNode() != lookup.Self || msg.GetName() == "" || !exec.IsPinned(m) {
+	if err != nil || msg.GetNode() != lookup.Self || msg.GetName() == "" || !volumespec.IsPinned(m) {
 		return n, nil, err
 	}
 	if v := snap.VolumeByName(msg.GetName()); v != nil {

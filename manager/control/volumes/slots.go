@@ -4,8 +4,8 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/control/template"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -27,7 +27,7 @@ func slotsOf(snap *store.Snapshot, svc *modelv1.Service) iter.Seq[uint64] {
 				}
 			}
 		}
-		want := max(1, min(slotCount(svc), template.MaxReplicas))
+		want := max(1, min(slotCount(svc), servicespec.MaxReplicas))
 		for slot, have := uint64(1), uint64(len(used)); have < want; slot++ {
 			if used[slot] {
 				continue

@@ -15,11 +15,12 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -55,7 +56,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if mount.GetSource() == "" {
 		mount.Source = randomVolumeName()
 	}
-	if err := exec.ValidateVolume(mount); err != nil {
+	if err := volumespec.ValidateMount(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	n, warnings, err := s.nodeForVolume(ctx, snap, msg, mount)
@@ -65,15 +66,15 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if v := snap.VolumeByName(mount.GetSource()); v != nil && !bytes.Equal(v.GetNode(), n.GetId()) && !mayChoose(snap, v, n) {
 		return nil, rpc.Errorf(errdefs.ErrAlreadyExists, "volume %s is pinned to node %s", v.GetName(), volumeNode(snap, v))
 	}
-	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: exec.DriverOptions(mount)}
-	if exec.IsPinned(mount) {
+	req := &dispatchv1.CreateVolumeRequest{Name: mount.GetSource(), Labels: msg.GetLabels(), Options: volumespec.DriverOptions(mount)}
+	if volumespec.IsPinned(mount) {
 		req.Id = idForData(snap.VolumeByName(mount.GetSource()))
 	}
 	resp := &dispatchv1.CreateVolumeResponse{}
 	if err := s.cfg.CallNode(ctx, idOf(n.GetId()), dispatchv1.StreamKind_STREAM_KIND_CREATE_VOLUME, req, resp); err != nil {
 		return nil, err
 	}
-	if exec.IsPinned(mount) {
+	if volumespec.IsPinned(mount) {
 		if err := s.pinVolume(ctx, msg, n, resp.GetVolume()); err != nil {
 			return nil, err
 		}
@@ -161,7 +162,7 @@ func (s *Server) findVolume(ctx context.Context, snap *store.Snapshot, ref strin
 	if !found {
 		on, name = "", ref
 	}
-	if err := exec.ValidateVolumeName(name); err != nil {
+	if err := volumespec.ValidateName(name); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
 	}
 	if pinned := snap.VolumeByName(name); on == "" && pinned != nil {
@@ -388,12 +389,12 @@ func needsPinned(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
 	if followsPin(snap, svc, name) {
 		return true
 	}
-	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), exec.IsPinned) {
+	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), volumespec.IsPinned) {
 		return false
 	}
 	for slot := range slotsOf(snap, svc) {
-		volumes, err := exec.PinnedVolumes(tpl, svc, slot)
-		if err != nil || slices.ContainsFunc(volumes, func(v exec.PinnedVolume) bool { return v.Name == name }) {
+		volumes, err := placeholder.PinnedVolumes(tpl, svc, slot)
+		if err != nil || slices.ContainsFunc(volumes, func(v placeholder.PinnedVolume) bool { return v.Name == name }) {
 			return true // a name that this version cannot read may be this one
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -19,8 +19,8 @@ func hostnameOf(snap *store.Snapshot, t *store.Task, template *modelv1.TaskTempl
 		return ""
 	}
 	spec := snap.Service(t.Service).GetSpec()
-	name := exec.Hostname(exec.Spec{
-		Task: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
+	name := placeholder.Hostname(placeholder.Task{
+		ID: t.ID, Service: t.Service, Node: t.Node, Slot: t.Slot, Template: template,
 		ServiceName: spec.GetName(), ServiceLabels: spec.GetLabels(), NodeHostname: node.hostname, NodeOS: node.system, NodeArchitecture: node.architecture,
 	})
 	if !resolvable.MatchString(name) {

@@ -1,0 +1,55 @@
+package volumespec
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// hiddenPassword replaces the passwords that users see in the options of a volume.
+const hiddenPassword = "(hidden)"
+
+// mountPassword matches an option with a secret for the file system: "password" and "pass" of SMB, and
+// "secret" of Ceph. As for the kernel's SMB client, two commas are one in the password.
+var mountPassword = regexp.MustCompile(`(?i)((?:^|[,="])\s*(?:pass|secret)[^=,]*=)(?:,,|[^,])*`)
+
+// HidePasswords replaces the passwords in mount options such as "username=web,password=x".
+func HidePasswords(text string) string {
+	return mountPassword.ReplaceAllString(text, "${1}"+hiddenPassword)
+}
+
+// VisibleOptions returns the options of a volume as users may see them: without passwords.
+func VisibleOptions(options map[string]string) map[string]string {
+	visible := HidePasswords(options["o"])
+	if visible == options["o"] {
+		return options
+	}
+	out := maps.Clone(options)
+	out["o"] = visible
+	return out
+}
+
+// HasHiddenPassword reports whether options are those of VisibleOptions, and a password is missing.
+func HasHiddenPassword(options map[string]string) bool {
+	return strings.Contains(options["o"], "="+hiddenPassword)
+}
+
+// VisibleTemplate returns a template as users may see it: without the passwords of its volumes, and without
+// the fields that only managers set.
+func VisibleTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
+	if !slices.ContainsFunc(t.GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
+		return m.GetCheckOptions() || m.GetWaitForPin() || HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
+	}) {
+		return t
+	}
+	t = proto.CloneOf(t)
+	for _, m := range t.GetContainer().GetMounts() {
+		m.VolumeOptions, m.CheckOptions, m.WaitForPin = VisibleOptions(m.GetVolumeOptions()), false, false
+	}
+	return t
+}
