@@ -13,6 +13,10 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/stack/composefile"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/networkspec"
+	"github.com/skep-project/skep/internal/portspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -96,21 +100,21 @@ func (s source) checkObjects() {
 	}
 	for _, n := range s.Networks {
 		if !n.External {
-			addFault(n.Path, control.CheckNetwork(n.Spec))
+			addFault(n.Path, networkspec.Check(n.Spec))
 		}
 	}
 	for _, f := range s.Files {
 		if !f.External {
-			addFault(f.Path, control.CheckFile(f.Kind, f.Spec, f.Data))
+			addFault(f.Path, filespec.Check(f.Kind, f.Spec, f.Data))
 		}
 	}
 	for _, svc := range s.Services {
 		_, _, err := control.CheckService(nil, svc.Spec, connected(svc))
 		addFault(svc.Path, err)
-		addFault(svc.Path, control.CheckServiceFiles(svc.Spec.GetName(), svc.Template))
-		addFault(svc.Path.With("networks"), control.CheckServiceNetworks(svc.Spec.GetName(), svc.Networks))
+		addFault(svc.Path, filespec.CheckReferences(svc.Spec.GetName(), svc.Template))
+		addFault(svc.Path.With("networks"), servicespec.CheckNetworks(svc.Spec.GetName(), svc.Networks))
 		if len(svc.Networks) > 0 { // otherwise the service has a network that does not exist
-			addFault(svc.Path.With("ports"), control.CheckPorts(svc.Spec, connected(svc)))
+			addFault(svc.Path.With("ports"), portspec.Check(svc.Spec, connected(svc)))
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/manager/control"
+	"github.com/skep-project/skep/internal/portspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -84,7 +84,7 @@ func (d *deployment) checkPortsInUse(ctx context.Context) error {
 	}
 	for _, s := range d.Services {
 		for _, p := range d.newPorts(s) {
-			use := control.PortUse(&modelv1.PublishedPort{Published: p.number, Protocol: p.protocol}, cluster.GetCluster().GetSpec().GetNetworks(), cluster.GetManagerAddresses())
+			use := portspec.SwarmUse(&modelv1.PublishedPort{Published: p.number, Protocol: p.protocol}, cluster.GetCluster().GetSpec().GetNetworks(), cluster.GetManagerAddresses())
 			if use != "" {
 				d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path.With("ports"), Text: fmt.Sprintf("port %s: %s", p, use)})
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/manager/control"
+	"github.com/skep-project/skep/internal/networkspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,7 +43,7 @@ func setPools(c *cli.Context, spec *modelv1.ClusterSpec) (given bool, err error)
 	}
 	for _, text := range c.StringSlice(pools) {
 		for pool := range strings.SplitSeq(text, ",") {
-			p, err := control.ParsePool(pool)
+			p, err := networkspec.ParsePool(pool)
 			if err != nil {
 				return true, iostreams.UsageError("--%s %q: %v", pools, pool, err)
 			}
@@ -70,7 +70,7 @@ func setNetworks(c *cli.Context, spec *modelv1.ClusterSpec) error {
 	if proto.Size(s) > 0 {
 		spec.Networks = s
 	}
-	if err := control.CheckNetworkSettings(s); err != nil {
+	if err := networkspec.CheckSettings(s); err != nil {
 		return iostreams.UsageError("%s", strings.TrimPrefix(err.Error(), "swarm: "))
 	}
 	return nil
@@ -98,7 +98,7 @@ func setDataPathPort(spec *modelv1.ClusterSpec, text string) error {
 		spec.Networks = &modelv1.NetworkSettings{}
 	}
 	spec.Networks.DataPathPort = uint32(port)
-	return want(err == nil && control.CheckNetworkSettings(&modelv1.NetworkSettings{DataPathPort: uint32(port)}) == nil, "a port from 1024 to 49151, or 0 for the default")
+	return want(err == nil && networkspec.CheckSettings(&modelv1.NetworkSettings{DataPathPort: uint32(port)}) == nil, "a port from 1024 to 49151, or 0 for the default")
 }
 
 // setDataPathMTU parses --data-path-mtu.
@@ -108,7 +108,7 @@ func setDataPathMTU(spec *modelv1.ClusterSpec, text string) error {
 		spec.Networks = &modelv1.NetworkSettings{}
 	}
 	spec.Networks.DataPathMtu = uint32(mtu)
-	return want(err == nil && control.CheckNetworkSettings(&modelv1.NetworkSettings{DataPathMtu: uint32(mtu)}) == nil, "a number from 1280 to 65535, or 0 for the MTU of the hosts")
+	return want(err == nil && networkspec.CheckSettings(&modelv1.NetworkSettings{DataPathMtu: uint32(mtu)}) == nil, "a number from 1280 to 65535, or 0 for the MTU of the hosts")
 }
 
 // warnOfLostIPv6 warns if the flags have set an MTU or an encryption with which packets are too small for IPv6.

@@ -6,6 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/networkspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -46,10 +48,10 @@ func TestChecksReportAllFaultsOfAnObject(t *testing.T) {
 	}{
 		"service": {service, []string{"service web: ", "a key is empty", "working directory"}},
 		"mode":    {mode, []string{"service mode change is not allowed"}},
-		"network": {CheckNetwork(&modelv1.NetworkSpec{Name: "a b", Subnets: []string{"x"}}), []string{"a b", `subnet "x"`}},
-		"options": {CheckNetwork(&modelv1.NetworkSpec{Name: "a", Options: map[string]string{"encrypted": "", "mtu": "1"}}), []string{"mtu=1"}},
-		"secret":  {CheckFile(modelv1.FileKind_FILE_KIND_SECRET, &modelv1.FileSpec{Name: "-"}, nil), []string{"secret -: ", "the data is empty"}},
-		"config":  {CheckFile(modelv1.FileKind_FILE_KIND_CONFIG, &modelv1.FileSpec{Name: "a"}, make([]byte, maxConfigBytes+1)), []string{"at most"}},
+		"network": {networkspec.Check(&modelv1.NetworkSpec{Name: "a b", Subnets: []string{"x"}}), []string{"a b", `subnet "x"`}},
+		"options": {networkspec.Check(&modelv1.NetworkSpec{Name: "a", Options: map[string]string{"encrypted": "", "mtu": "1"}}), []string{"mtu=1"}},
+		"secret":  {filespec.Check(modelv1.FileKind_FILE_KIND_SECRET, &modelv1.FileSpec{Name: "-"}, nil), []string{"secret -: ", "the data is empty"}},
+		"config":  {filespec.Check(modelv1.FileKind_FILE_KIND_CONFIG, &modelv1.FileSpec{Name: "a"}, make([]byte, filespec.MaxConfigBytes+1)), []string{"at most"}},
 	} {
 		for _, want := range tt.want {
 			if tt.err == nil || !strings.Contains(tt.err.Error(), want) {
@@ -57,7 +59,7 @@ func TestChecksReportAllFaultsOfAnObject(t *testing.T) {
 			}
 		}
 	}
-	if err := CheckNetwork(&modelv1.NetworkSpec{Name: "a", Options: map[string]string{"encrypted": "true"}}); err != nil {
+	if err := networkspec.Check(&modelv1.NetworkSpec{Name: "a", Options: map[string]string{"encrypted": "true"}}); err != nil {
 		t.Errorf("an encrypted network is refused: %v", err)
 	}
 }

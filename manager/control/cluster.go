@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/control/display"
@@ -179,7 +180,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	f.Check(spec.GetContainerDefaults() <= clusterspec.LatestDefaults, "container defaults %d: at most %d", spec.GetContainerDefaults(), clusterspec.LatestDefaults)
 	f.Labels("label", spec.GetLabels())
 	validateDrainDeadline(&f, "drain deadline", spec.GetDrainDeadline())
-	validateNetworkSettings(&f, spec.GetNetworks())
+	networkspec.ValidateSettings(&f, spec.GetNetworks())
 	validateBackupSchedule(&f, spec.GetBackup())
 	return f.Err("swarm")
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"regexp"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -14,8 +13,8 @@ import (
 
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -26,38 +25,32 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// These are the limits of secrets and configs. Those of a single one are Docker's.
+// These are the limits of all secrets and configs together.
 const (
-	maxSecretBytes = 500 << 10
-	maxConfigBytes = 1000 << 10
-	// maxFileLabelBytes limits the labels, because labels and data must fit into one log entry.
-	maxFileLabelBytes = 8 << 10
-	maxFileName       = 64
 	// maxFilesBytes limits the data of all secrets and configs, which every manager has in memory
 	// and in each snapshot.
 	maxFilesBytes = 256 << 20
 	maxFiles      = 20_000
 )
 
-// templateDriver is the only one that Docker has, too.
-const templateDriver = "golang"
-
-// fileName is Docker's pattern for names of secrets and configs.
-var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
-
 // A fileType describes how secrets differ from configs.
 type fileType struct {
-	name     string // in messages and commands
-	kind     modelv1.FileKind
-	claim    string // the kind of the claims on names
-	maxBytes int
-	dir      string // directory of relative targets in the container
+	name  string // in messages and commands
+	kind  modelv1.FileKind
+	claim string // the kind of the claims on names
 }
 
 var (
-	secrets = fileType{name: "secret", kind: modelv1.FileKind_FILE_KIND_SECRET, claim: store.ClaimSecretName, maxBytes: maxSecretBytes, dir: "/run/secrets"}
-	configs = fileType{name: "config", kind: modelv1.FileKind_FILE_KIND_CONFIG, claim: store.ClaimConfigName, maxBytes: maxConfigBytes, dir: "/"}
+	secrets = fileType{name: "secret", kind: modelv1.FileKind_FILE_KIND_SECRET, claim: store.ClaimSecretName}
+	configs = fileType{name: "config", kind: modelv1.FileKind_FILE_KIND_CONFIG, claim: store.ClaimConfigName}
 )
+
+func fileTypeOf(kind modelv1.FileKind) fileType {
+	if kind == secrets.kind {
+		return secrets
+	}
+	return configs
+}
 
 // storeKind returns the kind of the objects in the store.
 func (ft fileType) storeKind() logv1.Kind { return store.KindOfFile(ft.kind) }
@@ -134,7 +127,7 @@ func (s *Server) createFile(ctx context.Context, ft fileType, msg request.Messag
 		if err := ft.checkLevel(snap); err != nil {
 			return id.ID{}, err
 		}
-		return id.New(), ft.check(spec, data)
+		return id.New(), filespec.Check(ft.kind, spec, data)
 	}
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
 		name := spec.GetName()
@@ -148,35 +141,6 @@ func (s *Server) createFile(ctx context.Context, ft fileType, msg request.Messag
 		return errors.Join(tx.Claim(ft.claim, name, x), tx.PutFile(&modelv1.File{Id: x.Bytes(), Kind: ft.kind, Spec: spec, Data: data}))
 	})
 	return a.Object.Bytes(), err
-}
-
-// check returns one error with all faults of a new secret or config.
-func (ft fileType) check(spec *modelv1.FileSpec, data []byte) error {
-	var f faults.List
-	name := spec.GetName()
-	f.Check(len(name) <= maxFileName && fileName.MatchString(name),
-		"name %q: want 1 to %d letters, digits, dots, - and _, with a letter or digit at both ends", faults.Truncate(name), maxFileName)
-	f.Check(len(data) > 0, "the data is empty")
-	f.Check(len(data) <= ft.maxBytes, "the data has %d bytes: at most %d (%d KiB)", len(data), ft.maxBytes, ft.maxBytes>>10)
-	validateFileLabels(&f, spec.GetLabels())
-	switch driver := spec.GetTemplateDriver(); driver {
-	case "":
-	case templateDriver:
-		_, err := placeholder.ParseFileTemplate(data)
-		f.AddError("data", err)
-	default:
-		f.Check(false, "template driver %q: want %s", faults.Truncate(driver), templateDriver)
-	}
-	return f.Err(strings.TrimSpace(ft.name + " " + faults.Truncate(name)))
-}
-
-func validateFileLabels(f *faults.List, labels map[string]string) {
-	f.Labels("label", labels)
-	size := 0
-	for key, value := range labels {
-		size += len(key) + len(value)
-	}
-	f.Check(size <= maxFileLabelBytes, "the labels have %d bytes: at most %d", size, maxFileLabelBytes)
 }
 
 // checkTotal returns an error if the managers cannot store another secret or config of this size.
@@ -214,7 +178,7 @@ func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Messag
 			return rpc.Errorf(errdefs.ErrNotImplemented, "%s %s: only its labels can change", ft.name, ref)
 		}
 		var fs faults.List
-		validateFileLabels(&fs, spec.GetLabels())
+		filespec.ValidateLabels(&fs, spec.GetLabels())
 		if err := fs.Err(ft.name + " " + ref); err != nil {
 			return err
 		}
@@ -243,7 +207,7 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 			return err
 		}
 		name := f.GetSpec().GetName()
-		used, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(ft.references(t), x) })
+		used, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) })
 		if err != nil {
 			return err
 		}
@@ -265,7 +229,7 @@ func (s *Server) removeFile(ctx context.Context, ft fileType, msg request.Messag
 // or old tasks can need its data, the store keeps it.
 func (ft fileType) retire(tx *store.Tx, f *modelv1.File) error {
 	x := idOf(f.GetId())
-	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(ft.references(t), x) }); err != nil {
+	if _, err := servicesUsing(tx, ft.storeKind(), x, func(t *modelv1.TaskTemplate) bool { return refersTo(filespec.ReferencesOf(ft.kind, t), x) }); err != nil {
 		return err
 	}
 	for range tx.ClaimsOn(store.InUse(ft.storeKind()), x.String()+"/") {

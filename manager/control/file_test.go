@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -150,11 +151,11 @@ func TestSecretsAreChecked(t *testing.T) {
 	w.secret("a.b-c_9", strings.Repeat("x", 500<<10))
 	largest := 0
 	w.Raft.Before = func(tx []byte) error { largest = max(largest, len(tx)); return nil }
-	labels := map[string]string{"a": strings.Repeat("x", maxFileLabelBytes-1)}
-	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "big", Labels: labels}, Data: make([]byte, maxConfigBytes)}); err != nil {
+	labels := map[string]string{"a": strings.Repeat("x", filespec.MaxFileLabelBytes-1)}
+	if _, err := w.CreateConfig(w.Ctx(), &controlv1.CreateConfigRequest{RequestId: newRequestID(), Spec: &modelv1.FileSpec{Name: "big", Labels: labels}, Data: make([]byte, filespec.MaxConfigBytes)}); err != nil {
 		t.Errorf("a config with the most data and labels: %v", err)
 	}
-	if largest > 1<<20 || largest < maxConfigBytes {
+	if largest > 1<<20 || largest < filespec.MaxConfigBytes {
 		t.Errorf("its transaction has %d bytes, want that it fits into a log entry", largest)
 	}
 	old := newWorld(t, 1)

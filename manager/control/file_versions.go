@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -58,7 +59,7 @@ func (ft fileType) users(snap *store.Snapshot, versions []id.ID) (out []fileUser
 			}
 			seen[owner] = true
 			u := fileUser{service: svc}
-			for _, r := range ft.references(snap.Revision(owner, svc.GetTarget()).GetTemplate()) {
+			for _, r := range filespec.ReferencesOf(ft.kind, snap.Revision(owner, svc.GetTarget()).GetTemplate()) {
 				if used := idOf(r.GetFile()); slices.Contains(versions, used) && !slices.Contains(u.versions, used) {
 					u.versions = append(u.versions, used)
 				}

@@ -4,14 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -24,22 +25,7 @@ import (
 // These are the limits of networks.
 const (
 	maxNetworks = 10_000
-	// maxSubnets is the maximum number of subnets that an operator can choose for a network.
-	// Each can need 256 claims.
-	maxSubnets = 8
 )
-
-// hostNetwork is the name of the network that all containers of a host share with it.
-const hostNetwork = "host"
-
-// reservedNetworks are the names that no network can get. Docker and later versions have
-// networks with these names.
-var reservedNetworks = []string{hostNetwork, "none", "bridge", "ingress", isolatedNetwork}
-
-// isReservedNetwork reports whether a network name, in upper or lower case, is reserved.
-func isReservedNetwork(name string) bool {
-	return slices.Contains(reservedNetworks, strings.ToLower(name))
-}
 
 // networkLevel returns an error if the cluster has not reached the feature level of networks.
 func networkLevel(snap *store.Snapshot) error {
@@ -78,7 +64,7 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 	switch {
 	case similar != "":
 		hint = "there is a network " + similar
-	case strings.EqualFold(ref, hostNetwork):
+	case strings.EqualFold(ref, clusterspec.HostNetwork):
 		hint = "it has no settings: services with --network host use the addresses of their hosts"
 	case isIsolatedNetwork(ref):
 		hint = "the managers create it with the first service that uses it"
@@ -122,7 +108,7 @@ func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetwork
 		if err := networkLevel(snap); err != nil {
 			return id.ID{}, err
 		}
-		if isReservedNetwork(msg.GetRef()) && !isIsolatedNetwork(msg.GetRef()) {
+		if networkspec.IsReserved(msg.GetRef()) && !isIsolatedNetwork(msg.GetRef()) {
 			return id.ID{}, rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s cannot be removed", msg.GetRef())
 		}
 		return idOrError(network(snap, msg.GetRef()))

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -34,7 +34,7 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 		if err := networkLevel(snap); err != nil {
 			return x, err
 		}
-		spec, subnets, err = checkNetwork(withoutEncrypted(snap.Cluster().GetSpec(), msg.GetSpec()))
+		spec, subnets, err = networkspec.Complete(withoutEncrypted(snap.Cluster().GetSpec(), msg.GetSpec()))
 		if value, has := msg.GetSpec().GetOptions()[clusterspec.EncryptedOption]; has && err == nil && featurelevel.OfCluster(snap.Cluster()) >= featurelevel.Third {
 			keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
 		}
@@ -62,32 +62,6 @@ func keepOption(spec *modelv1.NetworkSpec, key, value string) {
 	spec.Options[key] = value
 }
 
-// checkNetwork returns a copy of spec with normalised subnets, or one error with all faults.
-func checkNetwork(spec *modelv1.NetworkSpec) (*modelv1.NetworkSpec, []netip.Prefix, error) {
-	if spec = proto.CloneOf(spec); spec == nil {
-		spec = &modelv1.NetworkSpec{}
-	}
-	var f faults.List
-	f.Name("name", spec.GetName())
-	f.Check(!isReservedNetwork(spec.GetName()), "the name is reserved")
-	f.Labels("label", spec.GetLabels())
-	for _, key := range slices.Sorted(maps.Keys(spec.GetOptions())) {
-		validateNetworkOption(&f, spec, key)
-	}
-	f.Check(len(spec.GetSubnets()) <= maxSubnets, "%d subnets: at most %d", len(spec.GetSubnets()), maxSubnets)
-	var subnets []netip.Prefix
-	for i, text := range spec.GetSubnets() {
-		p, err := ParseSubnet(text)
-		f.AddError(fmt.Sprintf("subnet %q", text), err)
-		if err == nil {
-			subnets, spec.Subnets[i] = append(subnets, p), p.String()
-		}
-	}
-	a, b, found := overlapping(subnets)
-	f.Check(!found, "subnets %s and %s overlap", a, b)
-	return spec, subnets, f.Err(strings.TrimSpace("network " + spec.GetName()))
-}
-
 // withoutEncrypted returns spec without Docker's option "encrypted" if the swarm encrypts all networks anyway.
 func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *modelv1.NetworkSpec {
 	value, has := spec.GetOptions()[clusterspec.EncryptedOption]
@@ -99,23 +73,6 @@ func withoutEncrypted(cluster *modelv1.ClusterSpec, spec *modelv1.NetworkSpec) *
 	spec = proto.CloneOf(spec)
 	delete(spec.Options, clusterspec.EncryptedOption)
 	return spec
-}
-
-// validateNetworkOption checks an option of a network and normalises its value.
-func validateNetworkOption(f *faults.List, spec *modelv1.NetworkSpec, key string) {
-	value := spec.GetOptions()[key]
-	switch text := faults.Truncate(key + "=" + value); key {
-	case clusterspec.MetadataOption:
-		spec.Options[key] = strings.ToLower(strings.TrimSpace(value))
-		f.Check(clusterspec.AllowsMetadata(spec), "option %q: want metadata=allow", text)
-		f.Check(!spec.GetInternal(), "option %q: the containers of an internal network reach no address outside of it", text)
-	case clusterspec.EncryptedOption:
-		f.Check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
-	case "com.docker.network.driver.mtu", "mtu":
-		f.Check(false, "option %q: the size of packets is a setting of the swarm, not of a network: ctl swarm update --data-path-mtu", text)
-	default:
-		f.Check(false, "option %q: not supported by this version", text)
-	}
 }
 
 // createNetwork creates n with the subnets, or with one that no network uses.
@@ -133,7 +90,7 @@ func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) err
 		return refuseMoreNetworks()
 	}
 	if len(subnets) == 0 {
-		subnet, ok := chooseSubnet(tx.Snapshot, poolsOf(settings), newest)
+		subnet, ok := chooseSubnet(tx.Snapshot, networkspec.PoolsOf(settings), newest)
 		if !ok {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "network %s: the address pools of the swarm have no free subnet", name),
 				"choose a subnet with --subnet, or remove networks that are not needed: ctl network rm NETWORK")
@@ -193,18 +150,18 @@ func prefixOf(text string) netip.Prefix {
 
 // chooseSubnet returns the next subnet after the newest one that is free and contains no host. So a subnet is
 // used again as late as possible. If it can, it also avoids the networks to which hosts have a route.
-func chooseSubnet(snap *store.Snapshot, pools subnetPools, newest netip.Prefix) (netip.Prefix, bool) {
+func chooseSubnet(snap *store.Snapshot, pools networkspec.Pools, newest netip.Prefix) (netip.Prefix, bool) {
 	hosts := make(map[netip.Prefix]bool)
 	for a := range hostAddresses(snap) {
-		hosts[netip.PrefixFrom(a, blockLength).Masked()] = true
+		hosts[netip.PrefixFrom(a, networkspec.BlockLength).Masked()] = true
 	}
 	routes := slices.SortedFunc(maps.Keys(hostRoutes(snap)), netip.Prefix.Compare)
-	for _, avoided := range [][]netip.Prefix{routes, pools.partlyUsed(routes), nil} {
-		subnet, found := pools.next(newest, func(subnet netip.Prefix) bool {
+	for _, avoided := range [][]netip.Prefix{routes, pools.PartlyUsed(routes), nil} {
+		subnet, found := pools.Next(newest, func(subnet netip.Prefix) bool {
 			if slices.ContainsFunc(avoided, subnet.Overlaps) {
 				return false
 			}
-			for b := range blocks(subnet) {
+			for b := range networkspec.Blocks(subnet) {
 				if _, held := snap.Holder(store.ClaimSubnet, b.String()); held || hosts[b] {
 					return false
 				}
@@ -276,7 +233,7 @@ func subnetWarning(snap *store.Snapshot, subnet netip.Prefix) string {
 
 // claimSubnet claims the blocks of a subnet for the network x.
 func claimSubnet(tx *store.Tx, name string, x id.ID, subnet netip.Prefix) error {
-	for b := range blocks(subnet) {
+	for b := range networkspec.Blocks(subnet) {
 		owner, held := tx.Holder(store.ClaimSubnet, b.String())
 		switch {
 		case held && owner == x: // two small subnets of this network

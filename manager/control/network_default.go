@@ -31,7 +31,7 @@ func firstNetworks(tx *store.Tx, name string, msg *controlv1.CreateServiceReques
 	if !edit.isEmpty() || len(tpl.GetNetworks()) > 0 || !ports && !isolatedByDefault(tx.Snapshot) {
 		return edit.apply(tx, name, tpl.GetNetworks(), nil)
 	}
-	edit.add = []*controlv1.NetworkRef{{Ref: isolatedNetwork}}
+	edit.add = []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}}
 	networks, err := edit.apply(tx, name, nil, nil)
 	if r := rpc.RefusalOf(err); r != nil && !ports {
 		return nil, rpc.Refuse(err, r.GetHint()+"; or let the service use the network of its hosts: --network host")
@@ -47,9 +47,9 @@ func (e networkEdit) networksAfter(tx *store.Tx, service string, have, before []
 	if err != nil || len(after) > 0 || len(before) == 0 || slices.ContainsFunc(e.add, isHostNetwork) || !isolatedByDefault(tx.Snapshot) {
 		return after, err
 	}
-	after, err = connect(tx, service, nil, []*controlv1.NetworkRef{{Ref: isolatedNetwork}})
+	after, err = connect(tx, service, nil, []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}})
 	if err == nil && connectedTo(before, idOf(after[0].GetNetwork())) {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: it has no other network than %s, the default of the swarm", service, isolatedNetwork),
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: it has no other network than %s, the default of the swarm", service, clusterspec.IsolatedNetwork),
 			"to use the network of its hosts instead, add --network-add host")
 	}
 	return after, err
@@ -106,4 +106,6 @@ func nodeNetworkFault(d *modelv1.NodeDescription, encrypted bool) string {
 }
 
 // isHostNetwork reports whether r refers to the network of the hosts.
-func isHostNetwork(r *controlv1.NetworkRef) bool { return strings.EqualFold(r.GetRef(), hostNetwork) }
+func isHostNetwork(r *controlv1.NetworkRef) bool {
+	return strings.EqualFold(r.GetRef(), clusterspec.HostNetwork)
+}

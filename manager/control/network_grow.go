@@ -9,13 +9,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // maxGrownSize is the number of addresses at which a network stops growing. It is that of the largest
 // subnet that an operator can choose.
-const maxGrownSize = 1 << (32 - minSubnetLength)
+const maxGrownSize = 1 << (32 - networkspec.MinSubnetLength)
 
 // GrowNetworks gives another subnet to each network of which 80 % of the addresses are in use, unless
 // the operator has chosen its subnets. The new subnet is as large as all others together, so even a
@@ -91,10 +92,10 @@ func nextSubnet(snap *store.Snapshot, n *modelv1.Network) (netip.Prefix, bool) {
 	if size >= maxGrownSize {
 		return netip.Prefix{}, false
 	}
-	pools := poolsOf(snap.Cluster().GetSpec().GetNetworks())
+	pools := networkspec.PoolsOf(snap.Cluster().GetSpec().GetNetworks())
 	newest, _ := newestChosen(snap)
-	for length := min(33-bits.Len32(size), blockLength); length < pools.length; length++ {
-		if subnet, ok := chooseSubnet(snap, pools.larger(length), newest); ok {
+	for length := min(33-bits.Len32(size), networkspec.BlockLength); length < pools.Length; length++ {
+		if subnet, ok := chooseSubnet(snap, pools.Larger(length), newest); ok {
 			return subnet, true
 		}
 	}

@@ -1,9 +1,11 @@
 package control
 
 import (
+	"encoding/binary"
 	"testing"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -16,7 +18,7 @@ func (w *world) fill(service, network id.ID, subnet string, count int) {
 	var ops []*logv1.Operation
 	for a := prefixOf(subnet).Addr().Next().Next(); len(ops) < count; a = a.Next() {
 		ops = append(ops, &logv1.Operation{Op: &logv1.Operation_CreateTask{CreateTask: &modelv1.Task{
-			Id: id.New().Bytes(), Service: service.Bytes(), Revision: 1, Slot: uint64(number(a)), Node: num(1).Bytes(), Desired: taskstate.Running,
+			Id: id.New().Bytes(), Service: service.Bytes(), Revision: 1, Slot: uint64(binary.BigEndian.Uint32(a.AsSlice())), Node: num(1).Bytes(), Desired: taskstate.Running,
 			Attachments: []*modelv1.Attachment{{Network: network.Bytes(), Address: a.AsSlice()}},
 		}}})
 	}
@@ -86,7 +88,7 @@ func TestANetworkGrowsWithinThePools(t *testing.T) {
 		x := id.New()
 		ops := []*logv1.Operation{{Op: &logv1.Operation_PutNetwork{PutNetwork: &modelv1.Network{
 			Id: x.Bytes(), Spec: &modelv1.NetworkSpec{Name: "front"}, Subnets: []string{test.have}}}}}
-		for b := range blocks(prefixOf(test.have)) {
+		for b := range networkspec.Blocks(prefixOf(test.have)) {
 			ops = append(ops, &logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimSubnet, Key: b.String(), Owner: x.Bytes()}}})
 		}
 		w.Do(ops...)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -434,7 +435,7 @@ func TestTheIsolatedNetworkIsCreatedForItsFirstService(t *testing.T) {
 		if got := strings.Join(used, " "); got != "isolated isolated" || w.subnets(x) != want {
 			t.Errorf("pool %s: the services are in %s with the subnet %s, want both in isolated with %s", pool, got, w.subnets(x), want)
 		}
-		if next := w.subnets(w.Network("front")); prefixOf(next).Bits() != defaultSubnetLength {
+		if next := w.subnets(w.Network("front")); prefixOf(next).Bits() != networkspec.DefaultSubnetLength {
 			t.Errorf("pool %s: the next network has the subnet %s, want an ordinary one", pool, next)
 		}
 	}

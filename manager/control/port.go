@@ -3,7 +3,6 @@ package control
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -19,13 +18,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// These are the ports that Skep and its operators need on every node.
-const (
-	sshPort            = 22
-	defaultManagerPort = 2377
-	volumeMovePort     = 7946 // MovePort of package agent/volume
-)
-
 // checkPortLevel returns an error if a service publishes ports in a cluster whose managers may
 // not know them.
 func checkPortLevel(level uint32, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
@@ -37,36 +29,6 @@ func checkPortLevel(level uint32, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTe
 
 func publishes(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) bool {
 	return len(spec.GetPorts())+len(tpl.GetHostPorts()) > 0
-}
-
-// keepChosenPorts gives each port whose published port is open the one that managers have chosen
-// for the same target before.
-func keepChosenPorts(old, ports []*modelv1.PublishedPort) {
-	taken := make(map[portspec.Port]bool, len(ports))
-	for _, p := range ports {
-		taken[portspec.Of(p)] = true
-	}
-	chosen := make(map[uint32][]*modelv1.PublishedPort) // by target
-	for _, o := range old {
-		if o.GetPublished() >= clusterspec.FirstChosenPort && o.GetPublished() <= clusterspec.LastChosenPort {
-			chosen[o.GetTarget()] = append(chosen[o.GetTarget()], o)
-		}
-	}
-	for _, p := range ports {
-		if p.GetPublished() != 0 {
-			continue
-		}
-		for _, o := range chosen[p.GetTarget()] {
-			if taken[portspec.Of(o)] {
-				continue
-			}
-			kept := proto.CloneOf(p)
-			if kept.Published = o.GetPublished(); proto.Equal(kept, o) {
-				p.Published, taken[portspec.Of(o)] = o.GetPublished(), true
-				break
-			}
-		}
-	}
 }
 
 // publishPorts checks and claims the ports of a service that the request changes from old to svc. old
@@ -93,59 +55,14 @@ func publishPorts(tx *store.Tx, old, svc *modelv1.Service, hint string) error {
 func checkPorts(tx *store.Tx, svc *modelv1.Service, hint string) error {
 	spec, tpl := svc.GetSpec(), tx.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()
 	var f faults.List
-	validatePublishedPorts(&f, spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
+	portspec.Validate(&f, spec, tpl, func(p *modelv1.PublishedPort) string { return portUse(tx.Snapshot, p) })
 	if err := f.Err("service " + spec.GetName()); err != nil {
 		return err
 	}
-	if fault := hostNetworkFault(spec, tpl); fault != "" {
+	if fault := portspec.HostNetworkFault(spec, tpl); fault != "" {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: %s", spec.GetName(), fault), hint)
 	}
 	return nil
-}
-
-// validatePublishedPorts validates the ports of a service together. use returns what the swarm uses a port for, or "".
-func validatePublishedPorts(f *faults.List, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, use func(*modelv1.PublishedPort) string) {
-	if fault := portCountFault(spec, tpl); fault != "" {
-		f.Check(false, "%s", fault)
-		return
-	}
-	all := slices.Concat(spec.GetPorts(), tpl.GetHostPorts())
-	seen := make(map[portspec.Port]bool)
-	for i, p := range all {
-		port := portspec.Of(p)
-		if port.Number == 0 {
-			continue
-		}
-		where := ""
-		if i >= len(spec.GetPorts()) && slices.ContainsFunc(spec.GetPorts(), func(o *modelv1.PublishedPort) bool { return portspec.Of(o) == port }) {
-			// The rollback of a failed update restores only the ports in mode host.
-			where = fmt.Sprintf(", on every node and in mode host; --publish-rm target=%d,mode=host removes the second one", p.GetTarget())
-		}
-		f.Check(!seen[port], "port %s: it is published twice%s", port, where)
-		seen[port] = true
-		used := use(p)
-		f.Check(used == "", "port %s: %s", port, used)
-	}
-	startFirst := modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST
-	f.Check(spec.GetGlobal() == nil || len(tpl.GetHostPorts()) == 0 || spec.GetUpdate().GetOrder() != startFirst && spec.GetRollback().GetOrder() != startFirst,
-		"order start-first: the old task of a global service with ports in mode host must stop first, because the new one needs the same ports")
-}
-
-// hostNetworkFault returns why a service cannot publish a port because its containers share the network of their
-// host, or "".
-func hostNetworkFault(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) string {
-	if len(tpl.GetNetworks()) > 0 {
-		return ""
-	}
-	if ports := spec.GetPorts(); len(ports) > 0 {
-		return fmt.Sprintf("port %d of the containers cannot be published on every node, because they share the network of their host", ports[0].GetTarget())
-	}
-	for _, p := range tpl.GetHostPorts() {
-		if p.GetPublished() != p.GetTarget() {
-			return fmt.Sprintf("port %s cannot lead to port %d of the containers, because they share the network of their host", portspec.Of(p), p.GetTarget())
-		}
-	}
-	return ""
 }
 
 // portUse returns what Skep or its operators use a port of the nodes for, or "".
@@ -154,34 +71,7 @@ func portUse(snap *store.Snapshot, p *modelv1.PublishedPort) string {
 	for m := range snap.Members() {
 		managers = append(managers, m.GetAddress())
 	}
-	return PortUse(p, snap.Cluster().GetSpec().GetNetworks(), managers)
-}
-
-// PortUse returns what Skep or its operators use a port of the nodes for, or "". managers are the addresses of the
-// managers, "host:port".
-func PortUse(p *modelv1.PublishedPort, networks *modelv1.NetworkSettings, managers []string) string {
-	port := portspec.Of(p)
-	if port.UDP {
-		if port.Number == clusterspec.DataPathPort(networks) {
-			return "the nodes send each other the packets of containers through it"
-		}
-		return ""
-	}
-	switch port.Number {
-	case sshPort:
-		return "operators would lose their SSH access to the nodes"
-	case volumeMovePort:
-		return "the nodes send each other volumes through it"
-	}
-	used := port.Number == defaultManagerPort
-	for _, address := range managers {
-		_, number, err := net.SplitHostPort(address)
-		used = used || err == nil && number == port.String()
-	}
-	if used {
-		return "the managers of the swarm use it"
-	}
-	return ""
+	return portspec.SwarmUse(p, snap.Cluster().GetSpec().GetNetworks(), managers)
 }
 
 // claimPorts makes the claims of a service equal to its ports and the host ports of the revisions
@@ -270,7 +160,7 @@ func usesHostPort(snap *store.Snapshot, svc *modelv1.Service, port portspec.Port
 // same port on each node. before are the host ports that the service has now, and keeps.
 func chooseHostPorts(tx *store.Tx, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate, before []*modelv1.PublishedPort) error {
 	if len(tpl.GetNetworks()) > 0 {
-		keepChosenPorts(before, tpl.GetHostPorts())
+		portspec.KeepChosen(before, tpl.GetHostPorts())
 	}
 	for _, p := range tpl.GetHostPorts() {
 		switch {

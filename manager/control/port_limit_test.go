@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/portspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -26,13 +27,15 @@ func udpRange(first, count int) (all []string) {
 func TestAServicePublishesThousandsOfPorts(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
-	w.Create(publishingOnHosts("turn", udpRange(40000, maxHostPorts)...))
+	w.Create(publishingOnHosts("turn", udpRange(40000, portspec.MaxHostPorts)...))
 	x := w.Create(publishing("sip", append(udpRange(10000, 2001), "5060:5060/udp")...))
-	if err := w.Update("sip", func(req *controlv1.UpdateServiceRequest) { req.Spec.Ports = ports(udpRange(20000, maxServicePorts)...) }); err != nil {
+	if err := w.Update("sip", func(req *controlv1.UpdateServiceRequest) {
+		req.Spec.Ports = ports(udpRange(20000, portspec.MaxServicePorts)...)
+	}); err != nil {
 		t.Fatal(err)
 	}
-	if claims := strings.Fields(w.portClaims(x)); len(claims) != maxServicePorts {
-		t.Errorf("%d claims, want %d", len(claims), maxServicePorts)
+	if claims := strings.Fields(w.portClaims(x)); len(claims) != portspec.MaxServicePorts {
+		t.Errorf("%d claims, want %d", len(claims), portspec.MaxServicePorts)
 	}
 	w.Create(publishing("next", "10000:10000/udp"))
 }
@@ -40,10 +43,10 @@ func TestAServicePublishesThousandsOfPorts(t *testing.T) {
 func TestThousandsOfChosenPortsStayInAnUpdate(t *testing.T) {
 	t.Parallel()
 	var old, open []*modelv1.PublishedPort
-	for n := range maxServicePorts {
+	for n := range portspec.MaxServicePorts {
 		old, open = append(old, ports(fmt.Sprintf("%d:%d", clusterspec.LastChosenPort-n, 1+n/2))...), append(open, ports(strconv.Itoa(1+n/2))...)
 	}
-	keepChosenPorts(old, open)
+	portspec.KeepChosen(old, open)
 	if !slices.EqualFunc(old, open, func(a, b *modelv1.PublishedPort) bool { return proto.Equal(a, b) }) {
 		t.Errorf("the ports begin with %v, want %v", open[:4], old[:4])
 	}
@@ -53,7 +56,7 @@ func TestManyPortsLimitTheTasksOfAService(t *testing.T) {
 	t.Parallel()
 	w := newNetworkWorld(t)
 	w.Create(publishing("sip", udpRange(10000, 2001)...))
-	w.Create(publishing("few", udpRange(20000, fewPorts)...))
+	w.Create(publishing("few", udpRange(20000, portspec.FewPorts)...))
 	scale := func(name string, replicas uint64) error {
 		return w.Update(name, func(req *controlv1.UpdateServiceRequest) { req.Spec.GetReplicated().Replicas = replicas })
 	}
@@ -66,7 +69,7 @@ func TestManyPortsLimitTheTasksOfAService(t *testing.T) {
 	v := w.View("sip")
 	spec := proto.CloneOf(v.GetService().GetSpec())
 	spec.GetReplicated().Replicas = 12
-	if err := CheckPorts(spec, v.GetTemplate()); err == nil || !strings.Contains(err.Error(), "at most 11 tasks") {
+	if err := portspec.Check(spec, v.GetTemplate()); err == nil || !strings.Contains(err.Error(), "at most 11 tasks") {
 		t.Errorf("the check before a deployment: %v, want the same limit", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -31,7 +32,7 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Messag
 			return id.ID{}, err
 		}
 		x = idOf(f.GetId())
-		return id.New(), ft.check(f.GetSpec(), data)
+		return id.New(), filespec.Check(ft.kind, f.GetSpec(), data)
 	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, next id.ID) error {
 		f := tx.File(x)
@@ -223,7 +224,7 @@ func (r rotation) setVersion(service id.ID, to *modelv1.File) error {
 	tpl := r.withVersion(r.tx.Revision(service, svc.GetTarget()).GetTemplate(), to)
 	orchestrate.Revise(svc, number, now(r.tx.Snapshot))
 	previous := r.tx.Revision(service, svc.GetPrevious()).GetTemplate()
-	if to == r.named && svc.GetUpdate() != nil && refersTo(r.kind.references(previous), idOf(r.next.GetId())) {
+	if to == r.named && svc.GetUpdate() != nil && refersTo(filespec.ReferencesOf(r.kind.kind, previous), idOf(r.next.GetId())) {
 		// As in restore: a rollback must not lead to the failed version.
 		svc.Previous, svc.Update.State, svc.Update.Message = 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, "rollback in progress"
 	}
@@ -235,7 +236,7 @@ func (r rotation) setVersion(service id.ID, to *modelv1.File) error {
 func (r rotation) restore(service id.ID) error {
 	svc := proto.CloneOf(r.tx.Service(service))
 	previous, target := r.tx.Revision(service, svc.GetPrevious()).GetTemplate(), r.tx.Revision(service, svc.GetTarget()).GetTemplate()
-	if previous == nil || refersTo(r.kind.references(previous), idOf(r.next.GetId())) || !proto.Equal(r.withVersion(previous, r.named), r.withVersion(target, r.named)) {
+	if previous == nil || refersTo(filespec.ReferencesOf(r.kind.kind, previous), idOf(r.next.GetId())) || !proto.Equal(r.withVersion(previous, r.named), r.withVersion(target, r.named)) {
 		return r.setVersion(service, r.named)
 	}
 	if err := orchestrate.RollBack(svc, now(r.tx.Snapshot)); err != nil {
@@ -249,7 +250,7 @@ func (r rotation) restore(service id.ID) error {
 func (r rotation) withVersion(tpl *modelv1.TaskTemplate, to *modelv1.File) *modelv1.TaskTemplate {
 	tpl = proto.CloneOf(tpl)
 	versions := r.kind.versions(r.tx.Snapshot, r.next)
-	for _, ref := range r.kind.references(tpl) {
+	for _, ref := range filespec.ReferencesOf(r.kind.kind, tpl) {
 		if slices.ContainsFunc(versions, func(x id.ID) bool { return bytes.Equal(x[:], ref.GetFile()) }) {
 			ref.File = to.GetId()
 		}

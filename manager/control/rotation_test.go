@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control/swarmtest"
@@ -230,7 +231,7 @@ func TestRotationsThatCannotStart(t *testing.T) {
 	}
 	w.WantRefusal(try("keys", "two"), errdefs.IsNotFound, "secret keys not found", "ctl secret ls")
 	w.WantRefusal(try("key", ""), errdefs.IsInvalidArgument, "the data is empty", "")
-	if err := try("key", strings.Repeat("hunter2", maxSecretBytes/7+1)); !errdefs.IsInvalidArgument(err) || strings.Contains(err.Error(), "hunter2") {
+	if err := try("key", strings.Repeat("hunter2", filespec.MaxSecretBytes/7+1)); !errdefs.IsInvalidArgument(err) || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("too much data: %v", err)
 	}
 	tpl := withSecrets("key")

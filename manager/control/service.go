@@ -11,10 +11,11 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -95,7 +96,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 		tpl.Networks = networks
 		badFiles := resolveFiles(tx, name, tpl, nil)
 		spec, tpl, err := servicespec.Complete(msg.GetSpec(), tpl)
-		if err := joinRefusals(badNetworks, badFiles, err); err != nil {
+		if err := faults.Join(badNetworks, badFiles, err); err != nil {
 			return err
 		}
 		spec.Name = name
@@ -133,7 +134,7 @@ func createService(tx *store.Tx, x id.ID, spec *modelv1.ServiceSpec, tpl *modelv
 	tpl.Defaults = swarmDefaults(tx.Snapshot)
 	omitNoNewPrivileges(tx.FeatureLevel(), tpl, nil)
 	choosePlatforms(tx.FeatureLevel(), tpl, nil)
-	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, svc, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
+	if err := faults.Join(volumes.PrepareMounts(tx.Snapshot, svc, spec, tpl, nil), chooseHostPorts(tx, spec, tpl, nil)); err != nil {
 		return err
 	}
 	if err := putRevision(tx, x, 1, tpl); err != nil {
@@ -245,11 +246,11 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 	// This follows the change of the networks, because the valid settings of a container
 	// depend on them.
 	spec, next, err := servicespec.Complete(msg.GetSpec(), next)
-	if err := joinRefusals(badTemplate, err); err != nil {
+	if err := faults.Join(badTemplate, err); err != nil {
 		return err
 	}
-	if err := checkImmutableFields(svc.GetSpec(), spec); err != nil {
-		return err
+	if err := servicespec.CheckChange(svc.GetSpec(), spec); err != nil {
+		return rpc.Errorf(errdefs.ErrNotImplemented, "%v", err)
 	}
 	if err := checkNewZone(svc.GetSpec(), spec); err != nil {
 		return err
@@ -263,8 +264,8 @@ func editService(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServic
 	if err := checkPortLevel(tx.FeatureLevel(), spec, next); err != nil {
 		return err
 	}
-	keepChosenPorts(svc.GetSpec().GetPorts(), spec.GetPorts())
-	if err := joinRefusals(volumes.PrepareMounts(tx.Snapshot, svc, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
+	portspec.KeepChosen(svc.GetSpec().GetPorts(), spec.GetPorts())
+	if err := faults.Join(volumes.PrepareMounts(tx.Snapshot, svc, spec, next, running), chooseHostPorts(tx, spec, next, running.GetHostPorts())); err != nil {
 		return err
 	}
 	omitNoNewPrivileges(tx.FeatureLevel(), next, running)
@@ -326,7 +327,7 @@ func nextTemplate(tx *store.Tx, msg *controlv1.UpdateServiceRequest, running *mo
 	if err == nil {
 		next.Networks = after
 	}
-	return next, joinRefusals(err, resolveFiles(tx, msg.GetSpec().GetName(), next, running))
+	return next, faults.Join(err, resolveFiles(tx, msg.GetSpec().GetName(), next, running))
 }
 
 func rollBack(svc *modelv1.Service, now int64) error {
@@ -336,21 +337,6 @@ func rollBack(svc *modelv1.Service, now int64) error {
 			"change it with: ctl service update "+name)
 	}
 	return orchestrate.RollBack(svc, now)
-}
-
-// checkImmutableFields returns an error for a change that a service does not support: that of its name, its mode, or
-// whether it is exclusive.
-func checkImmutableFields(old, spec *modelv1.ServiceSpec) error {
-	if spec.GetName() != old.GetName() {
-		return rpc.Errorf(errdefs.ErrNotImplemented, "renaming services is not supported: %s cannot become %s", old.GetName(), spec.GetName())
-	}
-	if servicemode.Name(spec) != servicemode.Name(old) {
-		return rpc.Errorf(errdefs.ErrNotImplemented, "service mode change is not allowed: remove service %s and create it again", old.GetName())
-	}
-	if spec.GetExclusive() != old.GetExclusive() {
-		return rpc.Errorf(errdefs.ErrNotImplemented, "a service cannot become exclusive or cease to be so: remove service %s and create it again", old.GetName())
-	}
-	return nil
 }
 
 // RemoveService marks a service for removal. The reconcile loop stops its tasks and then

@@ -9,23 +9,17 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-)
-
-// These are the limits of the networks of a service. Each network of a task needs an address
-// and an interface of its container.
-const (
-	maxServiceNetworks = 16
-	maxAliases         = 32
-	maxHostName        = 253
 )
 
 // A networkEdit contains the changes that a request makes to the networks of a service.
@@ -110,7 +104,7 @@ func memberNetwork(snap *store.Snapshot, have []*modelv1.NetworkMembership, ref 
 			return x, nil
 		}
 	}
-	if strings.EqualFold(ref, hostNetwork) {
+	if strings.EqualFold(ref, clusterspec.HostNetwork) {
 		return id.ID{}, nil
 	}
 	return idOrError(network(snap, ref))
@@ -121,13 +115,13 @@ func memberNetwork(snap *store.Snapshot, have []*modelv1.NetworkMembership, ref 
 func newMembership(tx *store.Tx, ref *controlv1.NetworkRef) (*modelv1.NetworkMembership, error) {
 	name := ref.GetRef()
 	if isIsolatedNetwork(name) {
-		name = isolatedNetwork
+		name = clusterspec.IsolatedNetwork
 		if err := ensureIsolatedNetwork(tx); err != nil {
 			return nil, err
 		}
 	}
 	n, err := network(tx.Snapshot, name)
-	if err != nil && isReservedNetwork(ref.GetRef()) {
+	if err != nil && networkspec.IsReserved(ref.GetRef()) {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "network %s is not supported by this version", ref.GetRef()),
 			"create a network with: ctl network create NAME")
 	}
@@ -148,31 +142,19 @@ func newMembership(tx *store.Tx, ref *controlv1.NetworkRef) (*modelv1.NetworkMem
 // that the service has now.
 func checkMemberships(tx *store.Tx, service string, all, before []*modelv1.NetworkMembership) error {
 	var f faults.List
-	validateNetworkCount(&f, len(all))
+	servicespec.ValidateNetworkCount(&f, len(all))
 	for i, m := range all {
 		x := idOf(m.GetNetwork())
 		n := tx.Network(x)
 		f.Check(n != nil, "network %x does not exist", m.GetNetwork())
 		f.Check(!n.GetRemoving() || connectedTo(before, x), "network %s is being removed", n.GetSpec().GetName())
 		f.Check(!connectedTo(all[:i], x), "network %s: it is listed twice", n.GetSpec().GetName())
-		validateAliases(&f, n.GetSpec().GetName(), m.GetAliases())
+		servicespec.ValidateAliases(&f, n.GetSpec().GetName(), m.GetAliases())
 		if n != nil {
 			tx.Expect(store.KindNetwork, x.Bytes(), tx.Base().Version(store.KindNetwork, x.Bytes()))
 		}
 	}
 	return f.Err("service " + service)
-}
-
-func validateNetworkCount(f *faults.List, count int) {
-	f.Check(count <= maxServiceNetworks, "%d networks: at most %d", count, maxServiceNetworks)
-}
-
-// validateAliases validates the aliases of a service in a network.
-func validateAliases(f *faults.List, network string, aliases []string) {
-	f.Check(len(aliases) <= maxAliases, "network %s: %d aliases, at most %d", network, len(aliases), maxAliases)
-	for _, a := range aliases {
-		f.Check(len(a) <= maxHostName && servicespec.IsHostName(a), "alias %q: want letters, digits, -, _ and dots", faults.Truncate(a))
-	}
 }
 
 // connectedTo reports whether the memberships contain the network x.

@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -111,7 +112,7 @@ func givenTwice(snap *store.Snapshot) string {
 	networks := map[netip.Prefix]id.ID{} // by the ranges that two networks must not share
 	for n := range snap.Networks() {
 		for _, text := range n.GetSubnets() {
-			for b := range blocks(prefixOf(text)) {
+			for b := range networkspec.Blocks(prefixOf(text)) {
 				if other, taken := networks[b]; taken && other != idOf(n.GetId()) {
 					return fmt.Sprintf("network %s has subnet %s in %s, and so has network %s", n.GetSpec().GetName(), text, b, snap.Network(other).GetSpec().GetName())
 				}

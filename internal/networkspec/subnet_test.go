@@ -1,4 +1,4 @@
-package control
+package networkspec
 
 import (
 	"net/netip"
@@ -46,11 +46,11 @@ func TestNetworkSettingsAreCheckedTogether(t *testing.T) {
 		{AddressPools: []string{"10.20.0.0/16", "192.168.0.0/16"}, SubnetLength: 26, DataPathPort: 7789, DataPathMtu: 1280, Encryption: 2},
 		{AddressPools: []string{"10.20.0.0/24"}},
 	} {
-		if err := CheckNetworkSettings(good); err != nil {
+		if err := CheckSettings(good); err != nil {
 			t.Errorf("%v: %v, want no error", good, err)
 		}
 	}
-	err := CheckNetworkSettings(&modelv1.NetworkSettings{
+	err := CheckSettings(&modelv1.NetworkSettings{
 		Encryption: 9, DataPathPort: 80, DataPathMtu: 1279, SubnetLength: 24, AddressPools: []string{"10.0.0.0/8", "10.1.0.0/16", "172.16.0.0/25", "x"},
 	})
 	for _, want := range []string{
@@ -68,18 +68,18 @@ func TestNetworkSettingsAreCheckedTogether(t *testing.T) {
 func TestPoolsGiveEverySubnetOnceBeforeTheyRepeat(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		length := rapid.IntRange(minSubnetLength, maxSubnetLength).Draw(t, "length")
+		length := rapid.IntRange(MinSubnetLength, maxSubnetLength).Draw(t, "length")
 		settings := &modelv1.NetworkSettings{SubnetLength: uint32(length)}
 		for _, base := range []string{"10.0.0.0", "172.16.0.0", "192.168.0.0"}[:rapid.IntRange(1, 3).Draw(t, "pools")] {
 			bits := rapid.IntRange(max(16, length-6), length).Draw(t, "bits")
 			settings.AddressPools = append(settings.AddressPools, netip.PrefixFrom(netip.MustParseAddr(base), bits).String())
 		}
-		if err := CheckNetworkSettings(settings); err != nil {
+		if err := CheckSettings(settings); err != nil {
 			t.Fatal(err)
 		}
-		pools, used, last := poolsOf(settings), map[netip.Prefix]bool{}, netip.Prefix{}
+		pools, used, last := PoolsOf(settings), map[netip.Prefix]bool{}, netip.Prefix{}
 		free := func(p netip.Prefix) bool {
-			for b := range blocks(p) {
+			for b := range Blocks(p) {
 				if used[b] {
 					return false
 				}
@@ -88,7 +88,7 @@ func TestPoolsGiveEverySubnetOnceBeforeTheyRepeat(t *testing.T) {
 		}
 		var all []netip.Prefix
 		for {
-			p, ok := pools.next(last, free)
+			p, ok := pools.Next(last, free)
 			if !ok {
 				break
 			}
@@ -99,7 +99,7 @@ func TestPoolsGiveEverySubnetOnceBeforeTheyRepeat(t *testing.T) {
 			if !inPool || p.Bits() != length || p != p.Masked() || len(all) > 0 && number(p.Addr()) < number(last.Addr()) {
 				t.Fatalf("subnet %s after %s, want the next one of length /%d in %v", p, last, length, pools.ranges)
 			}
-			for b := range blocks(p) {
+			for b := range Blocks(p) {
 				used[b] = true
 			}
 			all, last = append(all, p), p
@@ -107,7 +107,7 @@ func TestPoolsGiveEverySubnetOnceBeforeTheyRepeat(t *testing.T) {
 		if _, _, found := overlapping(all); found || len(all) == 0 {
 			t.Fatalf("the pools %v gave %v, want subnets that do not overlap", pools.ranges, all)
 		}
-		if again, ok := pools.next(last, func(netip.Prefix) bool { return true }); !ok || again != all[0] {
+		if again, ok := pools.Next(last, func(netip.Prefix) bool { return true }); !ok || again != all[0] {
 			t.Fatalf("after the last subnet came %s, want the first one, %s", again, all[0])
 		}
 	})
@@ -124,10 +124,19 @@ func TestAnyTextIsRefusedAsASubnetOrStaysAsItIs(t *testing.T) {
 		if again, err := ParseSubnet(p.String()); err != nil || again != p {
 			t.Fatalf("%q is accepted as %s, but this becomes %s, %v", text, p, again, err)
 		}
-		for b := range blocks(p) {
+		for b := range Blocks(p) {
 			if !b.Overlaps(p) {
 				t.Fatalf("subnet %s has the block %s, which is outside", p, b)
 			}
+		}
+	})
+}
+
+func FuzzParseSubnet(f *testing.F) {
+	f.Add(" 10.1.0.7/24")
+	f.Fuzz(func(t *testing.T, text string) {
+		if p, err := ParseSubnet(text); err == nil && (p != p.Masked() || !p.Addr().Is4() || p.Bits() < MinSubnetLength) {
+			t.Errorf("%q is accepted as %s", text, p)
 		}
 	})
 }

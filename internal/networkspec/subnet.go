@@ -1,4 +1,4 @@
-package control
+package networkspec
 
 import (
 	"cmp"
@@ -17,13 +17,13 @@ import (
 // These are the limits of subnets and of the pools from which managers choose them, as prefix lengths, and of the
 // UDP port and the size of the packets between hosts.
 const (
-	minSubnetLength = 16
+	MinSubnetLength = 16
 	maxSubnetLength = 29
-	// blockLength is the length of the ranges that networks claim. Two networks never share
+	// BlockLength is the length of the ranges that networks claim. Two networks never share
 	// such a range, also if their subnets are smaller.
-	blockLength = 24
+	BlockLength = 24
 
-	defaultSubnetLength = 24
+	DefaultSubnetLength = 24
 	minDataPathPort     = 1024
 	maxDataPathPort     = 49151
 	// minDataPathMTU is the smallest MTU of a link with IPv6, so every path between hosts can have it.
@@ -48,8 +48,8 @@ var unusable = []struct {
 // gives the same subnet.
 func ParseSubnet(text string) (netip.Prefix, error) {
 	p, err := parseRange(text)
-	if err == nil && (p.Bits() < minSubnetLength || p.Bits() > maxSubnetLength) {
-		err = fmt.Errorf("want a length from /%d to /%d", minSubnetLength, maxSubnetLength)
+	if err == nil && (p.Bits() < MinSubnetLength || p.Bits() > maxSubnetLength) {
+		err = fmt.Errorf("want a length from /%d to /%d", MinSubnetLength, maxSubnetLength)
 	}
 	return p, err
 }
@@ -81,14 +81,14 @@ func parseRange(text string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// CheckNetworkSettings returns an error that names all invalid network settings of a cluster.
-func CheckNetworkSettings(s *modelv1.NetworkSettings) error {
+// CheckSettings returns an error that names all invalid network settings of a cluster.
+func CheckSettings(s *modelv1.NetworkSettings) error {
 	var f faults.List
-	validateNetworkSettings(&f, s)
+	ValidateSettings(&f, s)
 	return f.Err("swarm")
 }
 
-func validateNetworkSettings(f *faults.List, s *modelv1.NetworkSettings) {
+func ValidateSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	_, known := modelv1.DataPathEncryption_name[int32(s.GetEncryption())]
 	f.Check(known, "data path encryption: want on or off")
 	_, known = modelv1.DefaultNetwork_name[int32(s.GetDefaultNetwork())]
@@ -97,8 +97,8 @@ func validateNetworkSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	f.Check(port == 0 || port >= minDataPathPort && port <= maxDataPathPort, "data path port %d: want %d to %d", port, minDataPathPort, maxDataPathPort)
 	mtu := s.GetDataPathMtu()
 	f.Check(mtu == 0 || mtu >= minDataPathMTU && mtu <= maxDataPathMTU, "data path MTU %d: want %d to %d", mtu, minDataPathMTU, maxDataPathMTU)
-	length := int(cmp.Or(s.GetSubnetLength(), defaultSubnetLength))
-	f.Check(length >= minSubnetLength && length <= maxSubnetLength, "subnet length %d: want %d to %d", length, minSubnetLength, maxSubnetLength)
+	length := int(cmp.Or(s.GetSubnetLength(), DefaultSubnetLength))
+	f.Check(length >= MinSubnetLength && length <= maxSubnetLength, "subnet length %d: want %d to %d", length, MinSubnetLength, maxSubnetLength)
 	var pools []netip.Prefix
 	for _, text := range s.GetAddressPools() {
 		p, err := ParsePool(text)
@@ -114,28 +114,28 @@ func validateNetworkSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	}
 }
 
-// subnetPools are the ranges from which managers choose the subnets of networks.
-type subnetPools struct {
+// Pools are the ranges from which managers choose the subnets of networks.
+type Pools struct {
 	ranges []netip.Prefix
-	// length is the prefix length of the subnets. It is at least that of each range.
-	length int
+	// Length is the prefix length of the subnets. It is at least that of each range.
+	Length int
 }
 
-// poolsOf returns the pools of a cluster. It ignores ranges that CheckNetworkSettings refuses.
-func poolsOf(s *modelv1.NetworkSettings) subnetPools {
-	pools := subnetPools{length: int(cmp.Or(s.GetSubnetLength(), defaultSubnetLength))}
+// PoolsOf returns the pools of a cluster. It ignores ranges that CheckSettings refuses.
+func PoolsOf(s *modelv1.NetworkSettings) Pools {
+	pools := Pools{Length: int(cmp.Or(s.GetSubnetLength(), DefaultSubnetLength))}
 	for _, text := range clusterspec.AddressPools(s) {
-		if p, err := ParsePool(text); err == nil && p.Bits() <= pools.length {
+		if p, err := ParsePool(text); err == nil && p.Bits() <= pools.Length {
 			pools.ranges = append(pools.ranges, p)
 		}
 	}
 	return pools
 }
 
-// next returns the first subnet after the given one that is free. After the last subnet it
+// Next returns the first subnet after the given one that is free. After the last subnet it
 // continues with the first one. The zero Prefix, and one that is in no pool, stand before the
 // first subnet.
-func (p subnetPools) next(after netip.Prefix, free func(netip.Prefix) bool) (netip.Prefix, bool) {
+func (p Pools) Next(after netip.Prefix, free func(netip.Prefix) bool) (netip.Prefix, bool) {
 	var candidates, start int
 	for _, r := range p.ranges {
 		if after.IsValid() && r.Contains(after.Addr()) {
@@ -151,9 +151,9 @@ func (p subnetPools) next(after netip.Prefix, free func(netip.Prefix) bool) (net
 	return netip.Prefix{}, false
 }
 
-// partlyUsed returns the routes without those to a whole pool. Such a route does not show which part of the pool
+// PartlyUsed returns the routes without those to a whole pool. Such a route does not show which part of the pool
 // is in use.
-func (p subnetPools) partlyUsed(routes []netip.Prefix) []netip.Prefix {
+func (p Pools) PartlyUsed(routes []netip.Prefix) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(routes), func(route netip.Prefix) bool {
 		return slices.ContainsFunc(p.ranges, func(pool netip.Prefix) bool { return route.Bits() <= pool.Bits() && route.Overlaps(pool) })
 	})
@@ -161,29 +161,29 @@ func (p subnetPools) partlyUsed(routes []netip.Prefix) []netip.Prefix {
 
 // step returns the length of the ranges of which each gives one subnet. A subnet smaller than
 // a block is the only one in its block.
-func (p subnetPools) step() int { return min(p.length, blockLength) }
+func (p Pools) step() int { return min(p.Length, BlockLength) }
 
 // count returns the number of subnets in a pool.
-func (p subnetPools) count(pool netip.Prefix) int { return 1 << max(0, p.step()-pool.Bits()) }
+func (p Pools) count(pool netip.Prefix) int { return 1 << max(0, p.step()-pool.Bits()) }
 
 // at returns the subnet with the number i, counted through all pools.
-func (p subnetPools) at(i int) netip.Prefix {
+func (p Pools) at(i int) netip.Prefix {
 	for _, r := range p.ranges {
 		if n := p.count(r); i >= n {
 			i -= n
 			continue
 		}
-		return netip.PrefixFrom(address(number(r.Addr())+uint32(i)<<(32-p.step())), p.length) //nolint:gosec // i is less than count, at most 1<<24
+		return netip.PrefixFrom(address(number(r.Addr())+uint32(i)<<(32-p.step())), p.Length) //nolint:gosec // i is less than count, at most 1<<24
 	}
 	return netip.Prefix{}
 }
 
-// blocks iterates over the blocks that a subnet covers, or the one in which it is.
-func blocks(subnet netip.Prefix) iter.Seq[netip.Prefix] {
+// Blocks iterates over the blocks that a subnet covers, or the one in which it is.
+func Blocks(subnet netip.Prefix) iter.Seq[netip.Prefix] {
 	return func(yield func(netip.Prefix) bool) {
-		first := netip.PrefixFrom(subnet.Addr(), min(blockLength, subnet.Bits())).Masked()
-		for i := range uint32(1) << (blockLength - first.Bits()) {
-			if !yield(netip.PrefixFrom(address(number(first.Addr())+i<<(32-blockLength)), blockLength)) {
+		first := netip.PrefixFrom(subnet.Addr(), min(BlockLength, subnet.Bits())).Masked()
+		for i := range uint32(1) << (BlockLength - first.Bits()) {
+			if !yield(netip.PrefixFrom(address(number(first.Addr())+i<<(32-BlockLength)), BlockLength)) {
 				return
 			}
 		}
@@ -205,4 +205,23 @@ func overlapping(all []netip.Prefix) (a, b netip.Prefix, found bool) {
 		}
 	}
 	return a, b, false
+}
+
+// sharedSubnetLength is the prefix length of the subnet of the isolated network. Many services
+// share it, so it begins with 4,093 addresses. In a small pool it has as many as other networks.
+const sharedSubnetLength = 20
+
+// Shared returns the pools for a network that many services share.
+func (p Pools) Shared() Pools { return p.Larger(min(p.Length, sharedSubnetLength)) }
+
+// Larger returns the pools for subnets of another length. They leave out each pool of which such a
+// subnet would take more than a sixteenth. A subnet that is smaller than a block takes all of it anyway.
+func (p Pools) Larger(length int) Pools {
+	larger := Pools{Length: length}
+	for _, r := range p.ranges {
+		if r.Bits()+4 <= length || length >= BlockLength && r.Bits() <= length {
+			larger.ranges = append(larger.ranges, r)
+		}
+	}
+	return larger
 }
