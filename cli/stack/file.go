@@ -17,7 +17,6 @@ import (
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/servicespec"
-	"github.com/skep-project/skep/manager/control"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -109,7 +108,7 @@ func (s source) checkObjects() {
 		}
 	}
 	for _, svc := range s.Services {
-		_, _, err := control.CheckService(nil, svc.Spec, connected(svc))
+		_, _, err := completeService(nil, svc.Spec, connected(svc))
 		addFault(svc.Path, err)
 		addFault(svc.Path, filespec.CheckReferences(svc.Spec.GetName(), svc.Template))
 		addFault(svc.Path.With("networks"), servicespec.CheckNetworks(svc.Spec.GetName(), svc.Networks))

@@ -16,7 +16,6 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/volumespec"
-	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -157,7 +156,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if s.DefaultReplicas {
 		keepReplicas(wanted, was)
 	}
-	spec, template, err := control.CheckService(was, wanted, connected(s))
+	spec, template, err := completeService(was, wanted, connected(s))
 	if err != nil {
 		return u, err
 	}
@@ -172,7 +171,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 		request.NetworksAdd = s.Networks
 	}
 	completeSpec, completeTemplate := was, wasTemplate
-	if a, b, err := control.CheckService(was, was, wasTemplate); err == nil { // fills in what an older version has not stored
+	if a, b, err := completeService(was, was, wasTemplate); err == nil { // fills in what an older version has not stored
 		completeSpec, completeTemplate = a, b
 	}
 	before, after := networks.with(templateSettings(completeTemplate)), wantedNetworks.with(templateSettings(template))

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/stack/stackspec"
-	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -30,7 +29,7 @@ func wanted() stackspec.Service {
 // stored returns s as the managers return it after its creation.
 func stored(t *testing.T, s stackspec.Service) *controlv1.ServiceView {
 	t.Helper()
-	spec, template, err := control.CheckService(nil, s.Spec, connected(s))
+	spec, template, err := completeService(nil, s.Spec, connected(s))
 	if err != nil {
 		t.Fatal(err)
 	}

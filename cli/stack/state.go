@@ -13,7 +13,6 @@ import (
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/volumespec"
-	"github.com/skep-project/skep/manager/control"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -102,7 +101,7 @@ func (d *deployment) checkState(ctx context.Context) error {
 	var created []string
 	for _, s := range d.Services {
 		if old := d.have.services[s.Spec.GetName()]; old != nil {
-			_, _, err := control.CheckService(old.GetService().GetSpec(), s.Spec, connected(s))
+			_, _, err := completeService(old.GetService().GetSpec(), s.Spec, connected(s))
 			d.fault(s.Path, err)
 			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
 		} else {

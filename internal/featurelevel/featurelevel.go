@@ -10,6 +10,8 @@
 // states the level that its agent needs. The scheduler does not place it on a node with
 // an older agent, which would ignore the new field and report the task as running.
 //
+// A field of a service declares its level in the .proto file, as in [(level) = 4].
+//
 // The package reads plain objects and times, and writes nothing.
 package featurelevel
 
@@ -48,8 +50,7 @@ const (
 // version.
 const RaiseAfter = 24 * time.Hour
 
-// OfTemplate returns the lowest level at which an agent can run t. If you add a field
-// that older agents would ignore, add it here too.
+// OfTemplate returns the lowest level at which an agent can run t.
 func OfTemplate(t *modelv1.TaskTemplate) uint32 {
 	if FourthLevelSetting(t) != "" {
 		return Fourth
@@ -60,34 +61,25 @@ func OfTemplate(t *modelv1.TaskTemplate) uint32 {
 // ForStoring returns the lowest level of a cluster that accepts t. It can be lower than [OfTemplate], because version 0.1
 // accepts host-gateway and an empty entrypoint, although its agents cannot run them.
 func ForStoring(t *modelv1.TaskTemplate) uint32 {
-	if slices.ContainsFunc(expandedTexts(t), hasCondition) {
+	level, _ := OfFields(t)
+	return max(level, ofValues(t))
+}
+
+// ofValues returns the level of the values in t that are newer than their fields.
+func ofValues(t *modelv1.TaskTemplate) uint32 {
+	switch c, texts := t.GetContainer(), expandedTexts(t); {
+	case slices.ContainsFunc(texts, hasCondition):
 		return Fourth
-	}
-	// no_new_privileges needs no level: older agents always apply it.
-	if t.GetDefaults() > 1 || slices.ContainsFunc(t.GetContainer().GetMounts(), (*modelv1.Mount).GetCheckOptions) {
+	case t.GetDefaults() > 1:
 		return Third
-	}
-	if t.GetDefaults() > 0 || len(t.GetNetworks()) > 0 || len(t.GetHostPorts()) > 0 || len(t.GetSecrets()) > 0 || len(t.GetConfigs()) > 0 || t.GetLogDriver() != nil ||
-		t.GetContainer().GetInit() || len(t.GetContainer().GetDevices()) > 0 || len(t.GetReservations().GetGeneric()) > 0 || limitsSwap(t.GetLimits()) ||
-		t.GetContainer().GetDns() != nil || t.GetContainer().GetHealth() != nil || slices.ContainsFunc(t.GetContainer().GetMounts(), IsVolume) || slices.ContainsFunc(expandedTexts(t), platform.MatchString) {
-		return Second
-	}
-	if slices.ContainsFunc(t.GetContainer().GetCapAdd(), isAll) || slices.ContainsFunc(t.GetContainer().GetMounts(), hasRecursion) {
+	case slices.ContainsFunc(c.GetMounts(), IsVolume), slices.ContainsFunc(c.GetCapAdd(), isAll), slices.ContainsFunc(texts, platform.MatchString):
 		return Second
 	}
 	return First
 }
 
-func hasRecursion(m *modelv1.Mount) bool {
-	return m.GetBindRecursion() != modelv1.BindRecursion_BIND_RECURSION_UNSPECIFIED
-}
-
 // isAll reports whether a capability stands for all. Agents of the first level cannot add them.
 func isAll(capability string) bool { return strings.EqualFold(capability, "ALL") }
-
-func limitsSwap(l *modelv1.Limits) bool {
-	return l.GetSwapBytes() != 0 || l != nil && l.Swappiness != nil
-}
 
 // IsVolume reports whether m is the mount of a volume.
 func IsVolume(m *modelv1.Mount) bool { return m.GetType() == modelv1.MountType_MOUNT_TYPE_VOLUME }

@@ -9,6 +9,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
+// A secret or config above these limits is refused. Those of its data and name are Docker's.
 const (
 	MaxSecretBytes = 500 << 10
 	MaxConfigBytes = 1000 << 10
@@ -57,6 +58,7 @@ func Check(kind modelv1.FileKind, spec *modelv1.FileSpec, data []byte) error {
 	return f.Err(strings.TrimSpace(rules.name + " " + faults.Truncate(name)))
 }
 
+// ValidateLabels adds the faults in the keys and the size of the labels of a secret or config.
 func ValidateLabels(f *faults.List, labels map[string]string) {
 	f.Labels("label", labels)
 	size := 0

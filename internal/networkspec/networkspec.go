@@ -31,11 +31,9 @@ func Check(spec *modelv1.NetworkSpec) error {
 	return err
 }
 
-const (
-	// maxSubnets is the maximum number of subnets that an operator can choose for a network.
-	// Each can need 256 claims.
-	maxSubnets = 8
-)
+// maxSubnets is the maximum number of subnets that an operator can choose for a network.
+// Each can need 256 claims.
+const maxSubnets = 8
 
 // reservedNetworks are the names that no network can get. Docker and later versions have
 // networks with these names.

@@ -88,6 +88,7 @@ func CheckSettings(s *modelv1.NetworkSettings) error {
 	return f.Err("swarm")
 }
 
+// ValidateSettings adds the faults of CheckSettings to f.
 func ValidateSettings(f *faults.List, s *modelv1.NetworkSettings) {
 	_, known := modelv1.DataPathEncryption_name[int32(s.GetEncryption())]
 	f.Check(known, "data path encryption: want on or off")

@@ -30,6 +30,7 @@ const (
 	maxHostName        = 253
 )
 
+// ValidateNetworkCount adds a fault if a service cannot have so many networks.
 func ValidateNetworkCount(f *faults.List, count int) {
 	f.Check(count <= maxServiceNetworks, "%d networks: at most %d", count, maxServiceNetworks)
 }

@@ -5,37 +5,13 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/networkspec"
-	"github.com/skep-project/skep/internal/portspec"
-	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // The functions in this file check objects for clients that report the faults of several objects
 // before they create the first one. The managers check each request again. Only they can check
 // references to other objects.
-
-// CheckService returns copies of spec and template with the defaults that the managers fill in, or
-// one error with all faults. old is the present spec of the service, nil for a new service. The result keeps the
-// settings of old for updates and restarts that stack files do not have.
-func CheckService(old, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
-	spec, tpl, err := servicespec.Complete(spec, tpl)
-	if err != nil {
-		return nil, nil, err
-	}
-	if old == nil {
-		old = defaultWaitModes(featurelevel.Second)
-	} else if err := servicespec.CheckChange(old, spec); err != nil {
-		return nil, nil, err
-	}
-	if err := fillWaitModes(featurelevel.Second, spec, old); err != nil {
-		return nil, nil, err
-	}
-	keepPolicies(spec, old)
-	portspec.KeepChosen(old.GetPorts(), spec.GetPorts())
-	return spec, tpl, nil
-}
 
 // CheckNewNetwork returns an error if a swarm with these networks would refuse another one, which networkspec.Check has accepted.
 // Otherwise it returns the network with the subnets that its spec names.

@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
-	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,9 +42,9 @@ func swarmDefaults(snap *store.Snapshot) uint32 {
 }
 
 // defaultsWarnings returns a warning for an update that asks for the latest defaults, if the swarm withholds them.
-func defaultsWarnings(tx *store.Tx, svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) []string {
+func defaultsWarnings(tx *store.Tx, svc *modelv1.Service) []string {
 	has := defaultsOf(tx, svc)
-	if !msg.GetLatestDefaults() || tx.FeatureLevel() < featurelevel.Third || has == clusterspec.LatestDefaults {
+	if tx.FeatureLevel() < featurelevel.Third || has == clusterspec.LatestDefaults {
 		return nil
 	}
 	return []string{fmt.Sprintf(`service %s has container defaults %d, as the swarm; "ctl swarm update --container-defaults latest" makes version %d available`,

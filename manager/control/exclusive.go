@@ -6,24 +6,12 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/clusterspec"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// checkExclusiveLevel returns an error if spec describes an exclusive service and some managers or nodes may not know
-// these. The templates of the service need the same feature level, because they contain defaults. So
-// older nodes get none of its tasks.
-func checkExclusiveLevel(level uint32, spec *modelv1.ServiceSpec) error {
-	if spec.GetExclusive() && level < featurelevel.Second {
-		return request.RefuseLevel("exclusive services need", featurelevel.Second, level)
-	}
-	return nil
-}
 
 // exclusiveWarnings returns a warning if the loss of one manager ends the containers of an exclusive service.
 func exclusiveWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec) []string {

@@ -31,7 +31,7 @@ func TestExclusiveServicesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	_, err := w.CreateService(w.Ctx(), database())
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "exclusive services need feature level 2, and the swarm is at level 1", "--feature-level latest")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting exclusive needs feature level 2, and the swarm is at level 1", "--feature-level latest")
 	_, err = w.UpdateCluster(w.Ctx(), &controlv1.UpdateClusterRequest{RequestId: newRequestID(), Spec: &modelv1.ClusterSpec{ExclusiveGrace: int64(time.Minute)}})
 	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the exclusive grace period needs feature level 2", "--feature-level latest")
 	w.RaiseToLevelTwo()

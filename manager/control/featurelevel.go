@@ -4,8 +4,6 @@ import (
 	"context"
 
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -53,18 +51,4 @@ func (s *Server) RaiseFeatureLevel(ctx context.Context, _ *controlv1.RaiseFeatur
 		return nil, err
 	}
 	return &controlv1.RaiseFeatureLevelResponse{Level: level, Unchanged: unchanged}, nil
-}
-
-// putRevision stores a revision with the feature level that its agents need. It returns
-// an error if the level of the cluster is too low for the template.
-func putRevision(tx *store.Tx, service id.ID, number uint64, tpl *modelv1.TaskTemplate) error {
-	needs, has := featurelevel.ForStoring(tpl), tx.FeatureLevel()
-	if needs > has {
-		return request.RefuseLevel("the service needs", needs, has)
-	}
-	r := &modelv1.Revision{Service: service.Bytes(), Number: number, Template: tpl}
-	if ofAgents := featurelevel.OfTemplate(tpl); ofAgents > featurelevel.First && has > featurelevel.First { // the first level lacks the field
-		r.FeatureLevel = ofAgents
-	}
-	return tx.PutRevision(r)
 }

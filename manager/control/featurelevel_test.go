@@ -8,7 +8,6 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -78,7 +77,7 @@ func TestTheLatestDefaultsCanBeRequestedAlone(t *testing.T) {
 func TestARevisionAboveTheClustersLevelIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
-	x := w.Create(web())
+	w.Create(web())
 	v := w.View("web")
 	_, err := w.UpdateService(w.Ctx(), &controlv1.UpdateServiceRequest{
 		RequestId: newRequestID(), Ref: "web", Version: v.GetService().GetMeta().GetVersion(), Spec: v.GetService().GetSpec(), LatestDefaults: true,
@@ -86,9 +85,7 @@ func TestARevisionAboveTheClustersLevelIsRefused(t *testing.T) {
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "the latest defaults need feature level 2") {
 		t.Errorf("latest defaults at feature level 1: got error %v, want FailedPrecondition", err)
 	}
-	_, err = w.DB.Update(w.Ctx(), nil, func(tx *store.Tx) error {
-		return putRevision(tx, x, 2, &modelv1.TaskTemplate{Defaults: 1})
-	})
+	err = w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Init = true })
 	if !errdefs.IsFailedPrecondition(err) || !strings.Contains(rpc.HintOf(err), "--feature-level latest") {
 		t.Errorf("revision at feature level 1: got error %v (hint %q), want FailedPrecondition with a command as hint", err, rpc.HintOf(err))
 	}

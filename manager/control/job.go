@@ -7,24 +7,14 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/calendar"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// checkJobLevel returns an error if spec describes a job and some managers may not know jobs.
-func checkJobLevel(level uint32, spec *modelv1.ServiceSpec) error {
-	if level < featurelevel.Second && servicemode.IsJob(spec) {
-		return request.RefuseLevel("jobs need", featurelevel.Second, level)
-	}
-	return nil
-}
 
 // checkNewZone returns an error if spec, which replaces old, gets a time zone that not every leader has. A stored one stays.
 func checkNewZone(old, spec *modelv1.ServiceSpec) error {

@@ -19,7 +19,7 @@ func TestJobsNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	_, err := w.CreateService(w.Ctx(), swarmtest.Backup(nil))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "jobs need feature level 2, and the swarm is at level 1", "--feature-level latest")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting replicated_job needs feature level 2, and the swarm is at level 1", "--feature-level latest")
 	w.RaiseToLevelTwo()
 	w.Create(swarmtest.Backup(nil))
 }

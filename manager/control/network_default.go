@@ -23,13 +23,35 @@ func isolatedByDefault(snap *store.Snapshot) bool {
 	return clusterspec.DefaultNetwork(snap.Cluster().GetSpec()) == clusterspec.IsolatedNetwork && snap.FeatureLevel() >= featurelevel.Second
 }
 
+// resolveNetworks sets the networks of the wanted template. After an error, it is only fit to find other errors.
+func (a *admission) resolveNetworks(service string) (err error) {
+	if a.old == nil {
+		if a.template.Networks, err = a.firstNetworks(service); err != nil {
+			a.template.Networks = []*modelv1.NetworkMembership{{}} // it was to have some
+		}
+		return err
+	}
+	if len(a.template.GetNetworks()) == 0 {
+		a.template.Networks = a.running.GetNetworks()
+	}
+	after, err := a.networks.networksAfter(a.tx, service, a.template.GetNetworks(), a.running.GetNetworks())
+	if err == nil {
+		a.template.Networks = after
+	}
+	return err
+}
+
 // firstNetworks returns the networks of a new service. The service keeps them when the default of
 // the cluster changes. A service that publishes ports gets the isolated network even if the default
 // is that of the hosts.
-func firstNetworks(tx *store.Tx, name string, msg *controlv1.CreateServiceRequest, tpl *modelv1.TaskTemplate) ([]*modelv1.NetworkMembership, error) {
-	edit, ports := networkEdit{add: msg.GetNetworks()}, publishes(msg.GetSpec(), tpl)
+func (a *admission) firstNetworks(name string) ([]*modelv1.NetworkMembership, error) {
+	tx, edit, tpl := a.tx, a.networks, a.template
+	ports := len(a.spec.GetPorts())+len(tpl.GetHostPorts()) > 0
 	if !edit.isEmpty() || len(tpl.GetNetworks()) > 0 || !ports && !isolatedByDefault(tx.Snapshot) {
 		return edit.apply(tx, name, tpl.GetNetworks(), nil)
+	}
+	if !isolatedByDefault(tx.Snapshot) {
+		a.warnings = append(a.warnings, "the service is in the network isolated, because it publishes ports; the default of the swarm is the network of the hosts")
 	}
 	edit.add = []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}}
 	networks, err := edit.apply(tx, name, nil, nil)
@@ -56,13 +78,10 @@ func (e networkEdit) networksAfter(tx *store.Tx, service string, have, before []
 }
 
 // networkWarnings returns a warning if no node can connect the containers of a new service to its
-// networks, and one if its ports have changed its network.
-func networkWarnings(snap *store.Snapshot, msg *controlv1.CreateServiceRequest, tpl *modelv1.TaskTemplate) (warnings []string) {
+// networks.
+func networkWarnings(snap *store.Snapshot, tpl *modelv1.TaskTemplate) (warnings []string) {
 	if len(tpl.GetNetworks()) == 0 {
 		return nil
-	}
-	if len(msg.GetNetworks())+len(msg.GetTemplate().GetNetworks()) == 0 && !isolatedByDefault(snap) {
-		warnings = append(warnings, "the service is in the network isolated, because it publishes ports; the default of the swarm is the network of the hosts")
 	}
 	if fault := commonNetworkFault(snap); fault != "" {
 		warnings = append(warnings, fmt.Sprintf("no node can connect containers to networks (%s); a service runs without them in the network of its hosts: --network host", fault))

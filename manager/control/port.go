@@ -10,31 +10,16 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checkPortLevel returns an error if a service publishes ports in a cluster whose managers may
-// not know them.
-func checkPortLevel(level uint32, spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) error {
-	if publishes(spec, tpl) && level < featurelevel.Second {
-		return request.RefuseLevel("published ports need", featurelevel.Second, level)
-	}
-	return nil
-}
-
-func publishes(spec *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) bool {
-	return len(spec.GetPorts())+len(tpl.GetHostPorts()) > 0
-}
-
-// publishPorts checks and claims the ports of a service that the request changes from old to svc. old
+// checkAndClaimPorts checks and claims the ports of a service that the request changes from old to svc. old
 // is nil for a new service. hint states how a service whose containers share the network of their
 // host can still publish its ports.
-func publishPorts(tx *store.Tx, old, svc *modelv1.Service, hint string) error {
+func checkAndClaimPorts(tx *store.Tx, old, svc *modelv1.Service, hint string) error {
 	// A failed update can return to a template that does not fit the ports. Such a service can
 	// still be scaled.
 	unchanged := old.GetTarget() == svc.GetTarget() && slices.EqualFunc(old.GetSpec().GetPorts(), svc.GetSpec().GetPorts(),

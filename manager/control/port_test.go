@@ -123,9 +123,10 @@ func TestPublishedPortsNeedTheSecondFeatureLevel(t *testing.T) {
 	_, every := w.CreateService(w.Ctx(), publishing("x", "80:80"))
 	_, single := w.CreateService(w.Ctx(), publishingOnHosts("x", "80:80"))
 	update := w.Update("web", func(r *controlv1.UpdateServiceRequest) { r.Spec.Ports = ports("80:80") })
-	for _, err := range []error{every, single, update} {
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "published ports need feature level 2, and the swarm is at level 1", "")
+	for _, err := range []error{every, single} { // a new service with ports gets the isolated network
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "networks need feature level 2, and the swarm is at level 1", "")
 	}
+	w.WantRefusal(update, errdefs.IsFailedPrecondition, "the setting ports needs feature level 2, and the swarm is at level 1", "")
 }
 
 func TestAPortOfEveryNodeBelongsToOneService(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
-	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -219,31 +218,36 @@ func (r rotation) moveName() error {
 // setVersion makes a new revision of a service, in which all references to the secret or config refer
 // to one version.
 func (r rotation) setVersion(service id.ID, to *modelv1.File) error {
-	svc := proto.CloneOf(r.tx.Service(service))
-	number := svc.GetLastRevision() + 1
-	tpl := r.withVersion(r.tx.Revision(service, svc.GetTarget()).GetTemplate(), to)
-	orchestrate.Revise(svc, number, now(r.tx.Snapshot))
-	previous := r.tx.Revision(service, svc.GetPrevious()).GetTemplate()
-	if to == r.named && svc.GetUpdate() != nil && refersTo(filespec.ReferencesOf(r.kind.kind, previous), idOf(r.next.GetId())) {
-		// As in restore: a rollback must not lead to the failed version.
-		svc.Previous, svc.Update.State, svc.Update.Message = 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, "rollback in progress"
+	a := newAdmission(r.tx, service, fileRotation)
+	a.chooseTarget = func() error {
+		err := a.addRevision(r.withVersion(a.running, to))
+		if to == r.named && a.svc.GetUpdate() != nil && r.usesNext(a.templateOf(a.svc.GetPrevious())) {
+			// As in restore: a rollback must not lead to the failed version.
+			a.svc.Previous, a.svc.Update.State, a.svc.Update.Message = 0, modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED, "rollback in progress"
+		}
+		return err
 	}
-	return errors.Join(putRevision(r.tx, service, number, tpl), claimFiles(r.tx, svc), r.tx.PutService(svc))
+	return a.admit()
+}
+
+func (r rotation) usesNext(t *modelv1.TaskTemplate) bool {
+	return refersTo(filespec.ReferencesOf(r.kind.kind, t), idOf(r.next.GetId()))
 }
 
 // restore lets a service return to its previous revision, so that tasks that have not been replaced
 // stay. If the service has changed in other ways since, it gets a new revision instead.
 func (r rotation) restore(service id.ID) error {
-	svc := proto.CloneOf(r.tx.Service(service))
-	previous, target := r.tx.Revision(service, svc.GetPrevious()).GetTemplate(), r.tx.Revision(service, svc.GetTarget()).GetTemplate()
-	if previous == nil || refersTo(filespec.ReferencesOf(r.kind.kind, previous), idOf(r.next.GetId())) || !proto.Equal(r.withVersion(previous, r.named), r.withVersion(target, r.named)) {
+	a := newAdmission(r.tx, service, fileRotation)
+	previous := a.templateOf(a.old.GetPrevious())
+	if previous == nil || r.usesNext(previous) || !proto.Equal(r.withVersion(previous, r.named), r.withVersion(a.running, r.named)) {
 		return r.setVersion(service, r.named)
 	}
-	if err := orchestrate.RollBack(svc, now(r.tx.Snapshot)); err != nil {
+	a.chooseTarget = func() error {
+		err := a.rollBack()
+		a.svc.Previous = 0 // a rollback must not lead to the failed version
 		return err
 	}
-	svc.Previous = 0 // a rollback must not lead to the failed version
-	return errors.Join(claimFiles(r.tx, svc), r.tx.PutService(svc))
+	return a.admit()
 }
 
 // withVersion returns a copy of the template that refers to one version of the secret or config.

@@ -11,12 +11,10 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/faults"
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
-	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -173,15 +171,6 @@ func claimNetworks(tx *store.Tx, svc *modelv1.Service) error {
 		}
 	}
 	return claimUsed(tx, store.KindNetwork, x, used)
-}
-
-// checkEndpointMode returns an error if a service has an endpoint mode that some managers may
-// not know.
-func checkEndpointMode(level uint32, spec *modelv1.ServiceSpec) error {
-	if spec.GetEndpointMode() != modelv1.EndpointMode_ENDPOINT_MODE_UNSPECIFIED && level < featurelevel.Second {
-		return request.RefuseLevel("the endpoint mode of a service needs", featurelevel.Second, level)
-	}
-	return nil
 }
 
 // networkIDs returns the ids of the networks in a filter. It returns an error for an unknown

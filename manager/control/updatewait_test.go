@@ -79,7 +79,7 @@ func TestWaitModesNeedFeatureLevelTwo(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 1)
 	_, err := w.CreateService(w.Ctx(), named("early", &modelv1.UpdateConfig{Wait: waitMonitored}))
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the wait mode of an update needs feature level 2", "--feature-level latest")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "the setting update.wait needs feature level 2", "--feature-level latest")
 	w.RaiseToLevelTwo()
 	_, err = w.CreateService(w.Ctx(), named("bogus", &modelv1.UpdateConfig{Wait: 9}))
 	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "update wait: want running or monitored") {

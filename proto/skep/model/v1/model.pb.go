@@ -7821,7 +7821,7 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
@@ -8086,12 +8086,12 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"\xce\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"\xd4\x01\n" +
 	"\tResources\x12\x1b\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03R\bnanoCpus\x12!\n" +
-	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12?\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12E\n" +
 	"\ageneric\x18\n" +
-	" \x03(\v2%.skep.model.v1.Resources.GenericEntryR\ageneric\x1a:\n" +
+	" \x03(\v2%.skep.model.v1.Resources.GenericEntryB\x04\xa8\xbb\x18\x02R\ageneric\x1a:\n" +
 	"\fGenericEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\x03\x10\n" +
@@ -8239,25 +8239,25 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\busername\x18\x02 \x01(\tR\busername\x12\x1a\n" +
 	"\bpassword\x18\x03 \x01(\fR\bpassword\x12%\n" +
 	"\x0eidentity_token\x18\x04 \x01(\fR\ridentityToken\x12%\n" +
-	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\x89\x06\n" +
+	"\x0eregistry_token\x18\x05 \x01(\fR\rregistryToken\"\xad\x06\n" +
 	"\vServiceSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ServiceSpec.LabelsEntryR\x06labels\x12;\n" +
 	"\n" +
 	"replicated\x18\x03 \x01(\v2\x19.skep.model.v1.ReplicatedH\x00R\n" +
 	"replicated\x12/\n" +
-	"\x06global\x18\x04 \x01(\v2\x15.skep.model.v1.GlobalH\x00R\x06global\x12E\n" +
+	"\x06global\x18\x04 \x01(\v2\x15.skep.model.v1.GlobalH\x00R\x06global\x12K\n" +
 	"\x0ereplicated_job\x18\n" +
-	" \x01(\v2\x1c.skep.model.v1.ReplicatedJobH\x00R\rreplicatedJob\x129\n" +
+	" \x01(\v2\x1c.skep.model.v1.ReplicatedJobB\x04\xa8\xbb\x18\x02H\x00R\rreplicatedJob\x12?\n" +
 	"\n" +
-	"global_job\x18\v \x01(\v2\x18.skep.model.v1.GlobalJobH\x00R\tglobalJob\x123\n" +
+	"global_job\x18\v \x01(\v2\x18.skep.model.v1.GlobalJobB\x04\xa8\xbb\x18\x02H\x00R\tglobalJob\x123\n" +
 	"\x06update\x18\x05 \x01(\v2\x1b.skep.model.v1.UpdateConfigR\x06update\x127\n" +
 	"\brollback\x18\x06 \x01(\v2\x1b.skep.model.v1.UpdateConfigR\brollback\x126\n" +
-	"\arestart\x18\a \x01(\v2\x1c.skep.model.v1.RestartPolicyR\arestart\x12@\n" +
-	"\rendpoint_mode\x18\b \x01(\x0e2\x1b.skep.model.v1.EndpointModeR\fendpointMode\x122\n" +
-	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x123\n" +
-	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleR\bschedule\x12\x1c\n" +
-	"\texclusive\x18\x1e \x01(\bR\texclusive\x1a9\n" +
+	"\arestart\x18\a \x01(\v2\x1c.skep.model.v1.RestartPolicyR\arestart\x12F\n" +
+	"\rendpoint_mode\x18\b \x01(\x0e2\x1b.skep.model.v1.EndpointModeB\x04\xa8\xbb\x18\x02R\fendpointMode\x128\n" +
+	"\x05ports\x18\t \x03(\v2\x1c.skep.model.v1.PublishedPortB\x04\xa8\xbb\x18\x02R\x05ports\x129\n" +
+	"\bschedule\x18\f \x01(\v2\x17.skep.model.v1.ScheduleB\x04\xa8\xbb\x18\x02R\bschedule\x12\"\n" +
+	"\texclusive\x18\x1e \x01(\bB\x04\xa8\xbb\x18\x02R\texclusive\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x06\n" +
@@ -8269,23 +8269,23 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Replicated\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\x04R\breplicas\"\b\n" +
-	"\x06Global\"\xd1\x02\n" +
+	"\x06Global\"\xdd\x02\n" +
 	"\fUpdateConfig\x12 \n" +
 	"\vparallelism\x18\x01 \x01(\x04R\vparallelism\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12C\n" +
 	"\x0efailure_action\x18\x03 \x01(\x0e2\x1c.skep.model.v1.FailureActionR\rfailureAction\x12\x18\n" +
 	"\amonitor\x18\x04 \x01(\x03R\amonitor\x12*\n" +
 	"\x11max_failure_ratio\x18\x05 \x01(\x01R\x0fmaxFailureRatio\x120\n" +
-	"\x05order\x18\x06 \x01(\x0e2\x1a.skep.model.v1.UpdateOrderR\x05order\x12-\n" +
-	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitR\x04wait\x12\x1d\n" +
+	"\x05order\x18\x06 \x01(\x0e2\x1a.skep.model.v1.UpdateOrderR\x05order\x123\n" +
+	"\x04wait\x18\a \x01(\x0e2\x19.skep.model.v1.UpdateWaitB\x04\xa8\xbb\x18\x02R\x04wait\x12#\n" +
 	"\n" +
-	"no_prepare\x18\b \x01(\bR\tnoPrepare\"\xbc\x01\n" +
+	"no_prepare\x18\b \x01(\bB\x04\xa8\xbb\x18\x04R\tnoPrepare\"\xc2\x01\n" +
 	"\rRestartPolicy\x12=\n" +
 	"\tcondition\x18\x01 \x01(\x0e2\x1f.skep.model.v1.RestartConditionR\tcondition\x12\x14\n" +
 	"\x05delay\x18\x02 \x01(\x03R\x05delay\x12!\n" +
 	"\fmax_attempts\x18\x03 \x01(\x04R\vmaxAttempts\x12\x16\n" +
-	"\x06window\x18\x04 \x01(\x03R\x06window\x12\x1b\n" +
-	"\tmax_delay\x18\x05 \x01(\x03R\bmaxDelay\"\xb9\x01\n" +
+	"\x06window\x18\x04 \x01(\x03R\x06window\x12!\n" +
+	"\tmax_delay\x18\x05 \x01(\x03B\x04\xa8\xbb\x18\x04R\bmaxDelay\"\xb9\x01\n" +
 	"\fUpdateStatus\x120\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1a.skep.model.v1.UpdateStateR\x05state\x12\x1d\n" +
 	"\n" +
@@ -8298,40 +8298,40 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x127\n" +
 	"\btemplate\x18\x04 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12#\n" +
-	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xcb\x04\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xef\x04\n" +
 	"\fTaskTemplate\x12:\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x1c.skep.model.v1.ContainerSpecR\tcontainer\x12<\n" +
 	"\freservations\x18\x02 \x01(\v2\x18.skep.model.v1.ResourcesR\freservations\x12-\n" +
 	"\x06limits\x18\x03 \x01(\v2\x15.skep.model.v1.LimitsR\x06limits\x126\n" +
 	"\tplacement\x18\x04 \x01(\v2\x18.skep.model.v1.PlacementR\tplacement\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\x04R\x05force\x12\x1a\n" +
-	"\bdefaults\x18\x06 \x01(\rR\bdefaults\x12<\n" +
-	"\bnetworks\x18\a \x03(\v2 .skep.model.v1.NetworkMembershipR\bnetworks\x12;\n" +
+	"\x05force\x18\x05 \x01(\x04R\x05force\x12 \n" +
+	"\bdefaults\x18\x06 \x01(\rB\x04\xa8\xbb\x18\x02R\bdefaults\x12B\n" +
+	"\bnetworks\x18\a \x03(\v2 .skep.model.v1.NetworkMembershipB\x04\xa8\xbb\x18\x02R\bnetworks\x12A\n" +
 	"\n" +
-	"host_ports\x18\b \x03(\v2\x1c.skep.model.v1.PublishedPortR\thostPorts\x126\n" +
-	"\asecrets\x18\t \x03(\v2\x1c.skep.model.v1.FileReferenceR\asecrets\x126\n" +
+	"host_ports\x18\b \x03(\v2\x1c.skep.model.v1.PublishedPortB\x04\xa8\xbb\x18\x02R\thostPorts\x12<\n" +
+	"\asecrets\x18\t \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\asecrets\x12<\n" +
 	"\aconfigs\x18\n" +
-	" \x03(\v2\x1c.skep.model.v1.FileReferenceR\aconfigs\x127\n" +
+	" \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\aconfigs\x12=\n" +
 	"\n" +
-	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverR\tlogDriverJ\x04\b\f\x10\x1e\"G\n" +
+	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriverJ\x04\b\f\x10\x1e\"G\n" +
 	"\x11NetworkMembership\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xaf\x01\n" +
+	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xbb\x01\n" +
 	"\x06Limits\x12\x1b\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03R\bnanoCpus\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12\x12\n" +
-	"\x04pids\x18\x03 \x01(\x03R\x04pids\x12\x1d\n" +
+	"\x04pids\x18\x03 \x01(\x03R\x04pids\x12#\n" +
 	"\n" +
-	"swap_bytes\x18\x04 \x01(\x03R\tswapBytes\x12#\n" +
+	"swap_bytes\x18\x04 \x01(\x03B\x04\xa8\xbb\x18\x02R\tswapBytes\x12)\n" +
 	"\n" +
-	"swappiness\x18\x05 \x01(\rH\x00R\n" +
+	"swappiness\x18\x05 \x01(\rB\x04\xa8\xbb\x18\x02H\x00R\n" +
 	"swappiness\x88\x01\x01B\r\n" +
-	"\v_swappiness\"\x96\x01\n" +
+	"\v_swappiness\"\xa0\x01\n" +
 	"\tPlacement\x12 \n" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
-	"\x06spread\x18\x03 \x03(\tR\x06spread\x12\x1c\n" +
-	"\tplatforms\x18\x04 \x03(\tR\tplatforms\"\xe3\a\n" +
+	"\x06spread\x18\x03 \x03(\tR\x06spread\x12&\n" +
+	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\x85\b\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -8350,16 +8350,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\tread_only\x18\r \x01(\bR\breadOnly\x12\x17\n" +
 	"\acap_add\x18\x0e \x03(\tR\x06capAdd\x12\x19\n" +
 	"\bcap_drop\x18\x0f \x03(\tR\acapDrop\x12\x10\n" +
-	"\x03tty\x18\x10 \x01(\bR\x03tty\x12\x12\n" +
-	"\x04init\x18\x11 \x01(\bR\x04init\x12C\n" +
+	"\x03tty\x18\x10 \x01(\bR\x03tty\x12\x18\n" +
+	"\x04init\x18\x11 \x01(\bB\x04\xa8\xbb\x18\x02R\x04init\x12C\n" +
 	"\asysctls\x18\x12 \x03(\v2).skep.model.v1.ContainerSpec.SysctlsEntryR\asysctls\x12/\n" +
 	"\aulimits\x18\x13 \x03(\v2\x15.skep.model.v1.UlimitR\aulimits\x12\"\n" +
 	"\room_score_adj\x18\x14 \x01(\x03R\voomScoreAdj\x12\x14\n" +
-	"\x05hosts\x18\x16 \x03(\tR\x05hosts\x12*\n" +
-	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigR\x03dns\x122\n" +
-	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckR\x06health\x12/\n" +
-	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceR\adevices\x12*\n" +
-	"\x11no_new_privileges\x18) \x01(\bR\x0fnoNewPrivileges\x1a9\n" +
+	"\x05hosts\x18\x16 \x03(\tR\x05hosts\x120\n" +
+	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigB\x04\xa8\xbb\x18\x02R\x03dns\x128\n" +
+	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckB\x04\xa8\xbb\x18\x02R\x06health\x125\n" +
+	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceB\x04\xa8\xbb\x18\x02R\adevices\x124\n" +
+	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -8373,7 +8373,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06Ulimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04soft\x18\x02 \x01(\x03R\x04soft\x12\x12\n" +
-	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xa4\x06\n" +
+	"\x04hard\x18\x03 \x01(\x03R\x04hard\"\xd8\x06\n" +
 	"\x05Mount\x12,\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x18.skep.model.v1.MountTypeR\x04type\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x16\n" +
@@ -8384,16 +8384,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"tmpfs_size\x18\x06 \x01(\x03R\ttmpfsSize\x12\x1d\n" +
 	"\n" +
 	"tmpfs_mode\x18\a \x01(\rR\ttmpfsMode\x12#\n" +
-	"\rcreate_source\x18\b \x01(\bR\fcreateSource\x12#\n" +
-	"\rvolume_nocopy\x18\t \x01(\bR\fvolumeNocopy\x12%\n" +
+	"\rcreate_source\x18\b \x01(\bR\fcreateSource\x12)\n" +
+	"\rvolume_nocopy\x18\t \x01(\bB\x04\xa8\xbb\x18\x02R\fvolumeNocopy\x12+\n" +
 	"\x0evolume_subpath\x18\n" +
-	" \x01(\tR\rvolumeSubpath\x12K\n" +
-	"\rvolume_labels\x18\v \x03(\v2&.skep.model.v1.Mount.VolumeLabelsEntryR\fvolumeLabels\x12#\n" +
-	"\rvolume_driver\x18\f \x01(\tR\fvolumeDriver\x12N\n" +
-	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryR\rvolumeOptions\x12C\n" +
-	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionR\rbindRecursion\x12#\n" +
-	"\rcheck_options\x18\x0f \x01(\bR\fcheckOptions\x12 \n" +
-	"\fwait_for_pin\x18\x10 \x01(\bR\n" +
+	" \x01(\tB\x04\xa8\xbb\x18\x02R\rvolumeSubpath\x12Q\n" +
+	"\rvolume_labels\x18\v \x03(\v2&.skep.model.v1.Mount.VolumeLabelsEntryB\x04\xa8\xbb\x18\x02R\fvolumeLabels\x12)\n" +
+	"\rvolume_driver\x18\f \x01(\tB\x04\xa8\xbb\x18\x02R\fvolumeDriver\x12T\n" +
+	"\x0evolume_options\x18\r \x03(\v2'.skep.model.v1.Mount.VolumeOptionsEntryB\x04\xa8\xbb\x18\x02R\rvolumeOptions\x12I\n" +
+	"\x0ebind_recursion\x18\x0e \x01(\x0e2\x1c.skep.model.v1.BindRecursionB\x04\xa8\xbb\x18\x02R\rbindRecursion\x12)\n" +
+	"\rcheck_options\x18\x0f \x01(\bB\x04\xa8\xbb\x18\x03R\fcheckOptions\x12*\n" +
+	"\fwait_for_pin\x18\x10 \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\n" +
 	"waitForPin\x1a?\n" +
 	"\x11VolumeLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -8901,6 +8901,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_device_proto_init()
 	file_skep_model_v1_health_proto_init()
 	file_skep_model_v1_job_proto_init()
+	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_logging_proto_init()
 	file_skep_model_v1_mount_proto_init()
 	file_skep_model_v1_rotation_proto_init()

@@ -1,4 +1,4 @@
-package control
+package stack
 
 import (
 	"strings"
@@ -17,7 +17,7 @@ func webService() (*modelv1.ServiceSpec, *modelv1.TaskTemplate) {
 
 func TestACheckedServiceIsTheStoredOne(t *testing.T) {
 	t.Parallel()
-	old, tpl, err := CheckService(nil, &modelv1.ServiceSpec{Name: "web", Ports: []*modelv1.PublishedPort{{Target: 80, Published: 30007}}},
+	old, tpl, err := completeService(nil, &modelv1.ServiceSpec{Name: "web", Ports: []*modelv1.PublishedPort{{Target: 80, Published: 30007}}},
 		&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: "nginx"}})
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +26,7 @@ func TestACheckedServiceIsTheStoredOne(t *testing.T) {
 		t.Errorf("checked as %v and %v, want the defaults of the managers", old, tpl)
 	}
 	spec, again := webService()
-	spec, again, err = CheckService(old, spec, again)
+	spec, again, err = completeService(old, spec, again)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,9 +39,9 @@ func TestChecksReportAllFaultsOfAnObject(t *testing.T) {
 	t.Parallel()
 	spec, tpl := webService()
 	spec.Labels, tpl.Container.Dir = map[string]string{"": "x"}, "relative"
-	_, _, service := CheckService(nil, spec, tpl)
+	_, _, service := completeService(nil, spec, tpl)
 	spec, tpl = webService()
-	_, _, mode := CheckService(&modelv1.ServiceSpec{Name: "web", Mode: &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}}, spec, tpl)
+	_, _, mode := completeService(&modelv1.ServiceSpec{Name: "web", Mode: &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}}, spec, tpl)
 	for name, tt := range map[string]struct {
 		err  error
 		want []string

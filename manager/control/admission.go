@@ -1,0 +1,249 @@
+package control
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// An admission is one change of a service on its way into the state. Create, update, rollback, the rotation of a secret,
+// previews and trials all pass admissionSteps. What needs a node or a registry is asked before the transaction.
+type admission struct {
+	tx     *store.Tx
+	origin origin
+	// old is nil for a new service. svc becomes the new record.
+	old, svc *modelv1.Service
+	// running is the template of the target revision of old.
+	running *modelv1.TaskTemplate
+	// chooseTarget sets the target revision of svc, and starts the update to it.
+	chooseTarget func() error
+	wanted
+	warnings []string
+}
+
+// wanted is the content of a request.
+type wanted struct {
+	spec *modelv1.ServiceSpec
+	// template belongs to the admission. It is nil if the request does not concern the template.
+	template       *modelv1.TaskTemplate
+	networks       networkEdit
+	latestDefaults bool
+	auth           *modelv1.RegistryAuth
+	spelling       []byte
+}
+
+// An origin is a set of the ways in which a change arises. Rollbacks and rotations use settings that the managers have accepted
+// before, so that newer rules for settings cannot prevent them.
+type origin uint8
+
+const (
+	newSettings origin = 1 << iota // create and update
+	rollback
+	fileRotation
+
+	anyRequest = newSettings | rollback
+	anyOrigin  = anyRequest | fileRotation
+)
+
+// admissionSteps is the only way in for a service. A new rule is a new line.
+var admissionSteps = []struct {
+	run     func(*admission) error
+	origins origin
+}{
+	{(*admission).chooseDefaults, newSettings},
+	{(*admission).resolveAndValidate, newSettings},
+	{(*admission).checkAgainstOld, newSettings},
+	{(*admission).inherit, newSettings},
+	{(*admission).prepareMountsAndHostPorts, newSettings},
+	{(*admission).checkFeatureLevel, newSettings},
+	{(*admission).claimName, newSettings},
+	{(*admission).revise, anyOrigin},
+	{(*admission).claimNetworksAndFiles, anyOrigin},
+	{(*admission).publishPorts, anyRequest},
+	{(*admission).keepClientData, anyRequest},
+	{(*admission).store, anyOrigin},
+	{(*admission).warn, anyRequest},
+}
+
+// newAdmission begins a change of the service x, which need not exist yet.
+func newAdmission(tx *store.Tx, x id.ID, o origin) *admission {
+	old := tx.Service(x)
+	svc := cmp.Or(proto.CloneOf(old), &modelv1.Service{Id: x.Bytes()})
+	return &admission{tx: tx, origin: o, old: old, svc: svc, running: tx.Revision(x, old.GetTarget()).GetTemplate()}
+}
+
+// admit runs the steps until one refuses the change.
+func (a *admission) admit() error {
+	for _, step := range admissionSteps {
+		if step.origins&a.origin == 0 {
+			continue
+		}
+		if err := step.run(a); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *admission) templateOf(revision uint64) *modelv1.TaskTemplate {
+	return a.tx.Revision(idOf(a.svc.GetId()), revision).GetTemplate()
+}
+
+// chooseDefaults sets the version of the container defaults. A service keeps its own until a request asks for the latest.
+func (a *admission) chooseDefaults() error {
+	if a.template == nil {
+		return nil
+	}
+	if a.template.Defaults = a.running.GetDefaults(); a.old == nil || a.latestDefaults {
+		a.template.Defaults = max(a.running.GetDefaults(), swarmDefaults(a.tx.Snapshot))
+	}
+	if a.latestDefaults && a.template.GetDefaults() == 0 {
+		return request.RefuseLevel("the latest defaults need", featurelevel.Second, a.tx.FeatureLevel())
+	}
+	return nil
+}
+
+// resolveAndValidate replaces names by ids, fills in defaults and reports all faults together. The networks come first,
+// because the valid settings of a container depend on them.
+func (a *admission) resolveAndValidate() error {
+	name := a.spec.GetName()
+	if name == "" && a.old == nil {
+		name = randomServiceName(a.tx.Snapshot)
+	}
+	var unresolved error
+	if a.template != nil {
+		unresolved = faults.Join(a.resolveNetworks(name), resolveFiles(a.tx, name, a.template, a.running))
+		restorePasswords(a.template, a.running, a.templateOf(a.old.GetPrevious()))
+	}
+	spec, template, err := servicespec.Complete(a.spec, a.template)
+	if err := faults.Join(unresolved, err); err != nil {
+		return err
+	}
+	spec.Name, a.spec, a.template = name, spec, template
+	return nil
+}
+
+// checkAgainstOld refuses what a service cannot change, and a new time zone that not every leader has.
+func (a *admission) checkAgainstOld() error {
+	if err := servicespec.CheckChange(a.old.GetSpec(), a.spec); err != nil {
+		return rpc.Errorf(errdefs.ErrNotImplemented, "%v", err)
+	}
+	return checkNewZone(a.old.GetSpec(), a.spec)
+}
+
+// inherit keeps what the request leaves open, and drops what the feature level cannot store.
+func (a *admission) inherit() error {
+	level := a.tx.FeatureLevel()
+	if level >= featurelevel.Second {
+		servicespec.Inherit(a.spec, a.old.GetSpec())
+	}
+	omitNoNewPrivileges(level, a.template, a.running)
+	choosePlatforms(level, a.template, a.running)
+	return nil
+}
+
+func (a *admission) prepareMountsAndHostPorts() error {
+	return faults.Join(
+		inSetting(volumesSetting, volumes.PrepareMounts(a.tx.Snapshot, a.svc, a.spec, a.template, a.running)),
+		inSetting(portsSetting, chooseHostPorts(a.tx, a.spec, a.template, a.running.GetHostPorts())))
+}
+
+// checkFeatureLevel refuses settings that some managers may not know.
+func (a *admission) checkFeatureLevel() error {
+	has := a.tx.FeatureLevel()
+	if needs, setting := featurelevel.OfFields(a.spec); needs > has {
+		return request.RefuseLevel("the setting "+setting+" needs", needs, has)
+	}
+	if needs := featurelevel.ForStoring(a.template); needs > has && !proto.Equal(a.template, a.running) {
+		return request.RefuseLevel("the service needs", needs, has)
+	}
+	return nil
+}
+
+func (a *admission) claimName() error {
+	name := a.spec.GetName()
+	if a.old != nil {
+		return nil
+	}
+	if holder, held := a.tx.Holder(store.ClaimServiceName, name); held {
+		return refuseName(a.tx.Service(holder), name)
+	}
+	return a.tx.Claim(store.ClaimServiceName, name, idOf(a.svc.GetId()))
+}
+
+func (a *admission) revise() error { return a.chooseTarget() }
+
+func (a *admission) claimNetworksAndFiles() error {
+	return errors.Join(claimNetworks(a.tx, a.svc), claimFiles(a.tx, a.svc))
+}
+
+func (a *admission) publishPorts() error {
+	hint := "connect the service to a network: ctl service update --network-add isolated " + a.svc.GetSpec().GetName()
+	if a.old == nil {
+		hint = "omit --network host, or publish a port of the task's own node: --publish mode=host,published=PORT,target=PORT"
+	} else if a.origin == rollback {
+		hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + a.svc.GetSpec().GetName()
+	}
+	return inSetting(portsSetting, checkAndClaimPorts(a.tx, a.old, a.svc, hint))
+}
+
+// keepClientData adds the registry credentials, and the spelling of a client of Docker's API.
+func (a *admission) keepClientData() error {
+	return errors.Join(setSpelling(a.tx, a.svc, a.spelling), updateAuths(a.tx, a.svc, a.auth))
+}
+
+func (a *admission) store() error {
+	if proto.Equal(a.svc, a.old) {
+		return nil
+	}
+	return a.tx.PutService(a.svc)
+}
+
+func (a *admission) warn() error {
+	snap, name, target := a.tx.Snapshot, a.svc.GetSpec().GetName(), a.templateOf(a.svc.GetTarget())
+	a.warnings = slices.Concat(restartWarnings(a.spec.GetRestart()), a.warnings, disconnectWarnings(snap, a.old, a.networks.remove))
+	if a.latestDefaults {
+		a.warnings = append(a.warnings, defaultsWarnings(a.tx, a.svc)...)
+	}
+	if a.old == nil {
+		a.warnings = slices.Concat(a.warnings, networkWarnings(snap, target), exclusiveWarnings(snap, a.spec))
+	}
+	if a.svc.GetTarget() != a.old.GetTarget() {
+		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc))
+	}
+	return nil
+}
+
+// A settingError is the refusal of one part of a service, for which a client can show the line of a stack file.
+type settingError struct {
+	error
+	setting string
+}
+
+func (e settingError) Unwrap() error { return e.error }
+
+// These are the values of TrialRefusal.setting.
+const (
+	portsSetting   = "ports"
+	volumesSetting = "volumes"
+)
+
+func inSetting(setting string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return settingError{err, setting}
+}

@@ -1,0 +1,70 @@
+package control
+
+import (
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/orchestrate"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// applySettings gives the service the wanted spec, and the revision with the wanted template as its target.
+func (a *admission) applySettings() error {
+	old, at := a.old.GetSpec(), now(a.tx.Snapshot)
+	a.svc.Spec = a.spec
+	if a.template == nil || proto.Equal(a.running, a.template) {
+		updateJob(a.svc, old, false, false, at)
+		if proto.Equal(old, a.spec) { // an unchanged request resumes a paused update
+			orchestrate.Resume(a.svc, at)
+		} else {
+			clearUpdateResult(a.tx, a.svc)
+		}
+		return nil
+	}
+	if current := a.svc.GetCurrent(); proto.Equal(a.templateOf(current), a.template) {
+		orchestrate.Revise(a.svc, current, at) // the request undoes an unfinished update, so the tasks that it has not reached stay
+		return nil
+	}
+	if err := a.addRevision(a.template); err != nil {
+		return err
+	}
+	updateJob(a.svc, old, true, a.old != nil && a.template.GetForce() != a.running.GetForce(), at)
+	return nil
+}
+
+// addRevision stores the next revision, with the feature level that its agents need, and makes it the target.
+func (a *admission) addRevision(template *modelv1.TaskTemplate) error {
+	r := &modelv1.Revision{Service: a.svc.GetId(), Number: a.svc.GetLastRevision() + 1, Template: template}
+	if level := featurelevel.OfTemplate(template); min(level, a.tx.FeatureLevel()) > featurelevel.First { // the first level lacks the field
+		r.FeatureLevel = level
+	}
+	orchestrate.Revise(a.svc, r.GetNumber(), now(a.tx.Snapshot))
+	return a.tx.PutRevision(r)
+}
+
+// rollBack makes the previous revision the target.
+func (a *admission) rollBack() error {
+	name := a.svc.GetSpec().GetName()
+	if a.svc.GetPrevious() == 0 {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s does not have a previous revision to roll back to", name),
+			"change it with: ctl service update "+name)
+	}
+	return orchestrate.RollBack(a.svc, now(a.tx.Snapshot))
+}
+
+// clearUpdateResult removes the result of an earlier update from svc, a service that changes without an
+// update. Docker's clients would take it for the result of this change.
+func clearUpdateResult(tx *store.Tx, svc *modelv1.Service) {
+	switch svc.GetUpdate().GetState() {
+	case modelv1.UpdateState_UPDATE_STATE_COMPLETED:
+		svc.Update = nil
+	case modelv1.UpdateState_UPDATE_STATE_ROLLBACK_COMPLETED:
+		for range tx.ClaimsOn(store.ClaimRotation, "") {
+			return // the rotation of a secret fails if a service was rolled back
+		}
+		svc.Update = nil
+	}
+}
