@@ -284,3 +284,12 @@ func (s *Swarm) serviceMessage(ref string) (*controlv1.WatchServiceResponse, <-c
 	}
 	return m, s.changed, nil
 }
+
+// TryChanges implements the Control service.
+func (s *Swarm) TryChanges(ctx context.Context, q *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
+	if s.Trial == nil {
+		return s.UnimplementedControlServer.TryChanges(ctx, q)
+	}
+	refusals, err := s.Trial(q.GetChanges())
+	return &controlv1.TryChangesResponse{Refusals: refusals}, err
+}

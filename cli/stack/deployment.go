@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -56,10 +57,14 @@ type action struct {
 	// service is the name of the service that the action deploys, or "". The action of an unchanged service has no step.
 	service   string
 	dependsOn []stackspec.Dependency
+	// change is the request of the step for a trial, or nil. path is the place of its object in the stack files.
+	change *controlv1.TrialChange
+	path   stackspec.Path
 }
 
 // plan returns the actions in their order: objects come before those that refer to them, and services that are removed
-// or give up a port before those that may take it over. Each service comes after its dependencies.
+// or give up a port before those that may take it over. Each service comes after its dependencies. It returns an error if the
+// leader would refuse one.
 func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles())
 	if d.c.Bool("prune") {
@@ -70,10 +75,10 @@ func (d *deployment) plan(ctx context.Context) ([]action, error) {
 		if err != nil {
 			return nil, err
 		}
-		a.service, a.dependsOn = s.Spec.GetName(), s.DependsOn
+		a.service, a.dependsOn, a.path = s.Spec.GetName(), s.DependsOn, s.Path
 		actions = append(actions, a)
 	}
-	return actions, nil
+	return actions, d.try(ctx, actions)
 }
 
 // prunedServices removes the services that the files no longer have.
@@ -86,16 +91,28 @@ func (d *deployment) prunedServices() (actions []action) {
 		delete(left, name)
 	}
 	for _, name := range slices.SortedFunc(maps.Keys(left), formatter.CompareNatural) {
-		actions = append(actions, action{step: removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], sign: "-", object: "service " + name})
+		request := &controlv1.RemoveServiceRequest{Ref: formatter.ID(left[name].GetService().GetId())}
+		actions = append(actions, action{step: removeServices(d.api, []*controlv1.ServiceView{left[name]})[0], sign: "-", object: "service " + name,
+			path: stackspec.Path{"services"}, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_RemoveService{RemoveService: request}}})
 	}
 	return actions
 }
 
+// missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the
+// managers do not choose these subnets for the others.
+func (d *deployment) missingNetworks() []stackspec.Network {
+	missing := slices.DeleteFunc(slices.Clone(d.Networks), func(n stackspec.Network) bool { return n.External || d.have.networks[n.Spec.GetName()] != nil })
+	slices.SortStableFunc(missing, func(a, b stackspec.Network) int {
+		return cmp.Compare(min(1, len(b.Spec.GetSubnets())), min(1, len(a.Spec.GetSubnets())))
+	})
+	return missing
+}
+
 func (d *deployment) newNetworks() (actions []action) {
 	for _, n := range d.missingNetworks() {
-		name := n.Spec.GetName()
-		actions = append(actions, action{step: step{"Creating network " + name, call(d.api, controlv1.ControlClient.CreateNetwork,
-			&controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: n.Spec})}, sign: "+", object: "network " + name})
+		object, request := "network "+n.Spec.GetName(), &controlv1.CreateNetworkRequest{RequestId: conn.RequestID(), Spec: n.Spec}
+		actions = append(actions, action{step: step{"Creating " + object, call(d.api, controlv1.ControlClient.CreateNetwork, request)}, sign: "+", object: object,
+			path: n.Path, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateNetwork{CreateNetwork: request}}})
 	}
 	return actions
 }
@@ -106,13 +123,13 @@ func (d *deployment) newFiles() (actions []action) {
 		if f.External || d.have.files(f.Kind)[name] != nil {
 			continue
 		}
+		object, do := "config "+name, call(d.api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
 		if f.Kind == modelv1.FileKind_FILE_KIND_SECRET {
-			actions = append(actions, action{step: step{"Creating secret " + name, call(d.api, controlv1.ControlClient.CreateSecret,
-				&controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, sign: "+", object: "secret " + name})
-			continue
+			object, do = "secret "+name, call(d.api, controlv1.ControlClient.CreateSecret, &controlv1.CreateSecretRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})
 		}
-		actions = append(actions, action{step: step{"Creating config " + name, call(d.api, controlv1.ControlClient.CreateConfig,
-			&controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})}, sign: "+", object: "config " + name})
+		file := &controlv1.TrialFile{Kind: f.Kind, Spec: f.Spec, Size: uint32(len(f.Data))}
+		actions = append(actions, action{step: step{"Creating " + object, do}, sign: "+", object: object,
+			path: f.Path, change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateFile{CreateFile: file}}})
 	}
 	return actions
 }

@@ -40,8 +40,10 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 	}
 	if old == nil {
 		all := settingsOf(s.Spec).with(templateSettings(s.Template), refSettings(s.Networks))
-		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, s, auth) }}
-		return action{step: create, sign: "+", object: "service " + name, differences: compare(nil, all)}, nil
+		request := &controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth}
+		create := step{"Creating service " + name, func(ctx context.Context) error { return d.createService(ctx, request) }}
+		return action{step: create, sign: "+", object: "service " + name, differences: compare(nil, all),
+			change: &controlv1.TrialChange{Request: &controlv1.TrialChange_CreateService{CreateService: request}}}, nil
 	}
 	u, err := d.newUpdate(old, s)
 	if err != nil {
@@ -52,6 +54,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		return action{}, nil
 	}
 	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, old, auth) }}, differences: u.differences}
+	u.request.RegistryAuth, a.change = auth, &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}}
 	if len(u.differences) > 0 {
 		a.text, a.sign, a.object = "Updating service "+name, "~", "service "+name
 	}
@@ -98,14 +101,13 @@ func tagOf(image string) string {
 	return repository + ":" + tag
 }
 
-func (d *deployment) createService(ctx context.Context, s stackspec.Service, auth *modelv1.RegistryAuth) error {
-	resp, err := send(ctx, d.api, controlv1.ControlClient.CreateService,
-		&controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: s.Spec, Template: s.Template, Networks: s.Networks, RegistryAuth: auth})
+func (d *deployment) createService(ctx context.Context, request *controlv1.CreateServiceRequest) error {
+	resp, err := send(ctx, d.api, controlv1.ControlClient.CreateService, request)
 	if err != nil {
 		return err
 	}
 	d.streams().Warnings(resp.GetWarnings())
-	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName()})
+	d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: request.GetSpec().GetName()})
 	return nil
 }
 

@@ -111,10 +111,11 @@ func (d *deployment) checkState(ctx context.Context) error {
 	if err := d.checkNames(ctx, created); err != nil {
 		return err
 	}
-	for _, check := range []func(context.Context) error{d.checkLevel, d.checkPortsInUse, d.checkNewNetworks, d.checkVolumes, d.checkNewPins} {
-		if err := check(ctx); err != nil {
-			return err
-		}
+	if err := d.checkLevel(ctx); err != nil {
+		return err
+	}
+	if err := d.checkPortsInUse(ctx); err != nil {
+		return err
 	}
 	return d.err()
 }

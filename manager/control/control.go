@@ -7,7 +7,8 @@
 // authorizes the callers and selects the manager.
 //
 // The Server embeds those of the packages nodes, volumes and explain. They and this package find objects with package
-// lookup, show them with package display and commit changes with package request. Package template checks services.
+// lookup, show them with package display and commit changes with package request. A service changes only through
+// admissionSteps.
 //
 // Invariants:
 //

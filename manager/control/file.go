@@ -130,17 +130,23 @@ func (s *Server) createFile(ctx context.Context, ft fileType, msg request.Messag
 		return id.New(), filespec.Check(ft.kind, spec, data)
 	}
 	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
-		name := spec.GetName()
-		if _, held := tx.Holder(ft.claim, name); held {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", ft.name, name),
-				fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", ft.name, name))
-		}
-		if err := checkTotal(tx.Snapshot, len(data)); err != nil {
-			return err
-		}
-		return errors.Join(tx.Claim(ft.claim, name, x), tx.PutFile(&modelv1.File{Id: x.Bytes(), Kind: ft.kind, Spec: spec, Data: data}))
+		return ft.create(tx, &modelv1.File{Id: x.Bytes(), Spec: spec, Data: data}, len(data))
 	})
 	return a.Object.Bytes(), err
+}
+
+// create stores f as a secret or config, if its name is free and the managers have room for size more bytes.
+func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
+	name := f.GetSpec().GetName()
+	if _, held := tx.Holder(ft.claim, name); held {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", ft.name, name),
+			fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", ft.name, name))
+	}
+	if err := checkTotal(tx.Snapshot, size); err != nil {
+		return err
+	}
+	f.Kind = ft.kind
+	return errors.Join(tx.Claim(ft.claim, name, idOf(f.GetId())), tx.PutFile(f))
 }
 
 // checkTotal returns an error if the managers cannot store another secret or config of this size.

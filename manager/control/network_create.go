@@ -28,21 +28,8 @@ import (
 
 // CreateNetwork creates a network.
 func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetworkRequest) (*controlv1.CreateNetworkResponse, error) {
-	var spec *modelv1.NetworkSpec
-	var subnets []netip.Prefix
-	check := func(snap *store.Snapshot) (x id.ID, err error) {
-		if err := networkLevel(snap); err != nil {
-			return x, err
-		}
-		spec, subnets, err = networkspec.Complete(withoutEncrypted(snap.Cluster().GetSpec(), msg.GetSpec()))
-		if value, has := msg.GetSpec().GetOptions()[clusterspec.EncryptedOption]; has && err == nil && featurelevel.OfCluster(snap.Cluster()) >= featurelevel.Third {
-			keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
-		}
-		return id.New(), err
-	}
-	a, err := s.change(ctx, msg, check, func(tx *store.Tx, x id.ID) error {
-		return createNetwork(tx, &modelv1.Network{Id: x.Bytes(), Spec: spec}, subnets)
-	})
+	newID := func(*store.Snapshot) (id.ID, error) { return id.New(), nil }
+	a, err := s.change(ctx, msg, newID, func(tx *store.Tx, x id.ID) error { return admitNetwork(tx, x, msg.GetSpec()) })
 	if err != nil {
 		return nil, err
 	}
@@ -53,6 +40,21 @@ func (s *Server) CreateNetwork(ctx context.Context, msg *controlv1.CreateNetwork
 			msg.GetSpec().GetName(), n.GetDataPathMtu(), clusterspec.IPv6DataPathMTU(n)))
 	}
 	return &controlv1.CreateNetworkResponse{Id: a.Object.Bytes(), Warnings: warnings}, nil
+}
+
+// admitNetwork checks and creates the network that a user has asked for.
+func admitNetwork(tx *store.Tx, x id.ID, requested *modelv1.NetworkSpec) error {
+	if err := networkLevel(tx.Snapshot); err != nil {
+		return err
+	}
+	spec, subnets, err := networkspec.Complete(withoutEncrypted(tx.Cluster().GetSpec(), requested))
+	if err != nil {
+		return err
+	}
+	if value, has := requested.GetOptions()[clusterspec.EncryptedOption]; has && tx.FeatureLevel() >= featurelevel.Third {
+		keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
+	}
+	return createNetwork(tx, &modelv1.Network{Id: x.Bytes(), Spec: spec}, subnets)
 }
 
 func keepOption(spec *modelv1.NetworkSpec, key, value string) {

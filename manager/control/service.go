@@ -161,21 +161,23 @@ func hasSettingsOf(svc *modelv1.Service, version uint64) bool {
 // old tasks. Only the name of an exclusive service is free when its containers have ended.
 func (s *Server) RemoveService(ctx context.Context, msg *controlv1.RemoveServiceRequest) (*controlv1.RemoveServiceResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(lookup.Service(snap, msg.GetRef())) }
-	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
-		svc := tx.Service(x)
-		if svc == nil || svc.GetRemoving() {
-			return nil // already removed
-		}
-		svc = proto.CloneOf(svc)
-		svc.Removing = true
-		if !svc.GetSpec().GetExclusive() {
-			if err := tx.Release(store.ClaimServiceName, svc.GetSpec().GetName(), x); err != nil {
-				return err
-			}
-		}
-		return errors.Join(tx.PutService(svc), setClaims(tx, store.ClaimPort, x, nil))
-	})
+	a, err := s.change(ctx, msg, find, removeService)
 	return &controlv1.RemoveServiceResponse{Id: a.Object.Bytes()}, err
+}
+
+func removeService(tx *store.Tx, x id.ID) error {
+	svc := tx.Service(x)
+	if svc == nil || svc.GetRemoving() {
+		return nil // already removed
+	}
+	svc = proto.CloneOf(svc)
+	svc.Removing = true
+	if !svc.GetSpec().GetExclusive() {
+		if err := tx.Release(store.ClaimServiceName, svc.GetSpec().GetName(), x); err != nil {
+			return err
+		}
+	}
+	return errors.Join(tx.PutService(svc), setClaims(tx, store.ClaimPort, x, nil))
 }
 
 // randomServiceName returns a random name that no service uses.

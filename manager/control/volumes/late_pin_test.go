@@ -1,16 +1,14 @@
 package volumes_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/swarmtest"
-	"github.com/skep-project/skep/manager/control/volumes"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -89,23 +87,14 @@ func TestAPinDoesNotForgetTheDataOnAHostThatHasLeft(t *testing.T) {
 	})
 }
 
-func TestTheCheckOfAStackRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
+func TestATrialRefusesAPinWhoseDataIsOnASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newSearchWorld(t, nil)
 		w.Node(4, modelv1.Role_ROLE_WORKER)
 		w.Observe(4, &modelv1.NodeStatus{State: modelv1.NodeState_NODE_STATE_READY})
 		w.Create(plainService("data", 1, "node.hostname==dev04"))
 		w.wantPlaces("dev04")
-		old := w.View("db")
-		next := proto.CloneOf(old)
-		pinInsteadOfConstraint(&controlv1.UpdateServiceRequest{Template: next.GetTemplate()})
-		list, err := w.ListVolumes(w.Ctx(), &controlv1.ListVolumesRequest{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		check := volumes.CheckNewPins(old, next, []*controlv1.ServiceView{old}, list.GetVolumes(), list.GetWarnings())
-		if update := w.Update("db", pinInsteadOfConstraint); check == nil || update == nil {
-			t.Errorf("check: %v, update: %v; want two refusals", check, update)
-		}
+		changes := []*controlv1.TrialChange{w.Edit("db", pinInsteadOfConstraint)}
+		w.WantTrial(changes, fmt.Sprint("0 volumes: ", w.Update("db", pinInsteadOfConstraint)))
 	})
 }

@@ -168,32 +168,6 @@ func TestAPinAwayFromARunningTaskIsNamed(t *testing.T) {
 	}
 }
 
-func TestTheCheckOfAStackIgnoresACopyThatNoTaskHas(t *testing.T) {
-	t.Parallel()
-	dir := func(path string) map[string]string {
-		return map[string]string{"type": "none", "o": "bind", "device": path}
-	}
-	req := plainService("data", 1)
-	req.Template.Container.Mounts[0].VolumeOptions = dir("/srv/right")
-	running := plainService("data", 1).GetTemplate()
-	copyWith := func(tasks ...[]byte) *controlv1.VolumeView {
-		return &controlv1.VolumeView{Services: []string{"db"}, Volume: &modelv1.NodeVolume{Name: "data", Path: "/v/data", Options: dir("/srv/old"), Tasks: tasks}}
-	}
-	pinned := &controlv1.VolumeView{Pinned: true, Volume: &modelv1.NodeVolume{Name: "data", Path: "/v/data", Unused: true}}
-	for name, c := range map[string]struct {
-		found   []*controlv1.VolumeView
-		refused bool
-	}{
-		"without a task":         {found: []*controlv1.VolumeView{copyWith()}},
-		"with a task":            {found: []*controlv1.VolumeView{copyWith(num(91).Bytes())}, refused: true},
-		"beside a pinned volume": {found: []*controlv1.VolumeView{copyWith(num(91).Bytes()), pinned}},
-	} {
-		if err := volumes.CheckMounts(req.GetSpec(), req.GetTemplate(), running, c.found); (err != nil) != c.refused {
-			t.Errorf("a copy %s: got %v, want refused: %t", name, err, c.refused)
-		}
-	}
-}
-
 func TestTheHintToRepeatARemovalNamesTheSameCopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -72,9 +72,15 @@ func TestAnUpdateIsRefusedIfTheDataOfItsVolumeHasOtherOptions(t *testing.T) {
 			req := pinnedService("db", "data")
 			req.Template.Container.Mounts[0].VolumeOptions = directory("/srv/one")
 			w.Task(91, w.Create(req), 1, 1, taskstate.Running)
-			err := w.Update("db", func(req *controlv1.UpdateServiceRequest) {
+			change := func(req *controlv1.UpdateServiceRequest) {
 				req.Template.Container.Image, req.Template.Container.Mounts[0].VolumeOptions = "alpine:2", directory(tt.next)
-			})
+			}
+			var inTrial []string
+			if tt.refusal != "" {
+				inTrial = []string{"0 volumes: " + tt.refusal}
+			}
+			w.WantTrial([]*controlv1.TrialChange{w.Edit("db", change)}, inTrial...)
+			err := w.Update("db", change)
 			if tt.refusal != "" {
 				w.WantRefusal(err, errdefs.IsFailedPrecondition, tt.refusal, "ctl volume rm dev01/data")
 			} else if err != nil {

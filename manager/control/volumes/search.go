@@ -152,7 +152,7 @@ func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.Service
 	return &controlv1.ServiceView{Service: svc, Template: snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate()}
 }
 
-// pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already. snap can be nil.
+// pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already.
 func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPins {
 	pins, had, grows := make(newPins), make(map[string]bool), slotCount(next.GetService()) > slotCount(old.GetService())
 	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {

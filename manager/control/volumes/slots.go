@@ -13,11 +13,11 @@ import (
 
 // slotsOf returns the slots of a service: those that have tasks, and then the lowest free numbers, which the planner
 // gives to missing replicas. A scale down can leave gaps between them. There is at least one, because a service that is
-// scaled to 0 needs its data later. Clients have no snapshot, so with nil the slots have no gaps.
+// scaled to 0 needs its data later.
 func slotsOf(snap *store.Snapshot, svc *modelv1.Service) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		used := make(map[uint64]bool)
-		if snap != nil && svc.GetSpec().GetReplicated() != nil {
+		if svc.GetSpec().GetReplicated() != nil {
 			for t := range snap.TasksByService(idOf(svc.GetId())) {
 				if t.Desired >= taskstate.Remove || used[t.Slot] {
 					continue

@@ -8590,6 +8590,361 @@ func (x *AuditSeal) GetManager() []byte {
 	return nil
 }
 
+type TryChangesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 10,000, in the order in which the client would make them.
+	Changes       []*TrialChange `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TryChangesRequest) Reset() {
+	*x = TryChangesRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TryChangesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TryChangesRequest) ProtoMessage() {}
+
+func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
+func (*TryChangesRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+}
+
+func (x *TryChangesRequest) GetChanges() []*TrialChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+// TrialChange is one request in a trial. Its request id and the version of its object do not matter.
+type TrialChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Request:
+	//
+	//	*TrialChange_CreateNetwork
+	//	*TrialChange_CreateFile
+	//	*TrialChange_CreateService
+	//	*TrialChange_UpdateService
+	//	*TrialChange_RemoveService
+	Request       isTrialChange_Request `protobuf_oneof:"request"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrialChange) Reset() {
+	*x = TrialChange{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrialChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrialChange) ProtoMessage() {}
+
+func (x *TrialChange) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
+func (*TrialChange) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+}
+
+func (x *TrialChange) GetRequest() isTrialChange_Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *TrialChange) GetCreateNetwork() *CreateNetworkRequest {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_CreateNetwork); ok {
+			return x.CreateNetwork
+		}
+	}
+	return nil
+}
+
+func (x *TrialChange) GetCreateFile() *TrialFile {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_CreateFile); ok {
+			return x.CreateFile
+		}
+	}
+	return nil
+}
+
+func (x *TrialChange) GetCreateService() *CreateServiceRequest {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_CreateService); ok {
+			return x.CreateService
+		}
+	}
+	return nil
+}
+
+func (x *TrialChange) GetUpdateService() *UpdateServiceRequest {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_UpdateService); ok {
+			return x.UpdateService
+		}
+	}
+	return nil
+}
+
+func (x *TrialChange) GetRemoveService() *RemoveServiceRequest {
+	if x != nil {
+		if x, ok := x.Request.(*TrialChange_RemoveService); ok {
+			return x.RemoveService
+		}
+	}
+	return nil
+}
+
+type isTrialChange_Request interface {
+	isTrialChange_Request()
+}
+
+type TrialChange_CreateNetwork struct {
+	CreateNetwork *CreateNetworkRequest `protobuf:"bytes,1,opt,name=create_network,json=createNetwork,proto3,oneof"`
+}
+
+type TrialChange_CreateFile struct {
+	CreateFile *TrialFile `protobuf:"bytes,2,opt,name=create_file,json=createFile,proto3,oneof"`
+}
+
+type TrialChange_CreateService struct {
+	CreateService *CreateServiceRequest `protobuf:"bytes,3,opt,name=create_service,json=createService,proto3,oneof"`
+}
+
+type TrialChange_UpdateService struct {
+	UpdateService *UpdateServiceRequest `protobuf:"bytes,4,opt,name=update_service,json=updateService,proto3,oneof"`
+}
+
+type TrialChange_RemoveService struct {
+	RemoveService *RemoveServiceRequest `protobuf:"bytes,5,opt,name=remove_service,json=removeService,proto3,oneof"`
+}
+
+func (*TrialChange_CreateNetwork) isTrialChange_Request() {}
+
+func (*TrialChange_CreateFile) isTrialChange_Request() {}
+
+func (*TrialChange_CreateService) isTrialChange_Request() {}
+
+func (*TrialChange_UpdateService) isTrialChange_Request() {}
+
+func (*TrialChange_RemoveService) isTrialChange_Request() {}
+
+// TrialFile is a new secret or config without its data. The trial checks only that the swarm has its name free and room for it.
+type TrialFile struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Kind  v1.FileKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=skep.model.v1.FileKind" json:"kind,omitempty"`
+	Spec  *v1.FileSpec           `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
+	// Size of the data in bytes.
+	Size          uint32 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrialFile) Reset() {
+	*x = TrialFile{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrialFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrialFile) ProtoMessage() {}
+
+func (x *TrialFile) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
+func (*TrialFile) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+}
+
+func (x *TrialFile) GetKind() v1.FileKind {
+	if x != nil {
+		return x.Kind
+	}
+	return v1.FileKind(0)
+}
+
+func (x *TrialFile) GetSpec() *v1.FileSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *TrialFile) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+type TryChangesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the changes. After the refusal of a network, secret or config, those for missing objects are left out.
+	Refusals      []*TrialRefusal `protobuf:"bytes,1,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TryChangesResponse) Reset() {
+	*x = TryChangesResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TryChangesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TryChangesResponse) ProtoMessage() {}
+
+func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
+func (*TryChangesResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+}
+
+func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+// TrialRefusal is the error that a change would get.
+type TrialRefusal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Index of the change in the request.
+	Change uint32 `protobuf:"varint,1,opt,name=change,proto3" json:"change,omitempty"`
+	Error  string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// What the user can do next. May be empty.
+	Hint string `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
+	// The part of a service that is refused: "ports", "volumes", or empty.
+	Setting       string `protobuf:"bytes,4,opt,name=setting,proto3" json:"setting,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrialRefusal) Reset() {
+	*x = TrialRefusal{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrialRefusal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrialRefusal) ProtoMessage() {}
+
+func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
+func (*TrialRefusal) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+}
+
+func (x *TrialRefusal) GetChange() uint32 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+func (x *TrialRefusal) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *TrialRefusal) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
+func (x *TrialRefusal) GetSetting() string {
+	if x != nil {
+		return x.Setting
+	}
+	return ""
+}
+
 var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
@@ -9236,7 +9591,28 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x02at\x18\x03 \x01(\x03R\x02at\x12\x12\n" +
 	"\x04root\x18\x04 \x01(\fR\x04root\x12\x1c\n" +
 	"\tsignature\x18\x05 \x01(\fR\tsignature\x12\x18\n" +
-	"\amanager\x18\x14 \x01(\fR\amanager2\xecI\n" +
+	"\amanager\x18\x14 \x01(\fR\amanager\"K\n" +
+	"\x11TryChangesRequest\x126\n" +
+	"\achanges\x18\x01 \x03(\v2\x1c.skep.control.v1.TrialChangeR\achanges\"\x97\x03\n" +
+	"\vTrialChange\x12N\n" +
+	"\x0ecreate_network\x18\x01 \x01(\v2%.skep.control.v1.CreateNetworkRequestH\x00R\rcreateNetwork\x12=\n" +
+	"\vcreate_file\x18\x02 \x01(\v2\x1a.skep.control.v1.TrialFileH\x00R\n" +
+	"createFile\x12N\n" +
+	"\x0ecreate_service\x18\x03 \x01(\v2%.skep.control.v1.CreateServiceRequestH\x00R\rcreateService\x12N\n" +
+	"\x0eupdate_service\x18\x04 \x01(\v2%.skep.control.v1.UpdateServiceRequestH\x00R\rupdateService\x12N\n" +
+	"\x0eremove_service\x18\x05 \x01(\v2%.skep.control.v1.RemoveServiceRequestH\x00R\rremoveServiceB\t\n" +
+	"\arequest\"y\n" +
+	"\tTrialFile\x12+\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x17.skep.model.v1.FileKindR\x04kind\x12+\n" +
+	"\x04spec\x18\x02 \x01(\v2\x17.skep.model.v1.FileSpecR\x04spec\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\rR\x04size\"O\n" +
+	"\x12TryChangesResponse\x129\n" +
+	"\brefusals\x18\x01 \x03(\v2\x1d.skep.control.v1.TrialRefusalR\brefusals\"j\n" +
+	"\fTrialRefusal\x12\x16\n" +
+	"\x06change\x18\x01 \x01(\rR\x06change\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
+	"\asetting\x18\x04 \x01(\tR\asetting2\xefJ\n" +
 	"\aControl\x12|\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"%\xa2\xbb\x18!\n" +
@@ -9276,7 +9652,10 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\rUpdateService\x12%.skep.control.v1.UpdateServiceRequest\x1a&.skep.control.v1.UpdateServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x10change a service\x12\x97\x01\n" +
 	"\x0ePreviewService\x12&.skep.control.v1.PreviewServiceRequest\x1a'.skep.control.v1.PreviewServiceResponse\"4\xa2\xbb\x180\n" +
-	"\x01\x05\x18\x01(\x022'see what a change of a service would do\x12}\n" +
+	"\x01\x05\x18\x01(\x022'see what a change of a service would do\x12\x80\x01\n" +
+	"\n" +
+	"TryChanges\x12\".skep.control.v1.TryChangesRequest\x1a#.skep.control.v1.TryChangesResponse\")\xa2\xbb\x18%\n" +
+	"\x01\x05\x10\x01\x18\x01(\x022\x1atry the changes of a stack\x12}\n" +
 	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x10remove a service\x12\x83\x01\n" +
 	"\x0fBalanceServices\x12'.skep.control.v1.BalanceServicesRequest\x1a(.skep.control.v1.BalanceServicesResponse\"\x1d\xa2\xbb\x18\x19\n" +
@@ -9420,7 +9799,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 141)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 146)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ManagerStatus_Reachability)(0),      // 0: skep.control.v1.ManagerStatus.Reachability
 	(*GetRootRequest)(nil),               // 1: skep.control.v1.GetRootRequest
@@ -9560,168 +9939,174 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*ReadAuditResponse)(nil),            // 135: skep.control.v1.ReadAuditResponse
 	(*AuditHead)(nil),                    // 136: skep.control.v1.AuditHead
 	(*AuditSeal)(nil),                    // 137: skep.control.v1.AuditSeal
-	nil,                                  // 138: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                  // 139: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                  // 140: skep.control.v1.Event.AttributesEntry
-	nil,                                  // 141: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),           // 142: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),              // 143: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),           // 144: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),              // 145: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                    // 146: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),             // 147: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                // 148: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                   // 149: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),               // 150: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                         // 151: skep.model.v1.Role
-	(*v1.Node)(nil),                      // 152: skep.model.v1.Node
-	(v1.Membership)(0),                   // 153: skep.model.v1.Membership
-	(v1.TaskState)(0),                    // 154: skep.model.v1.TaskState
-	(*VolumeView)(nil),                   // 155: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),     // 156: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                 // 157: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),               // 158: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),               // 159: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),              // 160: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),              // 161: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                   // 162: skep.model.v1.Service
-	(*v1.NetworkSpec)(nil),               // 163: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                   // 164: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                  // 165: skep.model.v1.FileSpec
-	(*v1.File)(nil),                      // 166: skep.model.v1.File
-	(*FileUser)(nil),                     // 167: skep.control.v1.FileUser
-	(*v1.Task)(nil),                      // 168: skep.model.v1.Task
-	(*v1.PullProgress)(nil),              // 169: skep.model.v1.PullProgress
-	(*v1.User)(nil),                      // 170: skep.model.v1.User
-	(*v12.ManagerList)(nil),              // 171: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                     // 172: skep.model.v1.UserRole
-	(*v1.JoinToken)(nil),                 // 173: skep.model.v1.JoinToken
-	(*BalanceServicesRequest)(nil),       // 174: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),               // 175: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),          // 176: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),          // 177: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),             // 178: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),          // 179: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),            // 180: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),           // 181: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),          // 182: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),                  // 183: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),              // 184: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                // 185: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),             // 186: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),        // 187: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),         // 188: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),            // 189: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),       // 190: skep.control.v1.ReadServiceLogsRequest
-	(*BalanceServicesResponse)(nil),      // 191: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),              // 192: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),         // 193: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),         // 194: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),            // 195: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),         // 196: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),           // 197: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),          // 198: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),         // 199: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),                 // 200: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),             // 201: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),               // 202: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),            // 203: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),       // 204: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),        // 205: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),           // 206: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),      // 207: skep.control.v1.ReadServiceLogsResponse
+	(*TryChangesRequest)(nil),            // 138: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                  // 139: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                    // 140: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),           // 141: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                 // 142: skep.control.v1.TrialRefusal
+	nil,                                  // 143: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                  // 144: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                  // 145: skep.control.v1.Event.AttributesEntry
+	nil,                                  // 146: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),           // 147: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),              // 148: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),           // 149: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),              // 150: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                    // 151: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),             // 152: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                // 153: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                   // 154: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),               // 155: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                         // 156: skep.model.v1.Role
+	(*v1.Node)(nil),                      // 157: skep.model.v1.Node
+	(v1.Membership)(0),                   // 158: skep.model.v1.Membership
+	(v1.TaskState)(0),                    // 159: skep.model.v1.TaskState
+	(*VolumeView)(nil),                   // 160: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),     // 161: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                 // 162: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),               // 163: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),               // 164: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),              // 165: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),              // 166: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                   // 167: skep.model.v1.Service
+	(*v1.NetworkSpec)(nil),               // 168: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                   // 169: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                  // 170: skep.model.v1.FileSpec
+	(*v1.File)(nil),                      // 171: skep.model.v1.File
+	(*FileUser)(nil),                     // 172: skep.control.v1.FileUser
+	(*v1.Task)(nil),                      // 173: skep.model.v1.Task
+	(*v1.PullProgress)(nil),              // 174: skep.model.v1.PullProgress
+	(*v1.User)(nil),                      // 175: skep.model.v1.User
+	(*v12.ManagerList)(nil),              // 176: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                     // 177: skep.model.v1.UserRole
+	(*v1.JoinToken)(nil),                 // 178: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                     // 179: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),       // 180: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),               // 181: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),          // 182: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),          // 183: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),             // 184: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),          // 185: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),            // 186: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),           // 187: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),          // 188: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),                  // 189: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),              // 190: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                // 191: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),             // 192: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),        // 193: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),         // 194: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),            // 195: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),       // 196: skep.control.v1.ReadServiceLogsRequest
+	(*BalanceServicesResponse)(nil),      // 197: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),              // 198: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),         // 199: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),         // 200: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),            // 201: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),         // 202: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),           // 203: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),          // 204: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),         // 205: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),                 // 206: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),             // 207: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),               // 208: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),            // 209: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),       // 210: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),        // 211: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),           // 212: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),      // 213: skep.control.v1.ReadServiceLogsResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	6,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	142, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	143, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	144, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	145, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	147, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	148, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	149, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	150, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	146, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	145, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	147, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	145, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	148, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	151, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	150, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	152, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	150, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	153, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	3,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	145, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	150, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	3,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	149, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	154, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	15,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	16,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	16,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	150, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	148, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	149, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	151, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	151, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	152, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	155, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	153, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	154, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	156, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	156, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	157, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	26,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	0,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	29,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	151, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	153, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	154, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	156, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	158, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	159, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	25,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	29,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	155, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	160, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	25,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	156, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	138, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	151, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	157, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	139, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	161, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	143, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	156, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	162, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	144, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	25,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	157, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	162, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	43,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	57,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	43,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	158, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	159, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	160, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	161, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	163, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	164, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	165, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	166, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	162, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	160, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	160, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	167, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	165, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	165, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	52,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
 	29,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
 	51,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
 	51,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	159, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	160, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	161, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	164, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	165, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	166, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	163, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	168, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
 	29,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	164, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	164, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	165, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	169, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	169, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	170, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	166, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	167, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	166, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	167, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	165, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	165, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	171, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	172, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	171, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	172, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	170, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	170, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	166, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	167, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	166, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	167, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	165, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	161, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	168, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	169, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	160, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	171, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	172, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	171, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	172, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	170, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	166, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	173, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	174, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	165, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
 	29,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
 	91,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
@@ -9729,184 +10114,195 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	91,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
 	97,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
 	99,  // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	140, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	170, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	171, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	172, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	145, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	175, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	176, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	177, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
 	100, // 101: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	28,  // 102: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	170, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	170, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	175, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	175, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
 	100, // 105: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	100, // 106: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
 	100, // 107: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	171, // 108: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	151, // 109: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	141, // 110: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	173, // 111: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	176, // 108: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	156, // 109: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	146, // 110: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	178, // 111: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	28,  // 112: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	173, // 113: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	173, // 114: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	178, // 113: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	178, // 114: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
 	134, // 115: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
 	136, // 116: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
 	137, // 117: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	13,  // 118: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 119: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 120: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 121: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 122: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 123: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 124: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 125: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 126: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 127: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	44,  // 128: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	46,  // 129: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	48,  // 130: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	53,  // 131: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	55,  // 132: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	57,  // 133: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	41,  // 134: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	59,  // 135: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	174, // 136: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	175, // 137: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	61,  // 138: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	63,  // 139: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	65,  // 140: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	67,  // 141: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	69,  // 142: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	71,  // 143: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	73,  // 144: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	75,  // 145: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	176, // 146: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	77,  // 147: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	177, // 148: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 149: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	178, // 150: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	179, // 151: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	180, // 152: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	181, // 153: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	79,  // 154: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	81,  // 155: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	83,  // 156: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	85,  // 157: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	182, // 158: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	87,  // 159: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	89,  // 160: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	92,  // 161: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	183, // 162: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	184, // 163: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	185, // 164: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	186, // 165: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	187, // 166: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	188, // 167: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	189, // 168: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	94,  // 169: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	190, // 170: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	101, // 171: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	103, // 172: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	105, // 173: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	107, // 174: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	109, // 175: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	111, // 176: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	113, // 177: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	115, // 178: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	117, // 179: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	119, // 180: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	121, // 181: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	123, // 182: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	125, // 183: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	127, // 184: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	96,  // 185: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	129, // 186: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	131, // 187: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	133, // 188: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 189: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 190: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 191: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 192: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 193: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 194: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 195: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 196: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 197: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 198: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 199: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 200: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 201: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 202: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 203: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	45,  // 204: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	47,  // 205: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	50,  // 206: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	54,  // 207: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	56,  // 208: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	58,  // 209: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	42,  // 210: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	60,  // 211: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	191, // 212: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	192, // 213: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	62,  // 214: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	64,  // 215: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	66,  // 216: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	68,  // 217: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	70,  // 218: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	72,  // 219: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	74,  // 220: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	76,  // 221: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	193, // 222: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	78,  // 223: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	194, // 224: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 225: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	195, // 226: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	196, // 227: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	197, // 228: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	198, // 229: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	80,  // 230: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	82,  // 231: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	84,  // 232: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	86,  // 233: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	199, // 234: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	88,  // 235: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	90,  // 236: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	93,  // 237: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	200, // 238: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	201, // 239: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	202, // 240: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	203, // 241: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	204, // 242: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	205, // 243: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	206, // 244: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	95,  // 245: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	207, // 246: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	102, // 247: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	104, // 248: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	106, // 249: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	108, // 250: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	110, // 251: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	112, // 252: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	114, // 253: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	116, // 254: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	118, // 255: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	120, // 256: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	122, // 257: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	124, // 258: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	126, // 259: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	128, // 260: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	98,  // 261: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	130, // 262: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	132, // 263: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	135, // 264: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 265: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 266: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 267: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 268: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 269: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	194, // [194:270] is the sub-list for method output_type
-	118, // [118:194] is the sub-list for method input_type
-	118, // [118:118] is the sub-list for extension type_name
-	118, // [118:118] is the sub-list for extension extendee
-	0,   // [0:118] is the sub-list for field type_name
+	139, // 118: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	61,  // 119: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	140, // 120: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	48,  // 121: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	57,  // 122: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	59,  // 123: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	179, // 124: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	170, // 125: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	142, // 126: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	13,  // 127: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 128: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 129: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 130: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 131: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 132: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 133: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 134: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 135: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 136: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	44,  // 137: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	46,  // 138: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	48,  // 139: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	53,  // 140: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	55,  // 141: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	57,  // 142: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	41,  // 143: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	138, // 144: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	59,  // 145: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	180, // 146: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	181, // 147: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	61,  // 148: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	63,  // 149: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	65,  // 150: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	67,  // 151: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	69,  // 152: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	71,  // 153: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	73,  // 154: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	75,  // 155: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	182, // 156: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	77,  // 157: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	183, // 158: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 159: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	184, // 160: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	185, // 161: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	186, // 162: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	187, // 163: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	79,  // 164: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	81,  // 165: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	83,  // 166: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	85,  // 167: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	188, // 168: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	87,  // 169: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	89,  // 170: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	92,  // 171: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	189, // 172: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	190, // 173: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	191, // 174: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	192, // 175: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	193, // 176: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	194, // 177: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	195, // 178: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	94,  // 179: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	196, // 180: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	101, // 181: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	103, // 182: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	105, // 183: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	107, // 184: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	109, // 185: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	111, // 186: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	113, // 187: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	115, // 188: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	117, // 189: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	119, // 190: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	121, // 191: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	123, // 192: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	125, // 193: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	127, // 194: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	96,  // 195: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	129, // 196: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	131, // 197: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	133, // 198: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 199: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 200: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 201: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 202: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 203: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	14,  // 204: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 205: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 206: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 207: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 208: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 209: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 210: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 211: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 212: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 213: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	45,  // 214: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	47,  // 215: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	50,  // 216: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	54,  // 217: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	56,  // 218: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	58,  // 219: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	42,  // 220: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	141, // 221: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	60,  // 222: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	197, // 223: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	198, // 224: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	62,  // 225: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	64,  // 226: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	66,  // 227: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	68,  // 228: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	70,  // 229: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	72,  // 230: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	74,  // 231: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	76,  // 232: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	199, // 233: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	78,  // 234: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	200, // 235: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 236: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	201, // 237: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	202, // 238: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	203, // 239: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	204, // 240: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	80,  // 241: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	82,  // 242: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	84,  // 243: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	86,  // 244: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	205, // 245: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	88,  // 246: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	90,  // 247: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	93,  // 248: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	206, // 249: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	207, // 250: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	208, // 251: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	209, // 252: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	210, // 253: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	211, // 254: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	212, // 255: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	95,  // 256: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	213, // 257: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	102, // 258: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	104, // 259: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	106, // 260: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	108, // 261: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	110, // 262: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	112, // 263: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	114, // 264: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	116, // 265: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	118, // 266: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	120, // 267: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	122, // 268: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	124, // 269: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	126, // 270: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	128, // 271: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	98,  // 272: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	130, // 273: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	132, // 274: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	135, // 275: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 276: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 277: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 278: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 279: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 280: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	204, // [204:281] is the sub-list for method output_type
+	127, // [127:204] is the sub-list for method input_type
+	127, // [127:127] is the sub-list for extension type_name
+	127, // [127:127] is the sub-list for extension extendee
+	0,   // [0:127] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -9927,13 +10323,20 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[95].OneofWrappers = []any{}
+	file_skep_control_v1_control_proto_msgTypes[138].OneofWrappers = []any{
+		(*TrialChange_CreateNetwork)(nil),
+		(*TrialChange_CreateFile)(nil),
+		(*TrialChange_CreateService)(nil),
+		(*TrialChange_UpdateService)(nil),
+		(*TrialChange_RemoveService)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   141,
+			NumMessages:   146,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -44,6 +44,7 @@ const (
 	Control_GetService_FullMethodName           = "/skep.control.v1.Control/GetService"
 	Control_UpdateService_FullMethodName        = "/skep.control.v1.Control/UpdateService"
 	Control_PreviewService_FullMethodName       = "/skep.control.v1.Control/PreviewService"
+	Control_TryChanges_FullMethodName           = "/skep.control.v1.Control/TryChanges"
 	Control_RemoveService_FullMethodName        = "/skep.control.v1.Control/RemoveService"
 	Control_BalanceServices_FullMethodName      = "/skep.control.v1.Control/BalanceServices"
 	Control_Explain_FullMethodName              = "/skep.control.v1.Control/Explain"
@@ -135,6 +136,9 @@ type ControlClient interface {
 	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
 	// manager would ignore a field such as dry_run and make the change.
 	PreviewService(ctx context.Context, in *PreviewServiceRequest, opts ...grpc.CallOption) (*PreviewServiceResponse, error)
+	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
+	// the accepted ones before it.
+	TryChanges(ctx context.Context, in *TryChangesRequest, opts ...grpc.CallOption) (*TryChangesResponse, error)
 	RemoveService(ctx context.Context, in *RemoveServiceRequest, opts ...grpc.CallOption) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -431,6 +435,16 @@ func (c *controlClient) PreviewService(ctx context.Context, in *PreviewServiceRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PreviewServiceResponse)
 	err := c.cc.Invoke(ctx, Control_PreviewService_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) TryChanges(ctx context.Context, in *TryChangesRequest, opts ...grpc.CallOption) (*TryChangesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TryChangesResponse)
+	err := c.cc.Invoke(ctx, Control_TryChanges_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1138,6 +1152,9 @@ type ControlServer interface {
 	// Returns what UpdateService would do to tasks, and changes nothing. It is a method of its own, because an older
 	// manager would ignore a field such as dry_run and make the change.
 	PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error)
+	// Returns the refusals that a series of changes would get, such as those of a stack, and changes nothing. Each change sees
+	// the accepted ones before it.
+	TryChanges(context.Context, *TryChangesRequest) (*TryChangesResponse, error)
 	RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error)
 	// Moves the fewest tasks after which none would have a better place on another node. Each service
 	// replaces its tasks as in a rolling update.
@@ -1320,6 +1337,9 @@ func (UnimplementedControlServer) UpdateService(context.Context, *UpdateServiceR
 }
 func (UnimplementedControlServer) PreviewService(context.Context, *PreviewServiceRequest) (*PreviewServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PreviewService not implemented")
+}
+func (UnimplementedControlServer) TryChanges(context.Context, *TryChangesRequest) (*TryChangesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TryChanges not implemented")
 }
 func (UnimplementedControlServer) RemoveService(context.Context, *RemoveServiceRequest) (*RemoveServiceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveService not implemented")
@@ -1821,6 +1841,24 @@ func _Control_PreviewService_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).PreviewService(ctx, req.(*PreviewServiceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_TryChanges_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TryChangesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).TryChanges(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_TryChanges_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).TryChanges(ctx, req.(*TryChangesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2872,6 +2910,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PreviewService",
 			Handler:    _Control_PreviewService_Handler,
+		},
+		{
+			MethodName: "TryChanges",
+			Handler:    _Control_TryChanges_Handler,
 		},
 		{
 			MethodName: "RemoveService",

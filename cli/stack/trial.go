@@ -1,0 +1,51 @@
+package stack
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/stack/stackspec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// try lets the leader try all actions, and returns one error for each that it would refuse. There is no trial with older
+// managers, for a viewer, or if the stack is too large for one request. The managers still check each request.
+func (d *deployment) try(ctx context.Context, actions []action) error {
+	tried := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.change == nil })
+	if len(tried) == 0 {
+		return nil
+	}
+	request := &controlv1.TryChangesRequest{}
+	for _, a := range tried {
+		request.Changes = append(request.Changes, a.change)
+	}
+	d.api.Waiting("the leader to try stack %s", d.Name)
+	resp, err := conn.ReadForChange(ctx, d.api, controlv1.ControlClient.TryChanges, request)
+	if err != nil && !errdefs.IsNotImplemented(err) && !errdefs.IsPermissionDenied(err) && !errdefs.IsResourceExhausted(err) {
+		return err
+	}
+	for _, r := range resp.GetRefusals() {
+		if int(r.GetChange()) >= len(tried) {
+			return fmt.Errorf("try stack %s: %s", d.Name, r.GetError())
+		}
+		d.Faults = append(d.Faults, tried[r.GetChange()].faultOf(r))
+	}
+	return d.err()
+}
+
+// faultOf returns the refusal of the action as a fault in the stack files. Its path replaces the name of the object.
+func (a action) faultOf(r *controlv1.TrialRefusal) stackspec.Fault {
+	f := stackspec.Fault{Path: a.path, Text: strings.TrimPrefix(r.GetError(), a.object+": ")}
+	if r.GetSetting() != "" {
+		f.Path = f.Path.With(r.GetSetting())
+	}
+	if r.GetHint() != "" {
+		f.Text += "; " + r.GetHint()
+	}
+	return f
+}

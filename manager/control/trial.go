@@ -1,0 +1,104 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxTrialChanges limits the changes of a trial. The leader refuses a longer one.
+const maxTrialChanges = 10_000
+
+// TryChanges runs the code of each request on a copy of the state, and returns the refusals.
+func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
+	if n := len(msg.GetChanges()); n > maxTrialChanges {
+		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "trial of %d changes: at most %d", n, maxTrialChanges)
+	}
+	t, resp := trial{snap: s.snapshot(), volumes: s.NewTrial()}, &controlv1.TryChangesResponse{}
+	objectMissing := false
+	for i, change := range msg.GetChanges() {
+		after, err := t.try(ctx, change)
+		switch {
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case err == nil:
+			t.snap, t.fileBytes = after, t.fileBytes+int(change.GetCreateFile().GetSize())
+		case objectMissing && errdefs.IsNotFound(err): // it follows from an earlier refusal
+		default:
+			part, _ := errors.AsType[settingError](err)
+			resp.Refusals = append(resp.Refusals, &controlv1.TrialRefusal{Change: uint32(i), Error: strings.ToValidUTF8(err.Error(), "?"), Hint: rpc.HintOf(err), Setting: part.setting})
+			objectMissing = objectMissing || change.GetCreateNetwork() != nil || change.GetCreateFile() != nil
+		}
+	}
+	return resp, nil
+}
+
+// A trial is the state that the accepted changes would leave.
+type trial struct {
+	snap    *store.Snapshot
+	volumes *volumes.Trial
+	// fileBytes is the size of the new secrets and configs, which snap has without their data.
+	fileBytes int
+}
+
+// try returns the state after one more change.
+func (t *trial) try(ctx context.Context, change *controlv1.TrialChange) (*store.Snapshot, error) {
+	switch r := change.GetRequest().(type) {
+	case *controlv1.TrialChange_CreateNetwork:
+		return t.snap.Try(func(tx *store.Tx) error { return admitNetwork(tx, id.New(), r.CreateNetwork.GetSpec()) })
+	case *controlv1.TrialChange_CreateFile:
+		f := r.CreateFile
+		return t.snap.Try(func(tx *store.Tx) error {
+			return fileTypeOf(f.GetKind()).create(tx, &modelv1.File{Id: id.New().Bytes(), Spec: f.GetSpec()}, t.fileBytes+int(f.GetSize()))
+		})
+	case *controlv1.TrialChange_CreateService:
+		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
+		return t.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {
+			_, err := createService(tx, idOf(svc.GetId()), r.CreateService)
+			return err
+		})
+	case *controlv1.TrialChange_UpdateService:
+		return t.updateService(ctx, r.UpdateService)
+	case *controlv1.TrialChange_RemoveService:
+		x, err := idOrError(lookup.Service(t.snap, r.RemoveService.GetRef()))
+		if err != nil {
+			return nil, err
+		}
+		return t.snap.Try(func(tx *store.Tx) error { return removeService(tx, x) })
+	}
+	return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "trial: this version does not know the kind of the change")
+}
+
+func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*store.Snapshot, error) {
+	svc, err := lookup.Service(t.snap, msg.GetRef())
+	if err != nil {
+		return nil, err
+	}
+	msg = proto.CloneOf(msg)
+	msg.Version = svc.GetMeta().GetVersion() // clients repeat an update after a conflict
+	return t.changeService(ctx, svc, templateToCheck(t.snap, svc, msg), func(tx *store.Tx) error {
+		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg)
+		return err
+	})
+}
+
+// changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
+func (t *trial) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
+	return t.snap.Try(func(tx *store.Tx) error {
+		if err := change(tx); err != nil {
+			return err
+		}
+		return inSetting(volumesSetting, t.volumes.CheckAndPin(ctx, tx, svc, next))
+	})
+}

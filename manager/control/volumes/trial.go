@@ -1,0 +1,57 @@
+package volumes
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/manager/store"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A Trial checks the volumes of changes that are thrown away. It changes nothing on nodes, and asks each node only once, so that
+// a silent one does not delay every service.
+type Trial struct {
+	server Server
+	// lists has a func() (proto.Message, error) for each node that was asked.
+	lists sync.Map
+}
+
+// NewTrial returns a Trial for one request.
+func (s *Server) NewTrial() *Trial {
+	t := &Trial{server: *s}
+	if s.cfg.CallNode == nil {
+		return t
+	}
+	t.server.cfg.CallNode = func(ctx context.Context, node id.ID, _ dispatchv1.StreamKind, _, response proto.Message) error {
+		list, _ := t.lists.LoadOrStore(node, sync.OnceValues(func() (proto.Message, error) {
+			all := &dispatchv1.ListVolumesResponse{}
+			return all, s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, &dispatchv1.ListVolumesRequest{}, all)
+		}))
+		all, err := list.(func() (proto.Message, error))()
+		proto.Merge(response, all)
+		return err
+	}
+	return t
+}
+
+// CheckAndPin does what CheckOptions and ChangeService do around a change. tx has already given svc the template next.
+func (t *Trial) CheckAndPin(ctx context.Context, tx *store.Tx, svc *modelv1.Service, next *modelv1.TaskTemplate) error {
+	if err := t.server.CheckOptions(ctx, tx.Base(), svc, next); err != nil || t.server.cfg.CallNode == nil {
+		return err
+	}
+	pins, located := newPinsOf(tx.Base(), tx.Snapshot, idOf(svc.GetId()))
+	if len(pins) > 0 {
+		found, _, err := t.server.searchData(ctx, tx.Base(), pins)
+		if err != nil {
+			return err
+		}
+		if _, err := pinToData(tx, found); err != nil {
+			return err
+		}
+	}
+	return pinToTasks(tx, located)
+}

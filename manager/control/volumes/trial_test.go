@@ -1,0 +1,47 @@
+package volumes_test
+
+import (
+	"testing"
+
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/swarmtest"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestATrialSearchesForDataOnceAndPinsNothing(t *testing.T) {
+	t.Parallel()
+	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "twice"}, {Name: "data"}}, 3: {{Name: "twice"}}})
+	global := plainService("data", 0)
+	global.Spec.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
+	w.WantTrial([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("a", "twice")), swarmtest.Creation(pinnedService("b", "data")), swarmtest.Creation(global)},
+		"0 volumes: volume twice cannot be pinned: 2 nodes have data with this name: dev02, dev03; choose the node with: ctl volume create",
+		"2 volumes: service db: volume data is pinned to node dev02")
+	if got := int(w.calls.Load()); got != len(w.nodes) {
+		t.Errorf("%d calls of nodes, want %d", got, len(w.nodes))
+	}
+}
+
+func TestATrialAcceptsAPinWhoseDataIsKnown(t *testing.T) {
+	t.Parallel()
+	copies := swarmtest.NodeVolumes{2: {{Name: "data"}}, 3: {{Name: "data"}}}
+	byTask, byOperator := newSearchWorld(t, copies), newSearchWorld(t, copies)
+	byTask.Task(91, byTask.Create(plainService("data", 1)), 1, 3, taskstate.Running)
+	byTask.WantTrial([]*controlv1.TrialChange{byTask.Edit("db", addPin)})
+	if err := byOperator.createPin("dev02"); err != nil {
+		t.Fatal(err)
+	}
+	byOperator.WantTrial([]*controlv1.TrialChange{swarmtest.Creation(pinnedService("db", "data"))})
+}
+
+func TestATrialIgnoresTheOptionsOfACopyThatNoTaskHas(t *testing.T) {
+	t.Parallel()
+	dir := func(path string) map[string]string {
+		return map[string]string{"type": "none", "o": "bind", "device": path}
+	}
+	w := newSearchWorld(t, swarmtest.NodeVolumes{2: {{Name: "data", Path: "/v/data", Options: dir("/srv/old")}}})
+	w.Task(91, w.Create(plainService("data", 1)), 1, 3, taskstate.Running)
+	w.WantTrial([]*controlv1.TrialChange{w.Edit("db", func(r *controlv1.UpdateServiceRequest) {
+		r.Template.Container.Mounts[0].VolumeOptions = dir("/srv/right")
+	})})
+}
