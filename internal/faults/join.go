@@ -21,12 +21,12 @@ func Join(errs ...error) error {
 }
 
 // Error returns the text of all errors in one line.
-func (r joinedErrors) Error() string {
+func (j joinedErrors) Error() string {
 	var all []string
-	for _, err := range r {
+	for _, err := range j {
 		all = append(all, err.Error())
 	}
 	return strings.Join(all, "; ")
 }
 
-func (r joinedErrors) Unwrap() []error { return r }
+func (j joinedErrors) Unwrap() []error { return j }

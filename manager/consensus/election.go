@@ -193,9 +193,9 @@ func (c *Core) steady(peer uint64) bool {
 	return c.active(peer) && c.now-c.contact.since[peer] >= uint64(c.contact.timeout)
 }
 
-// onTrial reports whether a voter was promoted before it was steady, and has not been steady since. A voter that has been
+// unproven reports whether a voter was promoted before it was steady, and has not been steady since. A voter that has been
 // silent for the contact time is not on trial until its next message: it counts as unreachable, like any other.
-func (c *Core) onTrial(peer uint64) bool {
+func (c *Core) unproven(peer uint64) bool {
 	at, ok := c.contact.lastMessage[peer]
 	return c.contact.unproven[peer] && ok && c.now-at <= uint64(c.contact.timeout)
 }

@@ -168,7 +168,7 @@ func (c *Core) checkCaughtUp(peer uint64) error {
 // can be gone after it.
 func (c *Core) checkTrials(ch Change) error {
 	for _, v := range c.conf.GetVoters() {
-		if v != ch.RaftID && c.onTrial(v) {
+		if v != ch.RaftID && c.unproven(v) {
 			return fmt.Errorf("the new voter %016x has not been in contact for 2 s without a gap: %w", v, ErrRefused)
 		}
 	}

@@ -104,7 +104,7 @@ func (c *Core) Status() Status {
 	c.raw.WithProgress(func(p uint64, kind raft.ProgressType, pr tracker.Progress) {
 		s.Progress[p] = Progress{
 			Match: pr.Match, Pending: pr.PendingSnapshot, State: pr.State.String(),
-			Active: c.active(p), Unjudged: c.unjudged(p), OnTrial: c.onTrial(p),
+			Active: c.active(p), Unjudged: c.unjudged(p), OnTrial: c.unproven(p),
 			Present: c.activeWithin(p, presentTimeouts), Learner: kind == raft.ProgressTypeLearner,
 		}
 	})

@@ -25,7 +25,7 @@ func (p *planner) giveTurns() {
 		switch t := s.incumbent; {
 		case p.serves(t):
 			p.serving++
-			if p.onTrial(s) {
+			if p.unproven(s) {
 				p.interruptions++
 			}
 		case t.live() && !t.placed():
@@ -75,9 +75,9 @@ func (p *planner) betweenTasks(s *slot) bool {
 	return s.stopping || s.successor.placed() || !p.refuses(s, p.nextRevision(s))
 }
 
-// onTrial reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
+// unproven reports whether s serves with a task of an update that has no proof yet, and is in the pause after its turn.
 // The task may still fail, so the slot counts as interrupted, unless that would block its own drain.
-func (p *planner) onTrial(s *slot) bool {
+func (p *planner) unproven(s *slot) bool {
 	return p.updating() && !p.proven && !s.incumbent.leaves() && p.pausesAfter(p.triedAt(s))
 }
 
