@@ -36,7 +36,7 @@ func mayRejoin(ctx context.Context, life *member, token ca.Token, remotes []stri
 	// A node that has just joined or started has no confirmation yet.
 	if life.awaitStatus(ctx, func(s session.Status) bool { return s.Confirmed }).Confirmed {
 		return rpc.Refuse(errMember(), `it has a leader and needs no join ("ctl node promote" makes a worker a manager); `+
-			`only if the swarm was restored on another host, run "ctl swarm leave --force" on the former managers and repeat the command`)
+			"only if the swarm was restored on another host, stop the former managers and repeat the command")
 	}
 	return nil
 }
