@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"strings"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/rpc"
 )
 
@@ -110,7 +110,7 @@ func export(s *iostreams.Streams) *cli.Command {
 				_, err := s.Out.Write(data)
 				return err
 			}
-			f, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+			f, err := durable.CreateNew(to)
 			if err != nil {
 				return err
 			}

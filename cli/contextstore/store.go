@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -55,16 +56,24 @@ const (
 type Store struct{ path string }
 
 // Open returns the store in XDG_CONFIG_HOME/skep/contexts, or in
-// HOME/.config/skep/contexts. It does not access the disk.
+// HOME/.config/skep/contexts. Windows has APPDATA in place of HOME/.config. Open does not access the disk.
 func Open(getenv func(string) string) *Store {
 	base := getenv("XDG_CONFIG_HOME")
-	if base == "" && getenv("HOME") != "" {
-		base = filepath.Join(getenv("HOME"), ".config")
+	if variable, below := home(); base == "" && getenv(variable) != "" {
+		base = filepath.Join(getenv(variable), below)
 	}
 	if !filepath.IsAbs(base) {
 		return &Store{}
 	}
 	return &Store{path: filepath.Join(base, "skep", "contexts")}
+}
+
+// home returns the variable with the user's directory, and the path of the configuration below it.
+func home() (variable, below string) {
+	if runtime.GOOS == "windows" {
+		return "APPDATA", "" // only some shells set HOME
+	}
+	return "HOME", ".config"
 }
 
 // CheckName returns an error if name is not valid for a context.
@@ -84,7 +93,8 @@ func CheckName(name string) error {
 func (s *Store) open(create bool) (*os.Root, error) {
 	if s.path == "" {
 		if create {
-			return nil, errors.New("no directory for contexts: HOME and XDG_CONFIG_HOME are not set")
+			variable, _ := home()
+			return nil, fmt.Errorf("no directory for contexts: %s and XDG_CONFIG_HOME are not set", variable)
 		}
 		return nil, fs.ErrNotExist
 	}

@@ -65,7 +65,7 @@ func (b *bundle) collect(ctx context.Context, nodes []string) error {
 	if b.daemon != nil {
 		b.addJSON("daemon.json", listed(b.daemon.ProtoReflect(), b.mask.Apply))
 	}
-	if who == nil {
+	if who == nil && runtime.GOOS == "linux" {
 		b.addThisHost(ctx)
 	}
 	b.addNodes(ctx, nodes)

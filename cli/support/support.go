@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/durable"
 )
 
 // Command returns "ctl support".
@@ -113,7 +114,7 @@ func list(s *iostreams.Streams, files []file) error {
 
 // save writes a new file that only its owner can read. It leaves no file after an error.
 func save(path string, files []file, at time.Time) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := durable.CreateNew(path)
 	if errors.Is(err, fs.ErrExist) {
 		return errExists(path)
 	}

@@ -8,8 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/durable"
 )
@@ -37,7 +35,7 @@ func create(path string, force bool) (*output, error) {
 	}
 	// The process id keeps two concurrent backups with the same name apart.
 	temp := fmt.Sprintf(".%s.%d.new", o.name, os.Getpid())
-	if o.File, err = dir.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+	if o.File, err = durable.Create(dir, temp); err != nil {
 		return nil, errors.Join(iostreams.UsageError("backup file %s: %v", path, err), dir.Close())
 	}
 	return o, nil
@@ -74,13 +72,8 @@ func (o *output) rename() error {
 	if o.force {
 		return o.dir.Rename(temp, o.name)
 	}
-	d, err := o.dir.Open(".")
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	err = unix.Renameat2(int(d.Fd()), temp, int(d.Fd()), o.name, unix.RENAME_NOREPLACE)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
+	err := renameIfFree(o.dir, temp, o.name)
+	if errors.Is(err, errors.ErrUnsupported) {
 		if err := o.checkFree(); err != nil {
 			return err
 		}

@@ -1,10 +1,11 @@
 // Package durable writes small files atomically. After a crash a file has either its old
 // or its new content.
 //
-// Every path is inside an os.Root, and only the owner can read the files. Other packages
+// Only the owner can read the files, also on Windows, which has no modes. Other packages
 // write the large and growing files (the raft log, snapshots, the journal).
 //
-// Invariant: when a function returns nil, its effect survives a power failure.
+// Invariant: when a function returns nil, its effect survives a power failure. On Windows, such a failure
+// can undo the last write or removal.
 package durable
 
 import (
@@ -13,8 +14,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-
-	"golang.org/x/sys/unix"
 )
 
 // tempSuffix marks the temporary file of a write. After a crash the next write overwrites it.
@@ -24,7 +23,7 @@ const tempSuffix = ".new"
 // The caller must not write the same name concurrently.
 func WriteFile(dir *os.Root, name string, data []byte) error {
 	tmp := name + tempSuffix
-	f, err := dir.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := Create(dir, tmp)
 	if err != nil {
 		return fmt.Errorf("replace %s: %w", name, err)
 	}
@@ -56,33 +55,6 @@ func Remove(dir *os.Root, name string) error {
 	return SyncDir(dir)
 }
 
-// SyncDir makes the entries of dir durable, but not those of its subfolders.
-func SyncDir(dir *os.Root) error {
-	d, err := dir.Open(".")
-	if err != nil {
-		return fmt.Errorf("sync directory %s: %w", dir.Name(), err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("sync directory %s: %w", dir.Name(), err)
-	}
-	return nil
-}
-
-// FreeBytes returns how many bytes the daemon can still write to the disk that contains
-// dir.
-func FreeBytes(dir *os.Root) (uint64, error) {
-	d, err := dir.Open(".")
-	if err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir.Name(), err)
-	}
-	var st unix.Statfs_t
-	serr := unix.Fstatfs(int(d.Fd()), &st)
-	if err := errors.Join(serr, d.Close()); err != nil {
-		return 0, fmt.Errorf("free space of %s: %w", dir.Name(), err)
-	}
-	return st.Bavail * uint64(st.Bsize), nil //nolint:gosec // a block size is positive
-}
-
 // Lock locks the file name in dir until the caller closes the result or the process ends.
 // If another process holds the lock, the error names it.
 func Lock(dir *os.Root, name string) (io.Closer, error) {
@@ -90,8 +62,8 @@ func Lock(dir *os.Root, name string) (io.Closer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", name, err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		if errors.Is(err, unix.EWOULDBLOCK) {
+	if err := tryLock(f); err != nil {
+		if errors.Is(err, errLocked) {
 			err = fmt.Errorf("held by %s, which must stop first", holder(f))
 		}
 		return nil, errors.Join(fmt.Errorf("lock %s in %s: %w", name, dir.Name(), err), f.Close())
@@ -108,7 +80,7 @@ type lockedFile struct{ *os.File }
 // Close releases the lock. It does not rely on the end of the file's last descriptor: a process that starts
 // at this moment has a copy until it executes its program.
 func (l lockedFile) Close() error {
-	return errors.Join(unix.Flock(int(l.Fd()), unix.LOCK_UN), l.File.Close())
+	return errors.Join(unlock(l.File), l.File.Close())
 }
 
 func writePID(f *os.File) error {
