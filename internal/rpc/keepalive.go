@@ -7,7 +7,6 @@ import (
 	"net"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/credentials"
 )
 
@@ -22,12 +21,7 @@ const (
 	keepaliveTimeout  = 12 * time.Second
 )
 
-// enableKeepalive sets TCP keepalive and TCP_USER_TIMEOUT. It ignores connections that are
-// not TCP.
-//
-// It also sets TCP_THIN_LINEAR_TIMEOUTS: while few packets are in flight, the kernel then
-// does not double the retransmission timeout. Otherwise a link that loses one packet in
-// ten delays heartbeats and reads by seconds. The option has no effect with BBR.
+// enableKeepalive sets TCP keepalive and the options for retransmissions. It ignores connections that are not TCP.
 func enableKeepalive(conn net.Conn) error {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
@@ -43,13 +37,7 @@ func enableKeepalive(conn net.Conn) error {
 	if err != nil {
 		return fmt.Errorf("enable TCP keepalive: %w", err)
 	}
-	var refused error
-	err = raw.Control(func(fd uintptr) {
-		refused = errors.Join(
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(keepaliveTimeout.Milliseconds())),
-			unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_THIN_LINEAR_TIMEOUTS, 1))
-	})
-	return errors.Join(err, refused)
+	return setRetransmission(raw)
 }
 
 // keepaliveCreds is client credentials that enable TCP keepalive on each connection.

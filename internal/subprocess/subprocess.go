@@ -16,7 +16,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -67,8 +66,7 @@ func Run(ctx context.Context, p Program) (Output, error) {
 	if p.Input != nil {
 		cmd.Stdin = p.Input
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cancelWithChildren(cmd)
 	err := cmd.Run()
 	switch {
 	case ctx.Err() != nil:

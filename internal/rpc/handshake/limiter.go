@@ -11,10 +11,7 @@ import (
 	"errors"
 	"net"
 	"sync"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // A Limiter limits how many TLS handshakes use CPU at once. Handshakes whose peer has
@@ -160,25 +157,4 @@ func (c *Conn) releaseSlot() {
 func (c *Conn) Finish() {
 	c.releaseSlot()
 	c.finished = true
-}
-
-// peerClosed reports whether the peer has closed the connection, even for writing only. A peer
-// in a handshake has no reason to close only one direction.
-func peerClosed(c net.Conn) bool {
-	k, ok := c.(syscall.Conn)
-	if !ok {
-		return false // not a kernel socket
-	}
-	raw, err := k.SyscallConn()
-	if err != nil {
-		return true // closed on this side
-	}
-	const hungUp = unix.POLLRDHUP | unix.POLLHUP | unix.POLLERR
-	var is bool
-	err = raw.Control(func(fd uintptr) {
-		polled := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-		n, err := unix.Poll(polled, 0)
-		is = err == nil && n > 0 && polled[0].Revents&hungUp != 0
-	})
-	return err != nil || is
 }
