@@ -62,7 +62,7 @@ const standard = "-"
 type location struct{ task, path string }
 
 // parseLocation parses TASK:PATH or a local path. As in Docker, a local path with a colon begins with
-// "/" or ".".
+// "/" or ".", or on Windows with a drive.
 func parseLocation(text string) (location, error) {
 	task, path, remote := strings.Cut(text, ":")
 	switch {
@@ -98,9 +98,10 @@ func parse(c *cli.Context) (*transfer, error) {
 	return &transfer{from: from, to: to, owner: c.Bool("archive"), follow: c.Bool("follow-link")}, nil
 }
 
-// absolute returns a local path from the root directory. It keeps the end that names a directory.
+// absolute returns a local path from the root directory, with slashes. It keeps the end that names a directory.
 func absolute(path string) (string, error) {
 	full, err := filepath.Abs(path)
+	full, path = filepath.ToSlash(full), filepath.ToSlash(path)
 	switch {
 	case path == "." || strings.HasSuffix(path, "/."):
 		full += "/."

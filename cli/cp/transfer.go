@@ -65,7 +65,7 @@ func (t *transfer) store(r *received, directory bool) error {
 	if err != nil {
 		return err
 	}
-	root, err := tarcopy.OpenRoot("/")
+	root, err := t.openHost()
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (t *transfer) upload(ctx context.Context) (size int64, err error) {
 	if err != nil {
 		return 0, tarcopy.At(tarcopy.OnThisHost, err)
 	}
-	root, err := tarcopy.OpenRoot("/")
+	root, err := t.openHost()
 	if err != nil {
 		return 0, tarcopy.At(tarcopy.OnThisHost, err)
 	}

@@ -24,6 +24,7 @@ func FuzzExtract(f *testing.F) {
 		var source *Source
 		if named {
 			source = &Source{Name: "x", Directory: true}
+			_ = Portable{}.Extract(bytes.NewReader(archive), filepath.Join(parent, "dst"), source, false) // may fail
 		}
 		_ = openRoot(t, "/").Extract(bytes.NewReader(archive), filepath.Join(parent, "dst"), source, false) // may fail
 		_ = openRoot(t, filepath.Join(parent, "dst")).ExtractAll(bytes.NewReader(archive), "x")

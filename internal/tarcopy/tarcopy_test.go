@@ -87,8 +87,34 @@ func transfer(t *testing.T, from, source, to, target string, follow bool) error 
 	return openRoot(t, to).Extract(&archive, target, &what, false)
 }
 
-func TestCopyFollowsTheRulesOfDocker(t *testing.T) {
+// A transferFunc is transfer or transferPortably.
+type transferFunc func(t *testing.T, from, source, to, target string, follow bool) error
+
+func transferPortably(_ *testing.T, from, source, to, target string, follow bool) error {
+	if source == "/" {
+		source = "." // from is no root directory here
+	}
+	var archive bytes.Buffer
+	var what Source
+	if err := (Portable{}).Archive(&archive, from+"/"+source, follow, func(s Source) error { what = s; return nil }); err != nil {
+		return err
+	}
+	if err := (Portable{}).Extract(&archive, to+"/"+target, &what, false); err != nil {
+		return errors.New(strings.ReplaceAll(err.Error(), to+"/", ""))
+	}
+	return nil
+}
+
+// bothWays runs a test with a Tree and with Portable.
+func bothWays(t *testing.T, test func(*testing.T, transferFunc)) {
 	t.Parallel()
+	t.Run("tree", func(t *testing.T) { test(t, transfer) })
+	t.Run("portable", func(t *testing.T) { test(t, transferPortably) })
+}
+
+func TestCopyFollowsTheRulesOfDocker(t *testing.T) { bothWays(t, testRules) }
+
+func testRules(t *testing.T, transfer transferFunc) {
 	source := map[string]string{"conf/a": "1", "conf/sub/b": "2", "conf/empty/": "", "file": "3", "link": "-> file", "dirlink": "-> conf"}
 	for _, tt := range []struct {
 		from, to string
@@ -163,6 +189,11 @@ func TestLinksInAContainerDoNotLeadToTheHost(t *testing.T) {
 // TestAHostileArchiveWritesOnlyBelowTheDestination extracts what a compromised node could send.
 func TestAHostileArchiveWritesOnlyBelowTheDestination(t *testing.T) {
 	t.Parallel()
+	t.Run("tree", func(t *testing.T) { testHostileArchives(t, openRoot(t, "/").Extract) })
+	t.Run("portable", func(t *testing.T) { testHostileArchives(t, Portable{}.Extract) })
+}
+
+func testHostileArchives(t *testing.T, extract func(io.Reader, string, *Source, bool) error) {
 	for name, entries := range map[string][]tar.Header{
 		"dots":      {{Name: "x/../../../evil", Typeflag: tar.TypeReg}},
 		"absolute":  {{Name: "/evil", Typeflag: tar.TypeReg}},
@@ -188,7 +219,7 @@ func TestAHostileArchiveWritesOnlyBelowTheDestination(t *testing.T) {
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
-		err := openRoot(t, "/").Extract(&archive, filepath.Join(parent, "dst"), &Source{Name: "x", Directory: directory}, false)
+		err := extract(&archive, filepath.Join(parent, "dst"), &Source{Name: "x", Directory: directory}, false)
 		outside := slices.DeleteFunc(list(t, parent), func(name string) bool { return name == "dst/" || strings.HasPrefix(name, "dst/x") })
 		if !slices.Equal(outside, []string{"file=mine"}) {
 			t.Errorf("%s: files outside of the destination: %v (%v)", name, outside, err)
@@ -202,8 +233,9 @@ func TestAHostileArchiveWritesOnlyBelowTheDestination(t *testing.T) {
 }
 
 // TestASecondCopyDoesNotFollowLinksOfTheFirst copies a link, and then a directory with its name.
-func TestASecondCopyDoesNotFollowLinksOfTheFirst(t *testing.T) {
-	t.Parallel()
+func TestASecondCopyDoesNotFollowLinksOfTheFirst(t *testing.T) { bothWays(t, testSecondCopy) }
+
+func testSecondCopy(t *testing.T, transfer transferFunc) {
 	first, second := makeTree(t, map[string]string{"data/l": "-> ../.ssh"}), makeTree(t, map[string]string{"data/l/authorized_keys": "evil"})
 	for _, home := range []string{"", "home/"} {
 		to := makeTree(t, map[string]string{home + ".ssh/known_hosts": "mine"})
@@ -235,8 +267,9 @@ func TestAnotherArchiveIsRefused(t *testing.T) {
 	}
 }
 
-func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) {
-	t.Parallel()
+func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) { bothWays(t, testAttributes) }
+
+func testAttributes(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"dir/program": "x", "dir/sub/y": "y"}), t.TempDir()
 	at := unix.NsecToTimeval(1e18)
 	err := errors.Join(
@@ -264,13 +297,18 @@ func TestCopyKeepsModeAndTimeAndOmitsSpecialFiles(t *testing.T) {
 	if err := transfer(t, from, "dir/pipe", to, "pipe", false); err == nil || !strings.Contains(err.Error(), "is a device, a pipe or a socket") {
 		t.Errorf("copy of a pipe: %v", err)
 	}
-	if err := transfer(t, "/", "/proc/self/status", to, "status", false); err == nil {
+}
+
+func TestAFileOfTheKernelIsNotCopied(t *testing.T) {
+	t.Parallel()
+	if err := transfer(t, "/", "/proc/self/status", t.TempDir(), "status", false); err == nil {
 		t.Error("a file of the kernel was copied")
 	}
 }
 
-func TestAFileKeepsItsOtherNames(t *testing.T) {
-	t.Parallel()
+func TestAFileKeepsItsOtherNames(t *testing.T) { bothWays(t, testOtherNames) }
+
+func testOtherNames(t *testing.T, transfer transferFunc) {
 	from, to := makeTree(t, map[string]string{"a": "new"}), makeTree(t, map[string]string{"a": "a longer old text"})
 	if err := os.Link(filepath.Join(to, "a"), filepath.Join(to, "b")); err != nil {
 		t.Fatal(err)
@@ -311,6 +349,15 @@ func TestNestedDirectoriesAreLimited(t *testing.T) {
 		err = openRoot(t, root).Archive(io.Discard, "/", false, func(Source) error { return nil })
 		if fits && err != nil || !fits && (err == nil || !strings.Contains(err.Error(), "the path has")) {
 			t.Errorf("archive of %d nested directories: %v", depth, err)
+		}
+	}
+}
+
+func TestNamesThatWindowsWouldChangeAreInvalid(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]bool{`..\x`: true, "C:x": true, "a:stream": true, ".. ": true, "a.": true, "a?": true, ".env": false, "a b.txt": false} {
+		if got := isInvalidOnWindows(name); got != want {
+			t.Errorf("isInvalidOnWindows(%q) = %v, want %v", name, got, want)
 		}
 	}
 }

@@ -1,16 +1,6 @@
-// Package tarcopy copies files and directories as a tar stream, with the rules of cp and "docker cp"
-// for names.
-//
-// One side calls [Tree.Archive] and the other one [Tree.Extract]. Either can be a host or the root
-// directory of a container, whose processes may change files at the same time and may be hostile.
-//
-// Invariants: a path in a container never leads outside of the container, whatever its links
-// contain. An archive is written only below the destination. Devices, pipes and sockets are never
-// opened, copied or created.
 package tarcopy
 
 import (
-	"archive/tar"
 	"errors"
 	"fmt"
 	"os"
@@ -115,59 +105,6 @@ func reopen(f *os.File, flags int) (*os.File, error) {
 
 func isKind(s *unix.Stat_t, kind uint32) bool { return s.Mode&unix.S_IFMT == kind }
 
-// The places of a tree, for [At].
-const (
-	OnThisHost = "on this host"
-	InTheTask  = "in the task"
-)
-
-// At adds the place of a tree to an error about its files, because both sides of a copy can have the same path. An error
-// in the archive has no place. err may be nil.
-func At(place string, err error) error {
-	if err == nil || errors.As(err, new(*archiveError)) {
-		return err
-	}
-	return fmt.Errorf("%s: %w", place, err)
-}
-
-// An archiveError is an error in the content of an archive, and not of a file.
-type archiveError struct{ error }
-
-func (e *archiveError) Unwrap() error { return e.error }
-
-// A Source describes what is copied.
-type Source struct {
-	// Name is its last name, and that of the first entry in the archive.
-	Name      string
-	Directory bool
-	// Contents is true if only the contents of the directory are copied, because its path ends
-	// in "/.".
-	Contents bool
-}
-
-// SourceOf returns the description of a path. directory is true if the path leads to a directory.
-func SourceOf(name string, directory bool) Source {
-	base := path.Base(path.Clean("/" + name))
-	s := Source{Name: base, Directory: directory, Contents: directory && (name == "." || strings.HasSuffix(name, "/.") || base == "/")}
-	if base == "/" {
-		s.Name = "."
-	}
-	return s
-}
-
-// check returns an error if first is not the first entry of the source's archive.
-func (s Source) check(first *tar.Header) error {
-	if path.Clean(first.Name) != s.Name || (first.Typeflag == tar.TypeDir) != s.Directory {
-		return &archiveError{fmt.Errorf("the archive begins with %.100q, which is not what was copied: %q", first.Name, s.Name)}
-	}
-	return nil
-}
-
-// namesDirectory reports whether a path can only be that of a directory.
-func namesDirectory(name string) bool {
-	return strings.HasSuffix(name, "/") || strings.HasSuffix(name, "/.") || name == "." || name == ""
-}
-
 // target returns the directory for a copy, which exists, and the name of the copy in it. The name
 // "." means that the contents go into the directory itself. If the copy replaces the content of a
 // file, target also returns that file, to which a link can lead.
@@ -175,27 +112,15 @@ func (t *Tree) target(s Source, to string) (dir, name string, existing *os.File,
 	clean := path.Clean("/" + to)
 	f, found, err := t.find(clean, true)
 	if errors.Is(err, os.ErrNotExist) {
-		if !s.Directory && namesDirectory(to) {
-			return "", "", nil, fmt.Errorf("directory %s does not exist", to)
-		}
-		return path.Dir(clean), path.Base(clean), nil, nil
+		return path.Dir(clean), path.Base(clean), nil, s.checkNew(to)
 	}
 	if err != nil {
 		return "", "", nil, err
 	}
-	if isKind(found, unix.S_IFREG) && !s.Directory && !namesDirectory(to) {
+	if isKind(found, unix.S_IFREG) && s.mayReplace(to) {
 		return path.Dir(clean), path.Base(clean), f, nil
 	}
 	defer f.Close()
-	switch {
-	case isKind(found, unix.S_IFDIR) && s.Contents:
-		return clean, ".", nil, nil
-	case isKind(found, unix.S_IFDIR):
-		return clean, s.Name, nil, nil
-	case s.Directory:
-		return "", "", nil, fmt.Errorf("cannot copy a directory to the file %s", to)
-	case namesDirectory(to):
-		return "", "", nil, fmt.Errorf("%s is not a directory", to)
-	}
-	return "", "", nil, fmt.Errorf("%s is a device, a pipe or a socket", to)
+	name, err = s.nameIn(to, isKind(found, unix.S_IFDIR))
+	return clean, name, nil, err
 }

@@ -136,14 +136,7 @@ func (a *archiver) addContent(f *os.File, h *tar.Header) error {
 		return err
 	}
 	defer opened.Close()
-	if err := a.WriteHeader(h); err != nil {
-		return err
-	}
-	n, err := io.CopyN(a, opened, h.Size)
-	if errors.Is(err, io.EOF) {
-		return fmt.Errorf("%s has become shorter while it was read: %d bytes instead of %d", h.Name, n, h.Size)
-	}
-	return err
+	return writeEntry(a.Writer, h, opened)
 }
 
 func readLink(f *os.File) (string, error) {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -47,45 +46,20 @@ func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) 
 		// copy can have created that link.
 		e.base.resolve |= unix.RESOLVE_NO_SYMLINKS
 	}
-	archive := tar.NewReader(from)
-	for first := true; ; first = false {
-		h, err := archive.Next()
-		if errors.Is(err, io.EOF) {
-			return e.setTimes()
-		}
-		if err != nil {
-			return &archiveError{fmt.Errorf("read the archive: %w", err)}
-		}
-		if first && source != nil {
-			if err := source.check(h); err != nil {
-				return err
-			}
-		}
-		if err := e.extract(h, archive); err != nil {
-			return err
-		}
+	if err := eachEntry(from, source, e.extract); err != nil {
+		return err
 	}
+	return e.setTimes()
 }
 
 type extractor struct {
 	base *Tree
-	name string // in base, for the first entry
-	// hasFirst is true if the names of all entries begin with that of the first one.
-	hasFirst bool
+	naming
 	existing *os.File // gets the content of the only entry; nil if the target does not exist
 	owner    bool
 	// all is true for [Tree.ExtractAll]: the copy also gets extended attributes and the times of links.
 	all  bool
 	dirs []*tar.Header // directories that were made, with their new names
-}
-
-// pathOf returns the path of an entry below the destination.
-func (e *extractor) pathOf(entry string) string {
-	clean := strings.TrimPrefix(path.Clean("/"+entry), "/")
-	if e.hasFirst {
-		_, clean, _ = strings.Cut(clean, "/")
-	}
-	return path.Join(".", e.name, clean)
 }
 
 func (e *extractor) extract(h *tar.Header, content io.Reader) error {
