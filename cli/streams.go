@@ -11,8 +11,9 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 )
 
-// ProcessStreams returns the streams of this process.
+// ProcessStreams returns the streams of this process, and prepares its terminal for escape sequences.
 func ProcessStreams() iostreams.Streams {
+	enableEscapes()
 	return iostreams.Streams{
 		In:        os.Stdin,
 		Out:       os.Stdout,
@@ -62,7 +63,8 @@ func (console) Raw() (restore func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	return func() { _ = term.Restore(fd, was) }, nil // fails only if the terminal is gone
+	restoreOutput := rawOutput()
+	return func() { restoreOutput(); _ = term.Restore(fd, was) }, nil // fails only if the terminal is gone
 }
 
 func (console) Size() (width, height int) {

@@ -17,17 +17,22 @@ func ask(ctx context.Context, prompt string) (sealed.Secret, error) {
 	if !term.IsTerminal(int(os.Stdin.Fd())) && !term.IsTerminal(int(os.Stderr.Fd())) {
 		return sealed.Secret{}, errNoTerminal // a script with redirected streams, even if started at a terminal
 	}
-	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
+	tty, err := os.OpenFile(terminalInput, os.O_RDWR, 0)
 	if err != nil {
 		return sealed.Secret{}, errNoTerminal
 	}
 	defer tty.Close()
+	screen, err := os.OpenFile(terminalOutput, os.O_RDWR, 0)
+	if err != nil {
+		return sealed.Secret{}, errNoTerminal
+	}
+	defer screen.Close()
 	fd := int(tty.Fd())
 	was, err := term.GetState(fd)
 	if err != nil {
 		return sealed.Secret{}, errNoTerminal
 	}
-	if _, err := fmt.Fprint(tty, prompt); err != nil {
+	if _, err := fmt.Fprint(screen, prompt); err != nil {
 		return sealed.Secret{}, err
 	}
 	type line struct {
@@ -44,7 +49,7 @@ func ask(ctx context.Context, prompt string) (sealed.Secret, error) {
 		_ = term.Restore(fd, was) // the process ends
 		return sealed.Secret{}, ctx.Err()
 	case l := <-read:
-		_, _ = fmt.Fprintln(tty) // the user's newline was not echoed
+		_, _ = fmt.Fprintln(screen) // the user's newline was not echoed
 		secret := sealed.NewSecret(l.text)
 		clear(l.text)
 		return secret, l.err

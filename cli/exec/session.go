@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -32,10 +34,9 @@ const (
 	inputPart = 32 << 10
 	// lastInterrupt is the number of interrupts after which ctl ends, even if the program does not.
 	lastInterrupt = 3
+	// resized replaces the number of the signal for a new size of the terminal. The program gets the size.
+	resized = 0
 )
-
-// forwarded are the signals that ctl sends on to the program.
-var forwarded = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH}
 
 type stream = grpc.BidiStreamingClient[controlv1.ExecRequest, controlv1.ExecResponse]
 
@@ -51,7 +52,7 @@ type session struct {
 
 // run starts the program and returns its exit status as an iostreams.Status.
 func (s *session) run(ctx context.Context, api *conn.Conn, limit time.Duration) error {
-	signals, stopSignals := s.s.Signals(forwarded...)
+	signals, stopSignals := s.s.Signals(slices.Collect(maps.Keys(forwarded))...)
 	defer stopSignals()
 	if s.start.GetTerminal() && s.s.Console != nil {
 		s.start.Size = s.size()
@@ -71,16 +72,21 @@ func (s *session) run(ctx context.Context, api *conn.Conn, limit time.Duration) 
 	if s.start.GetDetach() {
 		return s.handle(first)
 	}
+	input := s.s.In
 	if s.start.GetTerminal() && s.start.GetStdin() {
 		restore, err := s.s.Console.Raw()
 		if err != nil {
 			return fmt.Errorf("exec: prepare the terminal: %w", err)
 		}
 		defer restore()
+		input = allKeys(input)
+	}
+	if s.start.GetSize() != nil {
+		go s.pollSize(inner)
 	}
 	go s.sendSignals(inner, signals, end)
 	if s.start.GetStdin() {
-		go s.sendInput() // ends at the latest with this process, because a read cannot be interrupted
+		go s.sendInput(input) // ends at the latest with this process, because a read cannot be interrupted
 	}
 	return s.receive(first)
 }
@@ -154,10 +160,10 @@ func (s *session) send(m *controlv1.ExecRequest) error {
 }
 
 // sendInput sends the standard input until it ends or the program has ended.
-func (s *session) sendInput() {
+func (s *session) sendInput(input io.Reader) {
 	data := make([]byte, inputPart)
 	for {
-		n, err := s.s.In.Read(data)
+		n, err := input.Read(data)
 		if n > 0 {
 			s.window.Take(s.stream.Context(), n)
 			if s.send(&controlv1.ExecRequest{Stdin: data[:n]}) != nil {
@@ -181,8 +187,8 @@ func (s *session) sendSignals(ctx context.Context, signals <-chan os.Signal, end
 			return
 		case got := <-signals:
 			m := &controlv1.ExecRequest{}
-			if sig, ok := got.(syscall.Signal); ok && sig != syscall.SIGWINCH {
-				m.Signal = uint32(sig)
+			if number := forwarded[got]; number != resized {
+				m.Signal = number
 			} else if !s.start.GetTerminal() || s.s.Console == nil {
 				continue
 			} else {
