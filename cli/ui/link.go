@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
+	"runtime"
 	"strings"
-	"syscall"
 
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/ui/view"
@@ -43,6 +42,9 @@ func newLinks(s *iostreams.Streams, listener netip.AddrPort) links {
 }
 
 func hasDisplay(s *iostreams.Streams) bool {
+	if runtime.GOOS != "linux" {
+		return s.Getenv("SSH_CONNECTION") == ""
+	}
 	return s.Getenv("DISPLAY") != "" || s.Getenv("WAYLAND_DISPLAY") != ""
 }
 
@@ -70,15 +72,9 @@ func (l links) print(path string) {
 	}
 }
 
-// open starts the user's browser. The program can become the browser, so it outlives ctl.
+// open starts the user's browser.
 func (l links) open(ctx context.Context, link string) {
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), "xdg-open", link)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // an interrupt of ctl must not end the browser
-	err := cmd.Start()
-	if err == nil {
-		err = cmd.Process.Release()
-	}
-	if err != nil {
+	if err := startBrowser(ctx, link); err != nil {
 		l.streams.Warn("open the link yourself, because no browser has started: " + err.Error())
 	}
 }

@@ -1,5 +1,5 @@
 // Package access decides who may use the web page of "ctl ui": the user who started the command, in the browser that
-// opened its link. Listen refuses the connections of other users, and a Gate the requests of other browsers and sites.
+// opened its link. On Linux, Listen refuses the connections of other users, and a Gate the requests of other browsers and sites.
 //
 // It does not know the pages. What the user may do in the swarm is decided by the managers.
 //
