@@ -3,8 +3,6 @@ package contexts
 import (
 	"context"
 	"log/slog"
-	"os"
-	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
@@ -23,13 +21,13 @@ func serve(s *iostreams.Streams) *cli.Command {
 		Name:  "serve",
 		Usage: "serve Docker's API on this machine, so that the docker command can use the swarm",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "docker", Usage: "listen at `ADDRESS`, such as unix:///home/me/docker.sock (default: skep/docker.sock in XDG_RUNTIME_DIR)"},
+			&cli.StringFlag{Name: "docker", Usage: dockerUsage()},
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return iostreams.WithHint(iostreams.UsageError("context serve: want no arguments"), "select a context with: ctl --context NAME context serve")
 			}
-			path, err := socketPath(c.String("docker"), s.Getenv("XDG_RUNTIME_DIR"))
+			path, err := dockerPath(c.String("docker"), s.Getenv)
 			if err != nil {
 				return err
 			}
@@ -39,11 +37,11 @@ func serve(s *iostreams.Streams) *cli.Command {
 			if err != nil {
 				return err
 			}
-			l, err := dockerapi.Listen(path, 0o600) // only for this user
+			l, err := listen(path)
 			if err != nil {
 				return err
 			}
-			s.Info("serving Docker's API until this command is interrupted; to use it: export DOCKER_HOST=unix://%s", path)
+			s.Info("serving Docker's API until this command is interrupted; to use it: %s", setDockerHost(path))
 			return dockerapi.New(cfg).Serve(c.Context, l)
 		},
 	}
@@ -64,26 +62,4 @@ func serverConfig(ctx context.Context, s *iostreams.Streams, client *conn.Client
 	cfg.Local = localv1.NewLocalClient(client.Local())
 	_, err = cfg.Local.Info(ctx, &localv1.InfoRequest{})
 	return cfg, err
-}
-
-// socketPath returns the path of the socket for the flag --docker. runtimeDir is the user's directory for
-// sockets, which may be unknown.
-func socketPath(address, runtimeDir string) (string, error) {
-	if address == "" {
-		if !filepath.IsAbs(runtimeDir) {
-			return "", iostreams.WithHint(iostreams.UsageError("context serve: no directory for the socket, because XDG_RUNTIME_DIR is not set"),
-				"choose a socket with --docker unix://PATH")
-		}
-		dir := filepath.Join(runtimeDir, "skep")
-		return filepath.Join(dir, "docker.sock"), os.MkdirAll(dir, 0o700)
-	}
-	hosts, err := conn.ParseHosts(address)
-	if err != nil {
-		return "", err
-	}
-	if len(hosts) != 1 || hosts[0].Path == "" {
-		return "", iostreams.WithHint(iostreams.UsageError("--docker %q: want unix://PATH", address),
-			"a TCP port would give your permissions to every program that reaches it")
-	}
-	return hosts[0].Path, nil
 }

@@ -1,3 +1,5 @@
+//go:build unix
+
 package dockerapi
 
 import (
@@ -15,7 +17,7 @@ import (
 const probeTime = time.Second
 
 // maxPath is the length of the longest path that the kernel accepts for a socket.
-const maxPath = 107
+const maxPath = len(unix.RawSockaddrUnix{}.Path) - 1
 
 // Listen opens a unix socket for a Server. mode states who may connect. It replaces a socket at which no process
 // listens, and no other file. It changes the umask of the process for a moment, so nothing else may create files
