@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os/exec"
 	"slices"
-	"syscall"
 
 	"github.com/urfave/cli/v2"
 
@@ -64,7 +63,7 @@ func (j *job) findAddress(ctx context.Context, ref string) (address, error) {
 func login(ctx context.Context, s *iostreams.Streams, argv []string) error {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = s.In, iostreams.Raw(s.Out), iostreams.Raw(s.Err), endWait
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // so that ssh restores the terminal
+	cmd.Cancel = func() error { return terminate(cmd.Process) }
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return iostreams.Status(exit.ExitCode())

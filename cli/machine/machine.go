@@ -88,7 +88,7 @@ func withJob(s *iostreams.Streams, act func(c *cli.Context, j *job) error) cli.A
 		case c.Bool("ask-sudo") && s.Ask == nil:
 			return iostreams.UsageError("--ask-sudo needs a terminal")
 		}
-		j.ssh = &sshProgram{s: s, argv: argv, askSudo: c.Bool("ask-sudo")}
+		j.ssh = &sshProgram{s: s, argv: argv, askSudo: c.Bool("ask-sudo"), separate: !hasControlMaster}
 		return act(c, j)
 	}
 }

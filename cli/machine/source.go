@@ -90,7 +90,7 @@ func (p *payload) versionScript() string {
 // newSource reads the flags. The caller closes the result.
 func newSource(c *cli.Context, s *iostreams.Streams, flag string) (*source, error) {
 	src := &source{flag: flag, name: c.String(flag), version: version.Version}
-	if bundle.Contains(bundle.Self) {
+	if runtime.GOOS == "linux" && bundle.Contains(bundle.Self) {
 		src.self = bundle.Self
 	}
 	var err error

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/mattn/go-shellwords"
@@ -42,6 +41,9 @@ type shell interface {
 // errConnection means that ssh has failed, and not the script.
 var errConnection = errors.New("the connection is lost")
 
+// errNoShell means that a login has failed. ssh has printed the reason.
+var errNoShell = errors.New("ssh has opened no shell")
+
 const (
 	// marker precedes the output of a script. The files that a login shell reads can print text before it.
 	marker     = "--- skep ---"
@@ -55,7 +57,7 @@ const (
 // sshArgs splits the value of --ssh.
 func sshArgs(command string) ([]string, error) {
 	parser := shellwords.NewParser()
-	argv, err := parser.Parse(command)
+	argv, err := parseWords(parser, command)
 	if err != nil || len(argv) == 0 || parser.Position >= 0 {
 		return nil, iostreams.UsageError(`--ssh %q: want one command with its options, such as "ssh -i KEY"`, command)
 	}
@@ -67,6 +69,7 @@ type sshProgram struct {
 	s        *iostreams.Streams
 	argv     []string
 	askSudo  bool
+	separate bool          // each script logs in by itself
 	password sealed.Secret // of sudo; zero until a host needs it
 }
 
@@ -93,9 +96,28 @@ func (p *sshProgram) connect(ctx context.Context, a address) (shell, error) {
 	if _, err := exec.LookPath(p.argv[0]); err != nil {
 		return nil, iostreams.WithHint(err, "install the client of OpenSSH")
 	}
-	dir, err := socketDir()
+	open := p.openShared
+	if p.separate {
+		open = p.openSeparate
+	}
+	c, uid, err := open(ctx, a)
 	if err != nil {
 		return nil, err
+	}
+	if uid != "0" {
+		if err := p.useSudo(ctx, c); err != nil {
+			c.close()
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// openShared returns a connection whose scripts share one login, and the id of the user on the host.
+func (p *sshProgram) openShared(ctx context.Context, a address) (*connection, string, error) {
+	dir, err := socketDir()
+	if err != nil {
+		return nil, "", err
 	}
 	shared := slices.Concat(p.argv, sessionOptions, []string{"-S", filepath.Join(dir, "s")})
 	uid, end, err := p.startMaster(ctx, slices.Concat(shared, []string{"-o", "ControlMaster=yes", "-o", "ControlPersist=no"}, a.args()))
@@ -104,15 +126,30 @@ func (p *sshProgram) connect(ctx context.Context, a address) (shell, error) {
 		end:  func() { end(); _ = os.RemoveAll(dir) }, // it has only the socket
 	}
 	if err != nil {
-		err = iostreams.WithHint(err, fmt.Sprintf("%q has to work first", quote(slices.Concat(p.argv, a.args())...)))
-	} else if uid != "0" {
-		err = p.useSudo(ctx, c)
-	}
-	if err != nil {
 		c.close()
-		return nil, err
+		return nil, "", p.withLoginHint(err, a)
 	}
-	return c, nil
+	return c, uid, nil
+}
+
+// openSeparate is openShared for an ssh that cannot share a login. Only the first login can use the terminal, to confirm a new host key.
+func (p *sshProgram) openSeparate(ctx context.Context, a address) (*connection, string, error) {
+	argv := slices.Concat(p.argv, sessionOptions, []string{"-o", "ControlPath=none"})
+	first := exec.CommandContext(ctx, argv[0], slices.Concat(argv[1:], a.args(), []string{"true"})...)
+	first.Stderr, first.WaitDelay = iostreams.Raw(p.s.Err), endWait
+	if err := first.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		return nil, "", p.withLoginHint(errNoShell, a)
+	}
+	c := &connection{argv: slices.Concat(argv, []string{"-o", "BatchMode=yes"}, a.args()), end: func() {}}
+	uid, err := c.run(ctx, "id -u", nil)
+	if err != nil {
+		return nil, "", iostreams.WithHint(fmt.Errorf("log in without a prompt: %w", err), `on Windows, ssh logs in for each step: use a key, and load it with "ssh-add"`)
+	}
+	return c, strings.TrimSpace(uid), nil
+}
+
+func (p *sshProgram) withLoginHint(err error, a address) error {
+	return iostreams.WithHint(err, fmt.Sprintf("%q has to work first", quote(slices.Concat(p.argv, a.args())...)))
 }
 
 // socketDir creates a private directory. The path of a socket has at most 104 bytes, of which ssh uses 17 itself.
@@ -133,7 +170,7 @@ func (p *sshProgram) startMaster(ctx context.Context, argv []string) (uid string
 	cmd.Stderr, cmd.WaitDelay = iostreams.Raw(p.s.Err), endWait
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
-	cmd.Cancel = func() error { return errors.Join(in.Close(), cmd.Process.Signal(syscall.SIGTERM)) }
+	cmd.Cancel = func() error { return errors.Join(in.Close(), terminate(cmd.Process)) }
 	if err = errors.Join(inErr, outErr); err == nil {
 		err = cmd.Start()
 	}
@@ -148,7 +185,7 @@ func (p *sshProgram) startMaster(ctx context.Context, argv []string) (uid string
 	}
 	stop()
 	_ = cmd.Wait() // ssh has printed the reason
-	return "", stop, errors.New("ssh has opened no shell")
+	return "", stop, errNoShell
 }
 
 // useSudo lets c run its scripts with sudo. It sends a password only to a sudo that reads it: otherwise the script would get it.
@@ -206,7 +243,7 @@ func capture(ctx context.Context, argv []string, password sealed.Secret, input i
 	out := &markedBuffer{marked: make(chan struct{})}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, &errs, endWait
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	cmd.SysProcAttr = withoutInterrupts()
 	stdin, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -232,7 +269,7 @@ func capture(ctx context.Context, argv []string, password sealed.Secret, input i
 	})
 	err = cmd.Wait()
 	close(ended)
-	if sendErr := sender.Wait(); !errors.Is(sendErr, syscall.EPIPE) && !errors.Is(sendErr, os.ErrClosed) { // a script need not read its input
+	if sendErr := sender.Wait(); !isBrokenPipe(sendErr) && !errors.Is(sendErr, os.ErrClosed) { // a script need not read its input
 		err = cmp.Or(err, sendErr)
 	}
 	switch exit, exited := errors.AsType[*exec.ExitError](err); {

@@ -22,6 +22,7 @@ var fakePrograms = map[string]string{
 	"ssh": `echo "$*" >>"$FAKES/log"
 case " $* " in
 *" -G "*) printf 'user anna\nhostname fd00::7\nport 2222\n'; exit ;;
+*" BatchMode=yes -- asks "*) echo 'Permission denied (password).' >&2; exit 255 ;;
 *" -- gone "*) echo 'ssh: connect to host gone port 22: No route to host' >&2; exit 255 ;;
 esac
 printf 'Welcome'
@@ -142,6 +143,26 @@ func TestAHostThatSSHDoesNotReachIsAnErrorWithTheCommandToTry(t *testing.T) {
 	p, _ := newFakeSSH(t, "0", "", "")
 	_, err := p.connect(t.Context(), address{host: "gone"})
 	wantError(t, err, "ssh has opened no shell", `ssh -- gone" has to work first`)
+}
+
+func TestWithoutAControlMasterEachScriptLogsInWithoutAPrompt(t *testing.T) {
+	p, log := newFakeSSH(t, "1000", "hunter2", "hunter2")
+	p.separate = true
+	sh, err := p.connect(t.Context(), address{host: "b"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sh.close()
+	if out, err := sh.run(t.Context(), "cat", strings.NewReader("the token")); out != "the token" || err != nil {
+		t.Errorf("got %q, %v; want the input", out, err)
+	}
+	if got := log(); strings.Contains(got, "ControlMaster") || !strings.Contains(got, "ControlPath=none -- b true") || !strings.Contains(got, "sudo") {
+		t.Errorf("ssh got the arguments:\n%s", got)
+	}
+	_, err = p.connect(t.Context(), address{host: "gone"})
+	wantError(t, err, "has to work first")
+	_, err = p.connect(t.Context(), address{host: "asks"})
+	wantError(t, err, "Permission denied", "ssh-add")
 }
 
 func TestSSHResolvesAnAddress(t *testing.T) {
