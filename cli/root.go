@@ -22,14 +22,11 @@ import (
 	"github.com/skep-project/skep/cli/container"
 	"github.com/skep-project/skep/cli/contexts"
 	"github.com/skep-project/skep/cli/cp"
-	"github.com/skep-project/skep/cli/daemon"
 	"github.com/skep-project/skep/cli/events"
 	"github.com/skep-project/skep/cli/exec"
 	"github.com/skep-project/skep/cli/explain"
 	"github.com/skep-project/skep/cli/image"
-	"github.com/skep-project/skep/cli/install"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/cli/lab"
 	"github.com/skep-project/skep/cli/machine"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/cli/metrics"
@@ -87,16 +84,14 @@ func helpPath(ordered []string) (path []string, ok bool) {
 
 func newApp(s *iostreams.Streams) *cli.App {
 	app := &cli.App{
-		Name:        "ctl",
-		Usage:       "run and operate a swarm of containers",
-		Description: exitCodes,
-		Flags:       append(conn.RootFlags(), helpFlag(), &cli.BoolFlag{Name: "version", Aliases: []string{"v"}, Usage: "show the version of ctl", DisableDefaultText: true}),
-		Action:      rootAction(s),
-		HideHelp:    true, // every command has its own help flag, because the library modifies its shared one
-		HideVersion: true,
-		Commands: []*cli.Command{swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s), exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s), container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s), daemon.Command(s), daemon.DNSServerCommand(s), daemon.TunnelCommand(s), daemon.LogWriterCommand(s),
-			install.Command(s, func() *cli.App { return newApp(s) }), install.UninstallCommand(s), machine.Command(s), lab.Command(s),
-			completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) })},
+		Name:                      "ctl",
+		Usage:                     "run and operate a swarm of containers",
+		Description:               exitCodes,
+		Flags:                     append(conn.RootFlags(), helpFlag(), &cli.BoolFlag{Name: "version", Aliases: []string{"v"}, Usage: "show the version of ctl", DisableDefaultText: true}),
+		Action:                    rootAction(s),
+		HideHelp:                  true, // every command has its own help flag, because the library modifies its shared one
+		HideVersion:               true,
+		Commands:                  rootCommands(s),
 		Reader:                    s.In,
 		Writer:                    s.Out,
 		ErrWriter:                 s.Err,
@@ -108,6 +103,18 @@ func newApp(s *iostreams.Streams) *cli.App {
 	addUnsupported(app)
 	quiet(s, app.Commands)
 	return app
+}
+
+// rootCommands returns the commands in the order of the help.
+func rootCommands(s *iostreams.Streams) []*cli.Command {
+	return slices.Concat([]*cli.Command{
+		swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s),
+		exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s),
+		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s),
+	}, hostCommands(s), []*cli.Command{
+		machine.Command(s), labCommand(s),
+		completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) }),
+	})
 }
 
 // exitCodes documents the exit codes of package say.

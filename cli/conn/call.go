@@ -53,8 +53,11 @@ func (c *Conn) requireLocal() error {
 	if h.Address == "" {
 		return nil
 	}
-	return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, "this command works only through the node's own socket, and %s is a remote manager", h),
-		"run the command on that node, or select the daemon of this host: --context default")
+	hint := "run the command on that node, or select the daemon of this host: --context default"
+	if !hasDaemon {
+		hint = `a node needs Linux: "ctl machine ssh NODE" logs in to one, and "ctl machine init USER@HOST" creates a swarm`
+	}
+	return iostreams.WithHint(rpc.Errorf(errdefs.ErrFailedPrecondition, "this command works only through the node's own socket, and %s is a remote manager", h), hint)
 }
 
 // electionTime limits how long a read is retried while no manager is available, for

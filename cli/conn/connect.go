@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -175,6 +174,9 @@ func (c *Conn) reach(ctx context.Context, at int) (*hostConn, error) {
 	h := c.hosts[at]
 	if h.Address != "" {
 		return c.connectTCP(ctx, at)
+	}
+	if !hasDaemon && h.Path == DefaultSocket {
+		return nil, errNoDaemon
 	}
 	if err := h.probeSocket(ctx); err != nil {
 		return nil, err
@@ -343,7 +345,7 @@ type readOutConn struct{ net.Conn }
 // Write implements [net.Conn].
 func (c readOutConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
-	if errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
+	if errors.Is(err, errBroken) || errors.Is(err, errReset) {
 		return len(b), nil
 	}
 	return n, err
@@ -355,7 +357,7 @@ func (a *attempt) explain(err error) error {
 	defer a.mu.Unlock()
 	cause, dns := a.err, (*net.DNSError)(nil)
 	switch {
-	case errors.Is(cause, syscall.ECONNREFUSED):
+	case errors.Is(cause, errRefused):
 		return a.unreachable("connection refused", cause)
 	case errors.As(cause, &dns):
 		return a.unreachable("unknown host name", cause)

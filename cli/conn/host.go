@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -214,7 +213,7 @@ func socketError(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return &unreachableError{path: path, why: "the socket does not exist", err: err}
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case errors.Is(err, errRefused):
 		return &unreachableError{path: path, why: "connection refused", err: err}
 	case errors.Is(err, fs.ErrPermission):
 		return &unreachableError{path: path, why: "permission denied", err: err}
@@ -233,6 +232,9 @@ func (e *unreachableError) Unwrap() error { return e.err }
 // hintFor returns the hint for an error of connecting.
 func hintFor(errs []error) string {
 	for _, err := range errs {
+		if errors.Is(err, errNoDaemon) {
+			return ClientOnlyHint
+		}
 		if errors.Is(err, fs.ErrPermission) {
 			return "only the owner of the socket can use it: run ctl as root"
 		}

@@ -138,12 +138,18 @@ func repeatable(in io.Reader, times int) (archive func() io.Reader, done func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	_ = os.Remove(f.Name()) // so the file ends with the process, in any case
+	removed := os.Remove(f.Name()) == nil // so the file ends with the process, in any case
+	done = func() {
+		if _ = f.Close(); !removed {
+			_ = os.Remove(f.Name()) // Windows removes only a closed file
+		}
+	}
 	size, err := io.Copy(f, in)
 	if err != nil {
-		return nil, nil, errors.Join(err, f.Close())
+		done()
+		return nil, nil, err
 	}
-	return func() io.Reader { return io.NewSectionReader(f, 0, size) }, func() { _ = f.Close() }, nil
+	return func() io.Reader { return io.NewSectionReader(f, 0, size) }, done, nil
 }
 
 type loadStream = grpc.BidiStreamingClient[controlv1.LoadImageRequest, controlv1.LoadImageResponse]

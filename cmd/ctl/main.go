@@ -16,11 +16,10 @@ import (
 	_ "time/tzdata" // time zones of schedules, for hosts without them
 
 	"github.com/skep-project/skep/cli"
-	"github.com/skep-project/skep/cli/lab/hosts"
 )
 
 func main() {
-	hosts.Init()
+	initLabHost()
 	os.Exit(run())
 }
 

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"regexp"
 	"strings"
-	"syscall"
 
 	"github.com/compose-spec/compose-go/v2/dotenv"
 	"github.com/compose-spec/compose-go/v2/template"
@@ -27,7 +27,7 @@ func (f *File) readEnvironment(path string, environ []string) error {
 		process[key] = value
 	}
 	text, err := textfile.Read(path, maxBytes)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EISDIR) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !isDirectory(path) {
 		return err
 	}
 	env := types.Mapping{}
@@ -37,6 +37,11 @@ func (f *File) readEnvironment(path string, environ []string) error {
 	maps.Copy(env, process)
 	f.details.Environment, f.envWarnings = env, unsetInEnvFile(path, text, env)
 	return nil
+}
+
+func isDirectory(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }
 
 // noVariables is a lookup that finds nothing.
