@@ -6,7 +6,9 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
+	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/containerd/errdefs"
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -21,7 +23,8 @@ import (
 // A Checker asks registries whether they accept credentials. It sends them without TLS only to a registry on a loopback
 // address, or one whose hosts.toml names it with HTTP.
 type Checker struct {
-	// HostsDir is the directory of containerd's hosts.toml files. Empty means /etc/containerd/certs.d.
+	// HostsDir is the directory of containerd's hosts.toml files. Empty means /etc/containerd/certs.d, and on Windows
+	// skep\certs.d in APPDATA.
 	HostsDir string
 }
 
@@ -48,7 +51,12 @@ func (c Checker) CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) err
 	return nil
 }
 
-func (c Checker) dir() string { return cmp.Or(c.HostsDir, hostsfile.DefaultDir) }
+func (c Checker) dir() string {
+	if runtime.GOOS == "windows" { // each user can create \etc there
+		return cmp.Or(c.HostsDir, filepath.Join(os.Getenv("APPDATA"), "skep", "certs.d"))
+	}
+	return cmp.Or(c.HostsDir, hostsfile.DefaultDir)
+}
 
 // logIn requests the root of the registry's API, which needs a login but no permission for an image.
 func (c Checker) logIn(ctx context.Context, target name.Registry, creds authn.Authenticator) error {

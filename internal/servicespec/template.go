@@ -185,6 +185,9 @@ func validateMount(m *modelv1.Mount) error {
 	switch m.GetType() {
 	case modelv1.MountType_MOUNT_TYPE_BIND:
 		if !path.IsAbs(m.GetSource()) && !HasPlaceholders(m.GetSource()) {
+			if strings.Contains(m.GetSource(), `\`) {
+				return fmt.Errorf("bind source %q is a path of Windows: want an absolute path on the nodes", m.GetSource())
+			}
 			return fmt.Errorf("bind source %q: want an absolute path", m.GetSource())
 		}
 		if err := validateRecursion(m); err != nil {

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path/filepath"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -130,7 +130,7 @@ func ValidateMount(m *modelv1.Mount) error {
 	case IsPinned(m):
 		errs = append(errs, errors.New("a pinned volume needs a name: source=NAME"))
 	}
-	if p := m.GetVolumeSubpath(); p != "" && !filepath.IsLocal(p) {
+	if p := m.GetVolumeSubpath(); path.IsAbs(p) || strings.HasPrefix(path.Clean(p)+"/", "../") {
 		errs = append(errs, fmt.Errorf("volume-subpath %.60q: want a relative path in the volume", p))
 	}
 	return errors.Join(errs...)
