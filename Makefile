@@ -33,6 +33,8 @@ BUNDLE  := $(RUNTIME)/bundle-$(shell sha256sum <tools/release/main.go | cut -c1-
 # Programs that use Docker's API, and the docker command.
 CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/dockerclients/go.sum tools/dockerclients/*/*.go | sha256sum | cut -c1-16)
 DOCKERODE := $(CACHE)/dockerode-$(shell sha256sum <tools/dockerclients/dockerode/package-lock.json | cut -c1-16)
+# A root directory with Wine.
+WINE    := $(CACHE)/wine-$(shell sha256sum <tools/wine.sh | cut -c1-16)
 DOCKER  := $(or $(shell command -v docker),$(CACHE)/docker/docker)
 PROMTOOL := $(or $(shell command -v promtool),$(CACHE)/promtool/promtool)
 
@@ -77,7 +79,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
 .PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race race-build alerts sim virtualtime cli released security browser lab lab-test quorum lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race race-build alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
@@ -164,6 +166,12 @@ $(DOCKERODE)/.done:
 	@tools/packages.sh npm=npm
 	@mkdir -p $(@D) && cp tools/dockerclients/dockerode/package*.json $(@D)
 	cd $(@D) && npm ci --ignore-scripts --omit=optional --no-audit --no-fund
+	@touch $@
+
+$(WINE)/.done:
+	@tools/packages.sh mmdebstrap=mmdebstrap
+	@echo "installing Wine into the cache (once; about five minutes)"
+	tools/wine.sh $(@D)
 	@touch $@
 
 # Debian 12 has these two in the packages of their daemons.
@@ -315,7 +323,12 @@ lab-test: $(LAB_PROGRAMS) $(GOTESTSUM) ## tests on several hosts made of network
 quorum: build runtime $(GOTESTSUM) ## losses of managers, hosts and clocks while clients write (as root)
 	$(call phase,quorum,$(LAB) $(call gotest,quorum) -short -tags lab -count=1 ./integration/lab/quorum)
 
-lab-long: packages build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
+wine-test: packages build runtime $(BUNDLE) $(WINE)/.done ## ctl for Windows under Wine, with a swarm on lab hosts (as root; not part of CI)
+	GOOS=windows GOARCH=amd64 $(STATIC) -o bin/windows/ ./cmd/ctl ./integration/internal/wine/probe
+	$(call phase,wine,$(LAB) SKEP_WINE=$(WINE) SKEP_WINDOWS=$(CURDIR)/bin/windows \
+		$(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 20m -run ProgramForWindows ./integration/lab/windows ./integration/lab/machine)
+
+lab-long: packages wine-test build runtime $(BUNDLE) $(NFPM) $(DOCKER) $(CLIENTS)/prometheus $(CLIENTS)/moby $(CLIENTS)/traefik $(DOCKERODE)/.done ## the tests of container networks, of exclusive services, of the docker command and other clients, of real programs, of logs, of the web page, of ctl machine, of upgrades from all releases and of revocations on failing hosts, and random histories of services, also those that take minutes (as root; not part of CI)
 	$(call phase,lab-long,SKEP_BIN=$(CURDIR)/bin/ctl SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS) SKEP_DOCKERODE=$(DOCKERODE) $(PRODUCT) $(GO) test -p 1 -tags lab -count=1 -timeout 40m ./integration/lab/clients ./integration/lab/ctllab ./integration/lab/docker ./integration/lab/exclusive ./integration/lab/networks ./integration/lab/programs ./integration/lab/logs ./integration/lab/page && \
 		$(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 40m ./integration/lab/upgrade && \
 		tools/packages.sh rpm=rpm && $(LAB) $(PRODUCT) $(GO) test -tags lab -count=1 -timeout 20m ./integration/lab/machine && \
