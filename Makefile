@@ -55,6 +55,9 @@ FIPS    := certified
 PRODUCT := CGO_ENABLED=0 GOFIPS140=$(FIPS)
 STATIC  := $(PRODUCT) $(GO) build -trimpath -ldflags '$(LDFLAGS)'
 
+# The systems for which ctl is only a client.
+CLIENT_SYSTEMS := darwin/arm64 darwin/amd64 windows/amd64
+
 # Phases that only compute spend memory to save collections.
 LESS_GC := GOGC=400 GOMEMLIMIT=4GiB
 
@@ -78,7 +81,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 # one can take four times as long as alone.
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
-.PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint proto proto-lint proto-current \
+.PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint cross proto proto-lint proto-current \
 	mod-current unit unit-code unit-machine race race-build alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
@@ -197,7 +200,7 @@ SOURCE_CHECKS := lint proto-lint proto-current mod-current
 
 # Tests on lab hosts mostly wait. In their pauses, these phases use the processors, at a lower priority. They can stand still
 # for seconds, so none of them may depend on the wall clock.
-BACKGROUND_PHASES := race-build $(SOURCE_CHECKS) alerts sim virtualtime
+BACKGROUND_PHASES := race-build $(SOURCE_CHECKS) alerts sim virtualtime cross
 FOREGROUND_PHASES := lab-test cli security soak-short bench-short unit-machine browser
 # These run alone: they use all processors, and the managers of "quorum" have to be fast enough for its writers.
 LAST_PHASES       := released fuzz-short unit-code quorum
@@ -244,6 +247,9 @@ test-packages: $(GOTESTSUM) $(foreach s,$(SUITES),$(if $(call below,integration/
 # One linter runs on a machine at a time. Without the flag, a second one fails instead of waiting.
 lint: $(LINT)
 	$(call phase,lint,$(PRODUCT) $(LINT) run --allow-serial-runners --build-tags lab ./...)
+
+cross: ## build and vet ctl for macOS and Windows
+	$(call phase,macOS and Windows,$(LESS_GC) $(PRODUCT) tools/cross.sh $(CLIENT_SYSTEMS))
 
 proto-lint: $(BUF)
 	$(call phase,buf lint,$(BUF) lint)
