@@ -388,7 +388,7 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 	@$(MAKE) --no-print-directory release-files
 
 release-files: $(NFPM)
-	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
+	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
 
 release-check: release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its rpm, arm64, its sources, and a second build (as root; not part of CI)
 

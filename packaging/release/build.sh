@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # build.sh VERSION PUBLIC_KEY OUT writes all files of a release except its signature into the folder OUT. release.sh calls it in a
-# new clone, with CACHE, NFPM, RUNTIME_TAGS and FIPS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
+# new clone, with CACHE, NFPM, RUNTIME_TAGS, FIPS and CLIENT_SYSTEMS from the Makefile. PUBLIC_KEY is empty for a release without a signature.
 set -euo pipefail
 version=$1 key=$2 out=$3
 here=$PWD/packaging/release
@@ -35,11 +35,17 @@ if [ ! -d "$libraries" ]; then
 	get_libraries || { echo 'release: no C libraries; if Debian has replaced a version, see "The C libraries" in docs/dev/release.md' >&2 && exit 1; }
 fi
 
+# build_ctl SYSTEM PROCESSOR FILE
+build_ctl() {
+	local variable=github.com/skep-project/skep/internal/version
+	GOOS=$1 GOARCH=$2 GOFIPS140=$FIPS go build -buildvcs=true -ldflags "-s -w -X '$variable.ReleaseKey=$key'" -o "$3" ./cmd/ctl
+	grep -qF "$key" "$3" || { echo "release: the program lacks the key: the linker has not found $variable.ReleaseKey" >&2 && exit 1; }
+}
+
 for arch in "${arches[@]}"; do
 	step "building for $arch"
-	bin=$work/$arch variable=github.com/skep-project/skep/internal/version
-	GOARCH=$arch GOFIPS140=$FIPS go build -buildvcs=true -ldflags "-s -w -X '$variable.ReleaseKey=$key'" -o "$bin/ctl" ./cmd/ctl
-	grep -qF "$key" "$bin/ctl" || { echo "release: the program lacks the key: the linker has not found $variable.ReleaseKey" >&2 && exit 1; }
+	bin=$work/$arch
+	build_ctl linux "$arch" "$bin/ctl"
 	GOARCH=$arch go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd{,-shim-runc-v2}
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"
@@ -49,8 +55,16 @@ native=$work/$(go env GOHOSTARCH)/ctl
 built=$("$native" --version)
 [ "$built" = "ctl version $version" ] || { echo "release: the program says \"$built\", want $version" >&2 && exit 1; }
 
-step 'listing materials and licenses'
+# The clients are not compressed, so that their users can compare the sum of the file that they run.
 programs=()
+for target in $CLIENT_SYSTEMS; do
+	step "building for $target"
+	system=${target%/*} arch=${target#*/}
+	programs+=("$out/ctl_${system}_$arch$(GOOS=$system go env GOEXE)")
+	build_ctl "$system" "$arch" "${programs[-1]}"
+done
+
+step 'listing materials and licenses'
 for arch in "${arches[@]}"; do programs+=("$work/$arch/ctl" "${runtime[@]/#/$work/$arch/}"); done
 go run -C tools/release ./materials -version "$version" -bill "$out/sbom.cdx.json" -licenses "$work/modules.txt" \
 	-debian "glibc=$GLIBC libseccomp=$LIBSECCOMP" "${programs[@]}"

@@ -78,7 +78,7 @@ func billOf(version string, programs []program, debian []string) bill {
 		}
 		b.Components = append(b.Components, component{
 			Ref: uses.Ref, Type: "application", Name: name, Version: p.Main.Version,
-			URL:    packageURL("golang", p.Main.Path, p.Main.Version) + "?goarch=" + p.setting("GOARCH"),
+			URL:    packageURL("golang", p.Main.Path, p.Main.Version) + "?goarch=" + p.setting("GOARCH") + "&goos=" + p.setting("GOOS"),
 			Hashes: []hash{{"SHA-256", fmt.Sprintf("%x", sha256.Sum256(p.data))}},
 		})
 		b.Dependencies = append(b.Dependencies, uses)
