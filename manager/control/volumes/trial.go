@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -16,7 +17,7 @@ import (
 // a silent one does not delay every service.
 type Trial struct {
 	server Server
-	// lists has a func() (proto.Message, error) for each node that was asked.
+	// lists has a func() (*dispatchv1.ListVolumesResponse, error) for each node that was asked.
 	lists sync.Map
 }
 
@@ -26,13 +27,18 @@ func (s *Server) NewTrial() *Trial {
 	if s.cfg.CallNode == nil {
 		return t
 	}
-	t.server.cfg.CallNode = func(ctx context.Context, node id.ID, _ dispatchv1.StreamKind, _, response proto.Message) error {
-		list, _ := t.lists.LoadOrStore(node, sync.OnceValues(func() (proto.Message, error) {
+	t.server.cfg.CallNode = func(ctx context.Context, node id.ID, _ dispatchv1.StreamKind, request, response proto.Message) error {
+		list, _ := t.lists.LoadOrStore(node, sync.OnceValues(func() (*dispatchv1.ListVolumesResponse, error) {
 			all := &dispatchv1.ListVolumesResponse{}
 			return all, s.cfg.CallNode(ctx, node, dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES, &dispatchv1.ListVolumesRequest{}, all)
 		}))
-		all, err := list.(func() (proto.Message, error))()
-		proto.Merge(response, all)
+		all, err := list.(func() (*dispatchv1.ListVolumesResponse, error))()
+		names, answer := request.(*dispatchv1.ListVolumesRequest).GetNames(), response.(*dispatchv1.ListVolumesResponse)
+		for _, v := range all.GetVolumes() {
+			if len(names) == 0 || slices.Contains(names, v.GetName()) {
+				answer.Volumes = append(answer.Volumes, proto.CloneOf(v))
+			}
+		}
 		return err
 	}
 	return t

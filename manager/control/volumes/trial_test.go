@@ -1,6 +1,7 @@
 package volumes_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/skep-project/skep/internal/taskstate"
@@ -44,4 +45,24 @@ func TestATrialIgnoresTheOptionsOfACopyThatNoTaskHas(t *testing.T) {
 	w.WantTrial([]*controlv1.TrialChange{w.Edit("db", func(r *controlv1.UpdateServiceRequest) {
 		r.Template.Container.Mounts[0].VolumeOptions = dir("/srv/right")
 	})})
+}
+
+// It is not parallel, because it counts allocations.
+func TestOtherVolumesCostATrialNothingPerService(t *testing.T) {
+	const services, others = 300, 1000
+	var changes []*controlv1.TrialChange
+	for i := range services {
+		changes = append(changes, swarmtest.Creation(pinnedService(fmt.Sprint("db", i), fmt.Sprint("data", i))))
+	}
+	cost := func(volumes int) float64 {
+		data := swarmtest.NodeVolumes{}
+		for i := range volumes {
+			data[2] = append(data[2], &modelv1.NodeVolume{Name: fmt.Sprint("other", i)})
+		}
+		w := newSearchWorld(t, data)
+		return testing.AllocsPerRun(1, func() { w.WantTrial(changes) })
+	}
+	if more := cost(others) - cost(0); more > services*others/2 {
+		t.Errorf("%d other volumes cost a trial of %d services %.0f allocations", others, services, more)
+	}
 }
