@@ -32,7 +32,7 @@ func TestOutputKeepsKeysAndValues(t *testing.T) {
 				r.Errorf("ctl %s: %s", command, fault)
 			}
 			if same {
-				for _, fault := range varies[file].differences(parseJSON(r.T, was), withoutNewMethods(parseJSON(r.T, now), was), "") {
+				for _, fault := range varies[file].differences(parseJSON(r.T, was), withoutNewMethods(s.uncountNewMethods(r, parseJSON(r.T, now)), was), "") {
 					r.Errorf("ctl %s: %s", command, fault)
 				}
 			}
@@ -60,6 +60,21 @@ func withoutNewMethods(values []any, released []byte) []any {
 			role["Deeds"] = slices.DeleteFunc(deeds, func(deed any) bool {
 				return !bytes.Contains(released, fmt.Appendf(nil, "%q", deed.(map[string]any)["Method"]))
 			})
+		}
+	}
+	return values
+}
+
+// uncountNewMethods is withoutNewMethods for the rows of "role ls", which have only the number of methods.
+func (s *swarm) uncountNewMethods(r release, values []any) []any {
+	methods := func(roles []any) int { return len(roles[0].(map[string]any)["Deeds"].([]any)) }
+	for _, v := range values {
+		row, _ := v.(map[string]any)
+		if count, isRow := row["Deeds"].(float64); isRow {
+			role := parseJSON(r.T, []byte(s.ctl(fmt.Sprint("role inspect ", row["Name"]))))
+			if int(count) == methods(role) {
+				row["Deeds"] = float64(methods(withoutNewMethods(role, r.read("output", "role-inspect.json"))))
+			}
 		}
 	}
 	return values
