@@ -65,11 +65,11 @@ var admissionSteps = []struct {
 }{
 	{(*admission).chooseDefaults, newSettings},
 	{(*admission).resolveAndValidate, newSettings},
+	{(*admission).claimName, newSettings},
 	{(*admission).checkAgainstOld, newSettings},
 	{(*admission).inherit, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
-	{(*admission).claimName, newSettings},
 	{(*admission).revise, anyOrigin},
 	{(*admission).claimNetworksAndFiles, anyOrigin},
 	{(*admission).publishPorts, anyRequest},
@@ -136,6 +136,17 @@ func (a *admission) resolveAndValidate() error {
 	return nil
 }
 
+func (a *admission) claimName() error {
+	name := a.spec.GetName()
+	if a.old != nil {
+		return nil
+	}
+	if holder, held := a.tx.Holder(store.ClaimServiceName, name); held {
+		return refuseName(a.tx.Service(holder), name)
+	}
+	return a.tx.Claim(store.ClaimServiceName, name, idOf(a.svc.GetId()))
+}
+
 // checkAgainstOld refuses what a service cannot change, and a new time zone that not every leader has.
 func (a *admission) checkAgainstOld() error {
 	if err := servicespec.CheckChange(a.old.GetSpec(), a.spec); err != nil {
@@ -171,17 +182,6 @@ func (a *admission) checkFeatureLevel() error {
 		return request.RefuseLevel("the service needs", needs, has)
 	}
 	return nil
-}
-
-func (a *admission) claimName() error {
-	name := a.spec.GetName()
-	if a.old != nil {
-		return nil
-	}
-	if holder, held := a.tx.Holder(store.ClaimServiceName, name); held {
-		return refuseName(a.tx.Service(holder), name)
-	}
-	return a.tx.Claim(store.ClaimServiceName, name, idOf(a.svc.GetId()))
 }
 
 func (a *admission) revise() error { return a.chooseTarget() }

@@ -175,3 +175,12 @@ func TestSettingsForNameResolutionNeedTheFeatureLevel(t *testing.T) {
 	w.RaiseToLevelTwo()
 	w.Create(req)
 }
+
+func TestATakenNameIsRefusedBeforeTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	w, again := newWorld(t, 1), web()
+	w.Create(web())
+	again.Template.Container.Init = true
+	_, err := w.CreateService(w.Ctx(), again)
+	w.WantRefusal(err, errdefs.IsAlreadyExists, "service web already exists", "")
+}
