@@ -53,7 +53,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 		d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: name, Goal: u.goal, Unchanged: true})
 		return action{}, nil
 	}
-	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, old, auth) }}, differences: u.differences}
+	a := action{step: step{do: func(ctx context.Context) error { return d.updateService(ctx, s, u) }}, differences: u.differences}
 	u.request.RegistryAuth, a.change = auth, &controlv1.TrialChange{Request: &controlv1.TrialChange_UpdateService{UpdateService: u.request}}
 	if len(u.differences) > 0 {
 		a.text, a.sign, a.object = "Updating service "+name, "~", "service "+name
@@ -111,20 +111,15 @@ func (d *deployment) createService(ctx context.Context, request *controlv1.Creat
 	return nil
 }
 
-// updateService updates the service that old shows. After a conflicting change it reads the service again and
-// retries.
-func (d *deployment) updateService(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView, auth *modelv1.RegistryAuth) error {
+// updateService sends an update. After a conflicting change it reads the service again and retries.
+func (d *deployment) updateService(ctx context.Context, s stackspec.Service, u update) error {
+	auth := u.request.GetRegistryAuth()
 	for try := 1; ; try++ {
-		u, err := d.newUpdate(old, s)
-		if err != nil {
-			return err
-		}
-		u.request.RegistryAuth = auth
 		resp, err := send(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version = resp.GetVersion()
-			d.deployed = append(d.deployed, progress.Member{ID: string(old.GetService().GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
+			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
 		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
@@ -134,7 +129,10 @@ func (d *deployment) updateService(ctx context.Context, s stackspec.Service, old
 		if err != nil {
 			return err
 		}
-		old = now.GetService()
+		if u, err = d.newUpdate(now.GetService(), s); err != nil {
+			return err
+		}
+		u.request.RegistryAuth = auth
 	}
 }
 
