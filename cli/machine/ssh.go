@@ -136,6 +136,7 @@ func (p *sshProgram) openShared(ctx context.Context, a address) (*connection, st
 func (p *sshProgram) openSeparate(ctx context.Context, a address) (*connection, string, error) {
 	argv := slices.Concat(p.argv, sessionOptions, []string{"-o", "ControlPath=none"})
 	first := exec.CommandContext(ctx, argv[0], slices.Concat(argv[1:], a.args(), []string{"true"})...)
+	first.Stdin, first.Stdout = strings.NewReader(""), io.Discard // pipes in place of NUL: https://github.com/PowerShell/Win32-OpenSSH/issues/1470
 	first.Stderr, first.WaitDelay = iostreams.Raw(p.s.Err), endWait
 	if err := first.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return nil, "", p.withLoginHint(errNoShell, a)

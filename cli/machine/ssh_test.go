@@ -23,6 +23,7 @@ var fakePrograms = map[string]string{
 case " $* " in
 *" -G "*) printf 'user anna\nhostname fd00::7\nport 2222\n'; exit ;;
 *" BatchMode=yes -- asks "*) echo 'Permission denied (password).' >&2; exit 255 ;;
+*" ControlPath=none -- b "*) [ -p /dev/stdin ] && [ -p /dev/stdout ] || exit 255 ;; # that of Windows can hang with NUL
 *" -- gone "*) echo 'ssh: connect to host gone port 22: No route to host' >&2; exit 255 ;;
 esac
 printf 'Welcome'
