@@ -12,6 +12,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -75,11 +76,19 @@ func New(cfg Config) *Server {
 		s.handle("GET "+path, s.action(find, s.offer))
 		s.handle("POST "+path, s.action(find, s.change))
 	}
-	s.mux.Handle("GET /static/{file}", http.StripPrefix("/static", http.FileServerFS(view.Static())))
+	s.mux.Handle("GET /static/{file}", http.StripPrefix("/static", http.HandlerFunc(serveStatic)))
 	s.handle("GET /", func(w http.ResponseWriter, r *http.Request, req view.Request) {
 		write(w, r, view.NotFound(req, "such page"))
 	})
 	return s
+}
+
+// staticTypes replaces package mime, which on Windows returns what any installer has written into the registry.
+var staticTypes = map[string]string{".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml"}
+
+func serveStatic(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", staticTypes[filepath.Ext(r.URL.Path)])
+	http.FileServerFS(view.Static()).ServeHTTP(w, r)
 }
 
 // ServeHTTP implements [http.Handler].
