@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -43,7 +44,7 @@ func (c Checker) CheckLogin(ctx context.Context, auth *modelv1.RegistryAuth) err
 	}
 	if errors.Is(err, http.ErrSchemeMismatch) || errors.Is(err, errNoTLS) {
 		return rpc.Errorf(errdefs.ErrUnavailable, `login: registry %[1]s: %[2]s; if the registry has no TLS, write server = "http://%[1]s" into %[3]s`,
-			auth.GetRegistry(), rpc.OneLine(err.Error(), 500), filepath.Join(c.dir(), auth.GetRegistry(), hostsfile.Name))
+			auth.GetRegistry(), rpc.OneLine(err.Error(), 500), c.fileOf(auth.GetRegistry()))
 	}
 	if err != nil {
 		return rpc.Errorf(errdefs.ErrUnavailable, "login: registry %s: %s", auth.GetRegistry(), rpc.OneLine(err.Error(), 500))
@@ -56,6 +57,14 @@ func (c Checker) dir() string {
 		return cmp.Or(c.HostsDir, filepath.Join(os.Getenv("APPDATA"), "skep", "certs.d"))
 	}
 	return cmp.Or(c.HostsDir, hostsfile.DefaultDir)
+}
+
+// fileOf returns the path of a registry's hosts.toml.
+func (c Checker) fileOf(registry string) string {
+	if runtime.GOOS == "windows" { // a name cannot have a colon there, so containerd drops it
+		registry = strings.ReplaceAll(registry, ":", "")
+	}
+	return filepath.Join(c.dir(), registry, hostsfile.Name)
 }
 
 // logIn requests the root of the registry's API, which needs a login but no permission for an image.
