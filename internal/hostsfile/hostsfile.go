@@ -128,7 +128,7 @@ func copyHosts(root, path string, text []byte) (dir string, err error) {
 	if err != nil {
 		return "", err
 	}
-	dir = filepath.Join(root, original)
+	dir = below(root, original)
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, Name), text, 0o600)); err != nil {
 		return "", err
 	}
@@ -137,7 +137,7 @@ func copyHosts(root, path string, text []byte) (dir string, err error) {
 		if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 			continue // not a file's name, or containerd reports that the file is missing
 		}
-		link := filepath.Join(root, file)
+		link := below(root, file)
 		if err := os.MkdirAll(filepath.Dir(link), 0o700); err != nil {
 			return "", err
 		}
@@ -146,6 +146,11 @@ func copyHosts(root, path string, text []byte) (dir string, err error) {
 		}
 	}
 	return dir, nil
+}
+
+// below returns an absolute path below root, without its drive on Windows.
+func below(root, path string) string {
+	return filepath.Join(root, path[len(filepath.VolumeName(path)):])
 }
 
 // loggedFaults is a log hook that stores the first error which containerd logs instead of
