@@ -111,7 +111,7 @@ func (i *Inspection) connect(from, to string, attached map[id.ID]bool) (err erro
 		return err
 	}
 	i.from, i.to = taskName(i.state, i.task), to
-	if i.destination, i.reason = findDestination(i.state, to); i.reason == "" {
+	if i.destination, i.reason = findDestination(i.state, resolveAlias(i.state, i.task, to)); i.reason == "" {
 		i.reason = unreachable(i.state, i.task, attached, i.destination)
 	}
 	return nil

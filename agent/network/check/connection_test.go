@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/agent/network/networktest"
 	"github.com/skep-project/skep/internal/id"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 )
 
 func TestFirstReasonWhyATaskDoesNotReachAnother(t *testing.T) {
@@ -134,6 +135,24 @@ func TestOnlyFaultsOnTheWayAreAReason(t *testing.T) {
 	} {
 		if got, some := firstFault(s, from, test.d, []fault{test.f}); got != test.want || some != test.some {
 			t.Errorf("%+v: %q, %t; want %q, %t", test.f, got, some, test.want, test.some)
+		}
+	}
+}
+
+func TestATaskReachesAServiceByItsAlias(t *testing.T) {
+	t.Parallel()
+	s, _ := networktest.Example()
+	front := s.Networks[0]
+	web := networktest.TaskID(s.Task(1, s.Service("shop_web", front, "10.0.1.40", "web"), front, "10.0.1.41"))
+	s.Task(2, s.Service("shop_db", front, "10.0.1.42", "db"), front, "10.0.1.43")
+	s.Service("blog_db", front, "10.0.1.44", "db", "archive")
+	for to, want := range map[string]string{"db": "", "archive": "service blog_db has no running task"} {
+		i, err := New(networktest.Parse(t, s.StateOf(1)), map[id.ID]bool{web: true}, &localv1.CheckNetworkRequest{From: "shop_web", To: to})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i.reason != want {
+			t.Errorf("%s: got the reason %q, want %q", to, i.reason, want)
 		}
 	}
 }
