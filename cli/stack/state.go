@@ -104,6 +104,8 @@ func (d *deployment) checkState(ctx context.Context) error {
 			_, _, err := completeService(old.GetService().GetSpec(), s.Spec, nil) // load has checked the template
 			d.fault(s.Path, err)
 			d.fault(s.Path.With("volumes"), checkPins(old.GetTemplate(), s.Template))
+			d.warnOfOtherVersions(s.Path.With("secrets"), old.GetTemplate().GetSecrets(), d.have.secrets)
+			d.warnOfOtherVersions(s.Path.With("configs"), old.GetTemplate().GetConfigs(), d.have.configs)
 		} else {
 			created = append(created, s.Spec.GetName())
 		}
@@ -118,6 +120,17 @@ func (d *deployment) checkState(ctx context.Context) error {
 		return err
 	}
 	return d.err()
+}
+
+// warnOfOtherVersions warns if a service uses another version of a secret or config than the one that has the name, as after a
+// rollback. A deployment compares only the names.
+func (d *deployment) warnOfOtherVersions(at stackspec.Path, used []*modelv1.FileReference, named map[string]*modelv1.File) {
+	for _, r := range used {
+		if f := named[r.GetName()]; f != nil && len(r.GetFile()) > 0 && !bytes.Equal(f.GetId(), r.GetFile()) {
+			d.streams().Warn(d.describe(stackspec.Fault{Path: at, Text: "the service uses another version of " + r.GetName() +
+				"; the next rotation, or a deployment that changes its containers, replaces it"}))
+		}
+	}
 }
 
 // checkPins returns an error if a service no longer pins a volume, for example after a deployment without one of the stack
