@@ -68,10 +68,10 @@ func TestTheRefusalsOfATrialHaveTheirLines(t *testing.T) {
 
 func TestAStackIsComparedWithoutATrialOnlyIfItCannotHaveOne(t *testing.T) {
 	t.Parallel()
-	for kind, code := range map[error]int{errdefs.ErrNotImplemented: 0, errdefs.ErrPermissionDenied: 0, errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
+	for kind, code := range map[error]int{errdefs.ErrNotImplemented: 0, errdefs.ErrResourceExhausted: 0, errdefs.ErrInternal: 1} {
 		s := newStackTest(t)
 		s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
-		if r := s.run("diff", "shop"); r.Code != code {
+		if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
 			t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
 		}
 	}

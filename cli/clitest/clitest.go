@@ -40,7 +40,7 @@ type Swarm struct {
 	controlv1.UnimplementedControlServer
 	localv1.UnimplementedLocalServer
 
-	// Trial answers TryChanges. Nil stands for an older manager.
+	// Trial answers TryChanges. Nil accepts all changes.
 	Trial func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error)
 
 	mu      sync.Mutex // guards the fields below; never held during I/O

@@ -286,9 +286,9 @@ func (s *Swarm) serviceMessage(ref string) (*controlv1.WatchServiceResponse, <-c
 }
 
 // TryChanges implements the Control service.
-func (s *Swarm) TryChanges(ctx context.Context, q *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
+func (s *Swarm) TryChanges(_ context.Context, q *controlv1.TryChangesRequest) (*controlv1.TryChangesResponse, error) {
 	if s.Trial == nil {
-		return s.UnimplementedControlServer.TryChanges(ctx, q)
+		return &controlv1.TryChangesResponse{}, nil
 	}
 	refusals, err := s.Trial(q.GetChanges())
 	return &controlv1.TryChangesResponse{Refusals: refusals}, err

@@ -14,7 +14,7 @@ import (
 )
 
 // try lets the leader try all actions, and returns one error for each that it would refuse. There is no trial with older
-// managers, for a viewer, or if the stack is too large for one request. The managers still check each request.
+// managers, or if the stack is too large for one request. The managers still check each request.
 func (d *deployment) try(ctx context.Context, actions []action) error {
 	tried := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.change == nil })
 	if len(tried) == 0 {
@@ -26,7 +26,9 @@ func (d *deployment) try(ctx context.Context, actions []action) error {
 	}
 	d.api.Waiting("the leader to try stack %s", d.Name)
 	resp, err := conn.ReadForChange(ctx, d.api, controlv1.ControlClient.TryChanges, request)
-	if err != nil && !errdefs.IsNotImplemented(err) && !errdefs.IsPermissionDenied(err) && !errdefs.IsResourceExhausted(err) {
+	if errdefs.IsNotImplemented(err) || errdefs.IsResourceExhausted(err) {
+		d.streams().Warn("subnets and volumes are not checked in advance, because the leader cannot try the stack: " + err.Error())
+	} else if err != nil {
 		return err
 	}
 	for _, r := range resp.GetRefusals() {

@@ -53,3 +53,12 @@ func VisibleTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	}
 	return t
 }
+
+// ReplacePasswords gives all volumes of t that have a password, also a hidden one, this one instead. The caller owns t.
+func ReplacePasswords(t *modelv1.TaskTemplate, password string) {
+	for _, m := range t.GetContainer().GetMounts() {
+		if options, has := m.GetVolumeOptions()["o"]; has {
+			m.VolumeOptions["o"] = strings.ReplaceAll(HidePasswords(options), hiddenPassword, password)
+		}
+	}
+}

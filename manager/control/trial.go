@@ -10,6 +10,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
@@ -87,6 +88,8 @@ func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceR
 	}
 	msg = proto.CloneOf(msg)
 	msg.Version = svc.GetMeta().GetVersion() // clients repeat an update after a conflict
+	// An update compares passwords with the stored ones, so its refusals could confirm the guess of a viewer.
+	volumespec.ReplacePasswords(msg.GetTemplate(), id.New().String())
 	return t.changeService(ctx, svc, templateToCheck(t.snap, svc, msg), func(tx *store.Tx) error {
 		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg)
 		return err

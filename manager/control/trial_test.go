@@ -6,7 +6,9 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -65,4 +67,21 @@ func TestATrialHasALimit(t *testing.T) {
 	w := newWorld(t, 1)
 	_, err := w.TryChanges(w.Ctx(), &controlv1.TryChangesRequest{Changes: make([]*controlv1.TrialChange, maxTrialChanges+1)})
 	w.WantRefusal(err, errdefs.IsResourceExhausted, "at most 10000", "")
+}
+
+func TestATrialUsesNoStoredPassword(t *testing.T) {
+	t.Parallel()
+	w := shareWorld(t)
+	x := idOf(w.View("web").GetService().GetId())
+	optionsIn := func(snap *store.Snapshot) string {
+		return snap.Revision(x, snap.Service(x).GetTarget()).GetTemplate().GetContainer().GetMounts()[0].GetVolumeOptions()["o"]
+	}
+	stored := optionsIn(w.Snapshot())
+	for _, sent := range []string{stored, volumespec.HidePasswords(stored)} {
+		change := w.Edit("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts[0].VolumeOptions["o"] = sent })
+		after, err := (&trial{snap: w.Snapshot(), volumes: w.NewTrial()}).try(w.Ctx(), change)
+		if err != nil || optionsIn(after) == stored {
+			t.Errorf("options %q: error %v, or the trial has the stored password", sent, err)
+		}
+	}
 }

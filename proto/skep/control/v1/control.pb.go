@@ -9655,7 +9655,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x18\x01(\x022'see what a change of a service would do\x12\x80\x01\n" +
 	"\n" +
 	"TryChanges\x12\".skep.control.v1.TryChangesRequest\x1a#.skep.control.v1.TryChangesResponse\")\xa2\xbb\x18%\n" +
-	"\x01\x05\x10\x01\x18\x01(\x022\x1atry the changes of a stack\x12}\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x1atry the changes of a stack\x12}\n" +
 	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
 	"\x01\x05\x10\x01(\x022\x10remove a service\x12\x83\x01\n" +
 	"\x0fBalanceServices\x12'.skep.control.v1.BalanceServicesRequest\x1a(.skep.control.v1.BalanceServicesResponse\"\x1d\xa2\xbb\x18\x19\n" +
