@@ -177,7 +177,30 @@ func (t *changeText) user(a, b *modelv1.User) {
 		return
 	}
 	t.addIf(a.GetRole() != b.GetRole(), "%s", enumText(b.GetRole().String(), "USER_ROLE_"))
+	for _, g := range b.GetGrants() {
+		t.addIf(a == nil, "%s in team %s", enumText(g.GetRole().String(), "USER_ROLE_"), g.GetTeam())
+	}
 	t.certificate(a.GetCurrent(), b.GetCurrent())
+}
+
+func (t *changeText) team(a, b *modelv1.TeamSpec) {
+	if t.created(a != nil, b != nil) {
+		return
+	}
+	t.entries("allowance", a.GetAllow(), b.GetAllow())
+	t.entries("stack", a.GetStacks(), b.GetStacks())
+	t.entries("constraint", a.GetConstraints(), b.GetConstraints())
+	t.addIf(a != nil && (!proto.Equal(a.GetLimits(), b.GetLimits()) || a.GetChangesPerSecond() != b.GetChangesPerSecond()), "other limits")
+}
+
+// entries adds what a list has gained and lost.
+func (t *changeText) entries(noun string, old, now []string) {
+	for _, entry := range now {
+		t.addIf(!slices.Contains(old, entry), "with %s %s", noun, entry)
+	}
+	for _, entry := range old {
+		t.addIf(!slices.Contains(now, entry), "without %s %s", noun, entry)
+	}
 }
 
 func (t *changeText) token(a, b *modelv1.JoinToken) {

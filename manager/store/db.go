@@ -26,7 +26,9 @@ type Proposer interface {
 type DB struct {
 	store    *Store
 	proposer Proposer
-	queues   conflictQueues
+	queues   *conflictQueues
+	// teams is the scope of ForTeams. Nil means the whole state.
+	teams []string
 	// initiator returns the initiator of an update for the audit trail. Both by and its result
 	// may be nil.
 	initiator func(context.Context) *logv1.Initiator
@@ -34,7 +36,7 @@ type DB struct {
 
 // NewDB returns a DB that reads s and proposes to p.
 func NewDB(s *Store, p Proposer) *DB {
-	return &DB{store: s, proposer: p}
+	return &DB{store: s, proposer: p, queues: &conflictQueues{}}
 }
 
 // Attribute sets the function that returns the initiator of an update from its context,
@@ -42,11 +44,31 @@ func NewDB(s *Store, p Proposer) *DB {
 // Attribute before the first update.
 func (db *DB) Attribute(by func(context.Context) *logv1.Initiator) { db.initiator = by }
 
-// Store returns the store that db reads.
-func (db *DB) Store() *Store { return db.store }
+// ForTeams returns a DB whose snapshots and transactions have the scope of [Snapshot.ForTeams].
+func (db *DB) ForTeams(names []string) *DB {
+	scoped := *db
+	scoped.teams = append([]string{}, names...)
+	return &scoped
+}
+
+// Store returns the store that db reads, or nil after ForTeams.
+func (db *DB) Store() *Store {
+	if db.teams != nil {
+		return nil
+	}
+	return db.store
+}
+
+// Watch is [Store.Watch]. It has no scope: the caller reads the changed objects from Snapshot.
+func (db *DB) Watch(keys ...Key) *Watch { return db.store.Watch(keys...) }
 
 // Snapshot returns the current state.
-func (db *DB) Snapshot() *Snapshot { return db.store.Snapshot() }
+func (db *DB) Snapshot() *Snapshot {
+	if db.teams != nil {
+		return db.store.Snapshot().ForTeams(db.teams)
+	}
+	return db.store.Snapshot()
+}
 
 // Limits for retries after a conflict. The backoff doubles up to maxBackoff; the actual
 // wait is random, between half the backoff and all of it.
@@ -70,7 +92,7 @@ const (
 //
 // If Update returns nil, the store has applied index.
 func (db *DB) Update(ctx context.Context, req *logv1.Request, fn func(*Tx) error) (index uint64, err error) {
-	q := &queueTicket{queues: &db.queues}
+	q := &queueTicket{queues: db.queues}
 	defer q.releaseFrom(0)
 	for try, queued := 0, 0; ; {
 		unit, index, err := db.run(req, fn)
@@ -107,12 +129,12 @@ func (r *retry) Error() string { return r.conflict.Error() }
 // run runs fn once and returns its writes. The unit is nil if there is nothing to
 // propose.
 func (db *DB) run(req *logv1.Request, fn func(*Tx) error) (*logv1.Unit, uint64, error) {
-	snap := db.store.Snapshot()
+	snap := db.Snapshot()
 	if r := snap.Answered(req.GetCaller(), req.GetId()); req != nil && r != nil {
 		return nil, 0, checkDuplicate(req, duplicate(r))
 	}
 	tx := newTx(snap)
-	if err := fn(tx); err != nil {
+	if err := tx.run(fn); err != nil {
 		return nil, 0, err
 	}
 	unit := tx.finish()

@@ -185,6 +185,8 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.volumes.set(r.Volume)
 	case *logv1.Record_NodeFailure:
 		s.failures.set(r.NodeFailure)
+	case *logv1.Record_Team:
+		s.teams.set(r.Team)
 	case *logv1.Record_ReleasedAddress:
 		for _, a := range AttachmentsFromProto([]*modelv1.Attachment{r.ReleasedAddress.GetAttachment()}) {
 			s.addresses.set(&AddressHolder{Attachment: a, Owner: asID(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})

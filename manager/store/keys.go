@@ -28,6 +28,8 @@ const (
 	KindVolume   = logv1.Kind_KIND_VOLUME
 	// KindNodeFailure exists from feature level 3.
 	KindNodeFailure = logv1.Kind_KIND_NODE_FAILURE
+	// KindTeam exists from feature level 4.
+	KindTeam = logv1.Kind_KIND_TEAM
 	// KindNote is the kind of a Change that carries a Note.
 	KindNote = logv1.Kind_KIND_NOTE
 	// KindAudit is the kind of a Change that reports new audit records.
@@ -61,6 +63,8 @@ const (
 	// ClaimPort is a published port, with a key from PortKey or HostPortKey; its owner is the
 	// service.
 	ClaimPort = "port"
+	// ClaimTeamStack is the name of a stack in lower case; its owner is a team.
+	ClaimTeamStack = "team-stack"
 
 	inUseSuffix = "-in-use"
 )

@@ -203,6 +203,18 @@ var kinds = [...]kind{
 			})
 		},
 	},
+	KindTeam: {
+		name:    "team",
+		version: func(s *state, key []byte) uint64 { return s.team(key).GetMeta().GetVersion() },
+		describe: func(old, now *state, key []byte) (name string, w changeText) {
+			a, b := old.team(key).GetSpec(), now.team(key).GetSpec()
+			w.team(a, b)
+			return cmp.Or(b.GetName(), a.GetName()), w
+		},
+		encode: func(e *encoder, s *state) {
+			each(e, s.teams.all(), func(v *modelv1.Team) *logv1.Record { return &logv1.Record{Record: &logv1.Record_Team{Team: v}} })
+		},
+	},
 }
 
 // fileKind returns the description of secrets or configs.

@@ -62,6 +62,8 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.putVolume(op.PutVolume)
 	case *logv1.Operation_PutNodeFailure:
 		return s.putNodeFailure(op.PutNodeFailure)
+	case *logv1.Operation_PutTeam:
+		return s.putTeam(op.PutTeam)
 	case *logv1.Operation_NodeNumber:
 		return s.setNodeNumber(op.NodeNumber)
 	case *logv1.Operation_RaiseFeatureLevel:
@@ -255,6 +257,9 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		return nil
 	case KindNodeFailure:
 		s.removeNodeFailure(d.GetKey())
+		return nil
+	case KindTeam:
+		s.removeTeam(asID(d.GetKey()))
 		return nil
 	case KindNode, KindService:
 		return s.removeOwner(d)

@@ -20,6 +20,8 @@ import (
 type Snapshot struct {
 	state *state
 	clock logClock
+	// scope is nil for the whole state, see ForTeams.
+	scope *teamScope
 	// forking is held while the trees are forked (see table.fork).
 	forking sync.Mutex
 }

@@ -51,6 +51,7 @@ type state struct {
 	files      table[*modelv1.File]
 	volumes    table[*modelv1.Volume]
 	failures   table[*modelv1.NodeFailure]
+	teams      table[*modelv1.Team]
 	addresses  table[*AddressHolder]
 	answered   table[*logv1.CompletedRequest]
 	taskCounts table[*serviceTasks]
@@ -87,6 +88,7 @@ func newState() *state {
 		files:      newTable(fileOrders()...),
 		volumes:    newTable(volumeOrders()...),
 		failures:   newTable(nodeFailureOrder),
+		teams:      newTable(teamOrder),
 		addresses:  newTable(addressOrders()...),
 		answered:   newTable(answeredOrders()...),
 		taskCounts: newTable(serviceTaskOrders()...),
@@ -100,7 +102,7 @@ func (s *state) fork() *state {
 		nodes: s.nodes.fork(), members: s.members.fork(), services: s.services.fork(),
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
-		failures: s.failures.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
+		failures: s.failures.fork(), teams: s.teams.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
 	}
 }
 

@@ -66,6 +66,8 @@ func rankOf(b []byte) uint64 {
 type table[T any] struct {
 	orders []order[T]
 	trees  []*btree.BTreeG[entry]
+	// visible selects the objects that exist for readers, see where. Nil means all.
+	visible func(T) bool
 }
 
 // newTable returns an empty table. Its signature ensures that all tables hold pointers, as entry requires.
@@ -90,12 +92,31 @@ func (t table[T]) fork() table[T] {
 	return f
 }
 
+// where returns a table for reading that has only some objects of t. It shares the trees of t.
+func (t table[T]) where(visible func(T) bool) table[T] {
+	t.visible = visible
+	return t
+}
+
+func (t table[T]) hides(e entry) bool { return t.visible != nil && !t.visible(objectOf[T](e)) }
+
 // len returns the number of objects.
-func (t table[T]) len() int { return t.trees[0].Len() }
+func (t table[T]) len() (n int) {
+	if t.visible == nil {
+		return t.trees[0].Len()
+	}
+	for range t.all() {
+		n++
+	}
+	return n
+}
 
 // get returns the object with the primary key of probe.
 func (t table[T]) get(probe T) (T, bool) {
 	e, ok := t.trees[0].Get(t.orders[0].entry(probe))
+	if ok && t.hides(e) {
+		e, ok = entry{}, false
+	}
 	return objectOf[T](e), ok
 }
 
@@ -142,13 +163,13 @@ func (o order[T]) contains(v T) bool { return o.holds == nil || o.holds(v) }
 // all walks the table in primary order.
 func (t table[T]) all() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.trees[0].Scan(func(e entry) bool { return yield(objectOf[T](e)) })
+		t.trees[0].Scan(func(e entry) bool { return t.hides(e) || yield(objectOf[T](e)) })
 	}
 }
 
 // run walks one order, from the first object not less than from, while in returns true.
 func (t table[T]) run(by int, from T, in func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.trees[by].Ascend(t.orders[by].entry(from), func(e entry) bool { return in(objectOf[T](e)) && yield(objectOf[T](e)) })
+		t.trees[by].Ascend(t.orders[by].entry(from), func(e entry) bool { return in(objectOf[T](e)) && (t.hides(e) || yield(objectOf[T](e))) })
 	}
 }

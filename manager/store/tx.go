@@ -25,16 +25,20 @@ type Tx struct {
 }
 
 func newTx(base *Snapshot) *Tx {
-	view := base.fork()
+	view := base.Whole().fork()
 	view.index++
 	view.now = max(view.now, base.Now().UnixNano())
-	return &Tx{Snapshot: &Snapshot{state: view, clock: base.clock}, base: base, expected: make(map[string]bool)}
+	snap := &Snapshot{state: view, clock: base.clock}
+	if base.scope != nil {
+		snap = teamScope{base.scope.teams, snap, view.index}.snapshot()
+	}
+	return &Tx{Snapshot: snap, base: base, expected: make(map[string]bool)}
 }
 
 // Try returns the state that the transaction fn would leave. It changes nothing.
 func (s *Snapshot) Try(fn func(*Tx) error) (*Snapshot, error) {
 	tx := newTx(s)
-	err := fn(tx)
+	err := tx.run(fn)
 	return tx.Snapshot, err
 }
 
@@ -54,7 +58,7 @@ func (tx *Tx) Expect(kind logv1.Kind, key []byte, version uint64) {
 // expectBase expects the version of the object in the base snapshot, once per object.
 func (tx *Tx) expectBase(kind logv1.Kind, key []byte) {
 	if !tx.expected[objectKey(kind, key)] {
-		tx.Expect(kind, key, tx.base.Version(kind, key))
+		tx.Expect(kind, key, tx.base.Whole().Version(kind, key))
 	}
 }
 
@@ -66,7 +70,7 @@ func (tx *Tx) write(kind logv1.Kind, key []byte, op *logv1.Operation) error {
 
 // do runs op on the view and records it. The view keeps its own copy.
 func (tx *Tx) do(op *logv1.Operation) error {
-	st := tx.state
+	st := tx.Whole().state
 	undo, changes := st.mark()
 	if c := st.operate(proto.CloneOf(op)); c != nil {
 		st.rollback(undo, changes)

@@ -1350,6 +1350,10 @@ const (
 	// May see names, labels, states, addresses and ports. Intended for programs that find services, such
 	// as Traefik.
 	UserRole_USER_ROLE_DISCOVERY UserRole = 5
+	// The user has only the roles in User.grants; the highest one is viewer or operator. Versions without teams refuse these
+	// numbers, where they would ignore the field.
+	UserRole_USER_ROLE_TEAM_VIEWER   UserRole = 6
+	UserRole_USER_ROLE_TEAM_OPERATOR UserRole = 7
 )
 
 // Enum value maps for UserRole.
@@ -1361,14 +1365,18 @@ var (
 		3: "USER_ROLE_ADMIN",
 		4: "USER_ROLE_ROTATOR",
 		5: "USER_ROLE_DISCOVERY",
+		6: "USER_ROLE_TEAM_VIEWER",
+		7: "USER_ROLE_TEAM_OPERATOR",
 	}
 	UserRole_value = map[string]int32{
-		"USER_ROLE_UNSPECIFIED": 0,
-		"USER_ROLE_VIEWER":      1,
-		"USER_ROLE_OPERATOR":    2,
-		"USER_ROLE_ADMIN":       3,
-		"USER_ROLE_ROTATOR":     4,
-		"USER_ROLE_DISCOVERY":   5,
+		"USER_ROLE_UNSPECIFIED":   0,
+		"USER_ROLE_VIEWER":        1,
+		"USER_ROLE_OPERATOR":      2,
+		"USER_ROLE_ADMIN":         3,
+		"USER_ROLE_ROTATOR":       4,
+		"USER_ROLE_DISCOVERY":     5,
+		"USER_ROLE_TEAM_VIEWER":   6,
+		"USER_ROLE_TEAM_OPERATOR": 7,
 	}
 )
 
@@ -3886,8 +3894,11 @@ type NodeDescription struct {
 	// Reason why the node has failed to become a manager, as text. It keeps trying. Empty: it has
 	// not failed. Written from feature level 4.
 	PromotionFault string `protobuf:"bytes,27,opt,name=promotion_fault,json=promotionFault,proto3" json:"promotion_fault,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// IP addresses of the host, except loopback and link-local ones. At most 64. The containers of teams do not
+	// reach them. Written from feature level 4.
+	Addresses     []string `protobuf:"bytes,28,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeDescription) Reset() {
@@ -4072,6 +4083,13 @@ func (x *NodeDescription) GetPromotionFault() string {
 		return x.PromotionFault
 	}
 	return ""
+}
+
+func (x *NodeDescription) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
 }
 
 // Resources are the CPU time and memory of a host, or those that a task reserves.
@@ -7421,7 +7439,9 @@ type User struct {
 	// The certificate before the current one. It opens new connections for one more minute.
 	Previous *Certificate `protobuf:"bytes,7,opt,name=previous,proto3" json:"previous,omitempty"`
 	// The caller that created the user, for example "user:alice".
-	CreatedBy     string `protobuf:"bytes,8,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	CreatedBy string `protobuf:"bytes,8,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
+	// Roles in teams, by the name of the team. They never change. From feature level 4.
+	Grants        []*Grant `protobuf:"bytes,20,rep,name=grants,proto3" json:"grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7512,6 +7532,68 @@ func (x *User) GetCreatedBy() string {
 	return ""
 }
 
+func (x *User) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+// Grant is a role in one team.
+type Grant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the team.
+	Team string `protobuf:"bytes,1,opt,name=team,proto3" json:"team,omitempty"`
+	// USER_ROLE_VIEWER or USER_ROLE_OPERATOR.
+	Role          UserRole `protobuf:"varint,2,opt,name=role,proto3,enum=skep.model.v1.UserRole" json:"role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grant) Reset() {
+	*x = Grant{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grant) ProtoMessage() {}
+
+func (x *Grant) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grant.ProtoReflect.Descriptor instead.
+func (*Grant) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *Grant) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *Grant) GetRole() UserRole {
+	if x != nil {
+		return x.Role
+	}
+	return UserRole_USER_ROLE_UNSPECIFIED
+}
+
 // JoinToken is a join token that an operator created. It is limited in time and number of
 // uses. The state contains only a hash of its secret. After creation, only the fields
 // about uses and the end of the token change.
@@ -7559,7 +7641,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7571,7 +7653,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7584,7 +7666,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -7740,7 +7822,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7752,7 +7834,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7765,7 +7847,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8056,7 +8138,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc2\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\a\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -8080,7 +8162,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fdata_address\x18\x18 \x01(\tR\vdataAddress\x12\x18\n" +
 	"\ahistory\x18\x19 \x01(\fR\ahistory\x12.\n" +
 	"\x13data_address_chosen\x18\x1a \x01(\bR\x11dataAddressChosen\x12'\n" +
-	"\x0fpromotion_fault\x18\x1b \x01(\tR\x0epromotionFault\x1a?\n" +
+	"\x0fpromotion_fault\x18\x1b \x01(\tR\x0epromotionFault\x12\x1c\n" +
+	"\taddresses\x18\x1c \x03(\tR\taddresses\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -8433,7 +8516,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
 	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01B\f\n" +
 	"\n" +
-	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xa5\x02\n" +
+	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xd3\x02\n" +
 	"\x04User\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -8443,7 +8526,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\acurrent\x18\x06 \x01(\v2\x1a.skep.model.v1.CertificateR\acurrent\x126\n" +
 	"\bprevious\x18\a \x01(\v2\x1a.skep.model.v1.CertificateR\bprevious\x12\x1d\n" +
 	"\n" +
-	"created_by\x18\b \x01(\tR\tcreatedByJ\x04\b\t\x10\x14\"\xa2\x05\n" +
+	"created_by\x18\b \x01(\tR\tcreatedBy\x12,\n" +
+	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grantsJ\x04\b\t\x10\x14\"H\n" +
+	"\x05Grant\x12\x12\n" +
+	"\x04team\x18\x01 \x01(\tR\x04team\x12+\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xa2\x05\n" +
 	"\tJoinToken\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x1f\n" +
@@ -8606,14 +8693,16 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x11TASK_STATE_FAILED\x10\xc0\x05\x12\x18\n" +
 	"\x13TASK_STATE_REJECTED\x10\x80\x06\x12\x16\n" +
 	"\x11TASK_STATE_REMOVE\x10\xa0\x06\x12\x18\n" +
-	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\x98\x01\n" +
+	"\x13TASK_STATE_ORPHANED\x10\xc0\x06*\xd0\x01\n" +
 	"\bUserRole\x12\x19\n" +
 	"\x15USER_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10USER_ROLE_VIEWER\x10\x01\x12\x16\n" +
 	"\x12USER_ROLE_OPERATOR\x10\x02\x12\x13\n" +
 	"\x0fUSER_ROLE_ADMIN\x10\x03\x12\x15\n" +
 	"\x11USER_ROLE_ROTATOR\x10\x04\x12\x17\n" +
-	"\x13USER_ROLE_DISCOVERY\x10\x05*j\n" +
+	"\x13USER_ROLE_DISCOVERY\x10\x05\x12\x19\n" +
+	"\x15USER_ROLE_TEAM_VIEWER\x10\x06\x12\x1b\n" +
+	"\x17USER_ROLE_TEAM_OPERATOR\x10\a*j\n" +
 	"\bTokenEnd\x12\x19\n" +
 	"\x15TOKEN_END_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11TOKEN_END_USED_UP\x10\x01\x12\x15\n" +
@@ -8638,7 +8727,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                 // 0: skep.model.v1.Role
 	(Availability)(0),         // 1: skep.model.v1.Availability
@@ -8722,38 +8811,39 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*Task)(nil),              // 79: skep.model.v1.Task
 	(*TaskStatus)(nil),        // 80: skep.model.v1.TaskStatus
 	(*User)(nil),              // 81: skep.model.v1.User
-	(*JoinToken)(nil),         // 82: skep.model.v1.JoinToken
-	(*TokenUse)(nil),          // 83: skep.model.v1.TokenUse
-	nil,                       // 84: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                       // 85: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                       // 86: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                       // 87: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                       // 88: skep.model.v1.Resources.GenericEntry
-	nil,                       // 89: skep.model.v1.FileSpec.LabelsEntry
-	nil,                       // 90: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                       // 91: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                       // 92: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                       // 93: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                       // 94: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                       // 95: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                       // 96: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                       // 97: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                       // 98: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),      // 99: skep.model.v1.BackupStatus
-	(WitnessMode)(0),          // 100: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),    // 101: skep.model.v1.BackupSchedule
-	(*FileRotation)(nil),      // 102: skep.model.v1.FileRotation
-	(*JobStatus)(nil),         // 103: skep.model.v1.JobStatus
-	(*TaskMove)(nil),          // 104: skep.model.v1.TaskMove
-	(*ReplicatedJob)(nil),     // 105: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),         // 106: skep.model.v1.GlobalJob
-	(*Schedule)(nil),          // 107: skep.model.v1.Schedule
-	(*LogDriver)(nil),         // 108: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),       // 109: skep.model.v1.HealthCheck
-	(*Device)(nil),            // 110: skep.model.v1.Device
-	(BindRecursion)(0),        // 111: skep.model.v1.BindRecursion
-	(TaskRole)(0),             // 112: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),        // 113: skep.model.v1.SlotMemory
+	(*Grant)(nil),             // 82: skep.model.v1.Grant
+	(*JoinToken)(nil),         // 83: skep.model.v1.JoinToken
+	(*TokenUse)(nil),          // 84: skep.model.v1.TokenUse
+	nil,                       // 85: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                       // 86: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                       // 87: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                       // 88: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                       // 89: skep.model.v1.Resources.GenericEntry
+	nil,                       // 90: skep.model.v1.FileSpec.LabelsEntry
+	nil,                       // 91: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                       // 92: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                       // 93: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                       // 94: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                       // 95: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                       // 96: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                       // 97: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                       // 98: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                       // 99: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),      // 100: skep.model.v1.BackupStatus
+	(WitnessMode)(0),          // 101: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),    // 102: skep.model.v1.BackupSchedule
+	(*FileRotation)(nil),      // 103: skep.model.v1.FileRotation
+	(*JobStatus)(nil),         // 104: skep.model.v1.JobStatus
+	(*TaskMove)(nil),          // 105: skep.model.v1.TaskMove
+	(*ReplicatedJob)(nil),     // 106: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),         // 107: skep.model.v1.GlobalJob
+	(*Schedule)(nil),          // 108: skep.model.v1.Schedule
+	(*LogDriver)(nil),         // 109: skep.model.v1.LogDriver
+	(*HealthCheck)(nil),       // 110: skep.model.v1.HealthCheck
+	(*Device)(nil),            // 111: skep.model.v1.Device
+	(BindRecursion)(0),        // 112: skep.model.v1.BindRecursion
+	(TaskRole)(0),             // 113: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),        // 114: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -8763,17 +8853,17 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	34,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	30,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	32,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	99,  // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	100, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	31,  // 8: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 9: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 10: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	31,  // 11: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
 	44,  // 12: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	84,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	85,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	36,  // 14: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 15: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	100, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	101, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	101, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	102, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	4,   // 18: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 19: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
 	40,  // 20: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
@@ -8798,13 +8888,13 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	52,  // 39: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
 	46,  // 40: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
 	27,  // 41: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	85,  // 42: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	86,  // 42: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
 	0,   // 43: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
 	1,   // 44: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
 	49,  // 45: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	86,  // 46: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	87,  // 47: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	88,  // 48: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	87,  // 46: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	88,  // 47: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	89,  // 48: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
 	10,  // 49: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
 	12,  // 50: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
 	51,  // 51: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
@@ -8815,31 +8905,31 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 56: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
 	14,  // 57: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
 	56,  // 58: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	102, // 59: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	89,  // 60: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	103, // 59: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	90,  // 60: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
 	28,  // 61: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
 	59,  // 62: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	90,  // 63: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	91,  // 64: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	91,  // 63: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	92,  // 64: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
 	28,  // 65: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
 	63,  // 66: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
 	69,  // 67: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
 	62,  // 68: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
 	60,  // 69: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	103, // 70: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	104, // 71: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	92,  // 72: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	93,  // 73: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	104, // 70: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	105, // 71: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	93,  // 72: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	94,  // 73: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
 	65,  // 74: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
 	66,  // 75: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	105, // 76: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	106, // 77: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	106, // 76: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	107, // 77: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
 	67,  // 78: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
 	67,  // 79: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
 	68,  // 80: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
 	16,  // 81: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
 	64,  // 82: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	107, // 83: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	108, // 83: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
 	15,  // 84: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
 	18,  // 85: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
 	17,  // 86: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
@@ -8856,39 +8946,41 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	64,  // 97: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
 	57,  // 98: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
 	57,  // 99: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	108, // 100: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	94,  // 101: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	109, // 100: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	95,  // 101: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
 	78,  // 102: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	95,  // 103: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	96,  // 103: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
 	77,  // 104: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
 	76,  // 105: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	109, // 106: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	110, // 107: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	110, // 106: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	111, // 107: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
 	22,  // 108: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	96,  // 109: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	97,  // 110: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	111, // 111: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	97,  // 109: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	98,  // 110: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	112, // 111: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
 	23,  // 112: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
 	80,  // 113: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
 	60,  // 114: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	112, // 115: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	113, // 116: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	113, // 115: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	114, // 116: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
 	23,  // 117: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
 	28,  // 118: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
 	24,  // 119: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
 	52,  // 120: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
 	52,  // 121: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	28,  // 122: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 123: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	98,  // 124: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	83,  // 125: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 126: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 127: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	128, // [128:128] is the sub-list for method output_type
-	128, // [128:128] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	82,  // 122: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	24,  // 123: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	28,  // 124: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 125: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	99,  // 126: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	84,  // 127: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	25,  // 128: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	26,  // 129: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	130, // [130:130] is the sub-list for method output_type
+	130, // [130:130] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -8922,7 +9014,7 @@ func file_skep_model_v1_model_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   71,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,101 @@
+package teamspec
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"strconv"
+
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// DefaultLimits returns the limits of a team whose admin has set none.
+func DefaultLimits() *modelv1.TeamAmounts {
+	return Use{Tasks: 100, MemoryBytes: 16 << 30, NanoCPUs: 8e9, Objects: 200, FileBytes: 16 << 20, Ports: 20}.Amounts()
+}
+
+// A Limit is one field of TeamAmounts.
+type Limit struct {
+	// Flag sets the limit in "ctl team create" and "ctl team update".
+	Flag string
+	Noun string
+	Of   func(*modelv1.TeamAmounts) int64
+	// Format returns an amount as the flag accepts it. It never rounds down.
+	Format func(int64) string
+}
+
+// Limits lists all limits of a team, in the order in which users see them.
+var Limits = []Limit{
+	{"limit-tasks", "tasks", (*modelv1.TeamAmounts).GetTasks, formatCount},
+	{"limit-memory", "memory", (*modelv1.TeamAmounts).GetMemoryBytes, formatBytes},
+	{"limit-cpu", "reserved CPUs", (*modelv1.TeamAmounts).GetNanoCpus, formatCPUs},
+	{"limit-objects", "objects", (*modelv1.TeamAmounts).GetObjects, formatCount},
+	{"limit-files", "data of secrets and configs", (*modelv1.TeamAmounts).GetFileBytes, formatBytes},
+	{"limit-ports", "published ports", (*modelv1.TeamAmounts).GetPorts, formatCount},
+}
+
+func formatCount(n int64) string { return strconv.FormatInt(n, 10) }
+
+func formatCPUs(n int64) string { return strconv.FormatFloat(float64(n)/1e9, 'f', -1, 64) }
+
+func formatBytes(n int64) string {
+	size, units := float64(n), []string{"B", "KiB", "MiB", "GiB", "TiB"}
+	for size >= 1024 && len(units) > 1 {
+		size, units = size/1024, units[1:]
+	}
+	return strconv.FormatFloat(math.Ceil(size*100)/100, 'f', -1, 64) + units[0]
+}
+
+// Growth checks a change of the team's use. It refuses only what grows, so a team above a limit can still update and shrink.
+// It calls before only if after is above a limit.
+func (c *Check) Growth(before func() *modelv1.TeamAmounts, after *modelv1.TeamAmounts) {
+	for _, l := range Limits {
+		if wanted, limit := l.Of(after), l.Of(c.team.GetLimits()); wanted > limit && wanted > l.Of(before()) {
+			c.add(fmt.Sprintf("more %s than %s (it would have %s)", l.Noun, l.Format(limit), l.Format(wanted)), "--"+l.Flag+" "+l.Format(wanted))
+		}
+	}
+}
+
+// Use adds up what a team has, see TeamAmounts.
+type Use struct{ Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64 }
+
+// Amounts returns u as a message.
+func (u Use) Amounts() *modelv1.TeamAmounts {
+	return &modelv1.TeamAmounts{Tasks: &u.Tasks, MemoryBytes: &u.MemoryBytes, NanoCpus: &u.NanoCPUs, Objects: &u.Objects, FileBytes: &u.FileBytes, Ports: &u.Ports}
+}
+
+// AddService adds a service with a number of tasks. Each task counts with the largest of the templates that it may have.
+func (u *Use) AddService(spec *modelv1.ServiceSpec, tasks uint64, templates []*modelv1.TaskTemplate) {
+	var memory, cpus, hostPorts int64
+	for _, t := range templates {
+		memory = max(memory, memoryLimit(t), t.GetReservations().GetMemoryBytes())
+		cpus, hostPorts = max(cpus, t.GetReservations().GetNanoCpus()), max(hostPorts, int64(len(t.GetHostPorts())))
+	}
+	u.Tasks, u.MemoryBytes, u.NanoCPUs = addProduct(u.Tasks, tasks, 1), addProduct(u.MemoryBytes, tasks, memory), addProduct(u.NanoCPUs, tasks, cpus)
+	u.Ports += hostPorts + int64(len(spec.GetPorts()))
+	u.Objects++
+}
+
+// addProduct returns sum + n × amount, or the largest number after an overflow.
+func addProduct(sum int64, n uint64, amount int64) int64 {
+	if float64(sum)+float64(n)*float64(amount) >= math.MaxInt64/2 {
+		return math.MaxInt64
+	}
+	return sum + int64(n)*amount //nolint:gosec // checked above
+}
+
+// A task of a team has these limits unless its service sets others.
+const (
+	defaultMemory    = 512 << 20
+	defaultProcesses = 4096
+)
+
+func memoryLimit(t *modelv1.TaskTemplate) int64 {
+	return cmp.Or(t.GetLimits().GetMemoryBytes(), max(defaultMemory, t.GetReservations().GetMemoryBytes()))
+}
+
+// LimitTasks gives a template of a team the limits for memory and processes that it lacks. The caller owns t.
+func LimitTasks(t *modelv1.TaskTemplate) {
+	t.Limits = cmp.Or(t.GetLimits(), &modelv1.Limits{})
+	t.Limits.MemoryBytes, t.Limits.Pids = memoryLimit(t), cmp.Or(max(0, t.GetLimits().GetPids()), defaultProcesses)
+}
