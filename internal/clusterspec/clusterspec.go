@@ -68,6 +68,12 @@ const (
 	MetadataAllowed = "allow"
 )
 
+// In a network with the option TeamsOption and the value TeamsConnected, the containers of different teams reach each other.
+const (
+	TeamsOption    = "teams"
+	TeamsConnected = "connect"
+)
+
 // EncryptedOption is the option of a network by which users of Docker ask for encryption. Here that is a setting of the swarm.
 const EncryptedOption = "encrypted"
 
@@ -75,6 +81,9 @@ const EncryptedOption = "encrypted"
 func AllowsMetadata(s *modelv1.NetworkSpec) bool {
 	return s.GetOptions()[MetadataOption] == MetadataAllowed
 }
+
+// ConnectsTeams reports whether a network has the option TeamsOption.
+func ConnectsTeams(s *modelv1.NetworkSpec) bool { return s.GetOptions()[TeamsOption] == TeamsConnected }
 
 // DefaultNetwork returns HostNetwork or IsolatedNetwork.
 func DefaultNetwork(s *modelv1.ClusterSpec) string {

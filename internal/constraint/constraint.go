@@ -151,6 +151,12 @@ func (c Constraint) Equal(other Constraint) bool {
 	return c == other
 }
 
+// OfTeam returns c with a text that names the team whose constraint it is.
+func (c Constraint) OfTeam(name string) Constraint {
+	c.text += " of team " + name
+	return c
+}
+
 // A Spread is a key. The scheduler spreads the tasks of a service evenly over its values.
 type Spread struct {
 	Key

@@ -78,6 +78,9 @@ func validateNetworkOption(f *faults.List, spec *modelv1.NetworkSpec, key string
 		spec.Options[key] = strings.ToLower(strings.TrimSpace(value))
 		f.Check(clusterspec.AllowsMetadata(spec), "option %q: want metadata=allow", text)
 		f.Check(!spec.GetInternal(), "option %q: the containers of an internal network reach no address outside of it", text)
+	case clusterspec.TeamsOption:
+		spec.Options[key] = strings.ToLower(strings.TrimSpace(value))
+		f.Check(clusterspec.ConnectsTeams(spec), "option %q: want teams=connect", text)
 	case clusterspec.EncryptedOption:
 		f.Check(false, "option encrypted: encryption is a setting of the swarm, not of a network: ctl swarm update --data-path-encryption")
 	case "com.docker.network.driver.mtu", "mtu":

@@ -27,8 +27,9 @@ type call struct {
 	method      *method
 	managerSide *managerSide
 	caller      Caller
-	proof       Proof     // set if the caller is a Node
-	user        UserProof // set if the caller is a User with a certificate
+	proof       Proof      // set if the caller is a Node
+	user        UserProof  // set if the caller is a User with a certificate
+	teams       []TeamRole // set if the caller is the user of a team
 	link        *connInfo
 	// forwarded is true if another manager forwarded the call.
 	forwarded bool
@@ -48,7 +49,7 @@ func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if err != nil {
 		return nil, err
 	}
-	ctx = WithCaller(ctx, c.caller)
+	ctx = c.context(ctx)
 	if info.Server == nil {
 		return nil, s.errUnserved()
 	}

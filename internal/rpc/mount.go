@@ -88,7 +88,7 @@ func (p *mountPoint) wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 		next := m.Handler
 		m.Handler = func(_ any, ctx context.Context, dec func(any) error, i grpc.UnaryServerInterceptor) (any, error) {
 			p.awaitManager(ctx)
-			return next(p.get(), ctx, dec, i)
+			return next(p.get(), ctx, dec, scopeUnary(next, i))
 		}
 		out.Methods = append(out.Methods, m)
 	}
@@ -99,7 +99,7 @@ func (p *mountPoint) wrap(desc *grpc.ServiceDesc) *grpc.ServiceDesc {
 			if impl == nil {
 				return p.server.errUnserved()
 			}
-			return next(impl, stream)
+			return scopeStream(next, impl, stream)
 		}
 		out.Streams = append(out.Streams, st)
 	}

@@ -21,6 +21,8 @@ type Action struct {
 	// Roles are the roles that permit the action, those with the fewest permissions
 	// first.
 	Roles []modelv1.UserRole
+	// Teams is true if these roles also permit the action within a team.
+	Teams bool
 	// Limit describes what roles other than admin cannot do with the method. Empty means
 	// no restriction.
 	Limit string
@@ -49,7 +51,7 @@ func Actions(desc *grpc.ServiceDesc) ([]Action, error) {
 		if !m.allows(rpcv1.Who_WHO_USER) || m.policy.GetLocal() {
 			continue
 		}
-		a := Action{Description: m.policy.GetDeed(), Method: path.Base(name), Limit: restrictions[path.Base(name)]}
+		a := Action{Description: m.policy.GetDeed(), Method: path.Base(name), Teams: m.policy.GetTeams(), Limit: restrictions[path.Base(name)]}
 		for _, role := range Roles() {
 			if Grants(role, m.policy.GetNeeds()) {
 				a.Roles = append(a.Roles, role)

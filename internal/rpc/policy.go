@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
@@ -68,6 +69,8 @@ func (m *method) check() error {
 		return fmt.Errorf("method %s: its policy has needs and does not allow users", m.name)
 	case m.allows(rpcv1.Who_WHO_USER) != (p.GetDeed() != ""):
 		return fmt.Errorf("method %s: its policy must have a deed if it allows users, and only then", m.name)
+	case p.GetTeams() && (p.GetLocal() || !Grants(modelv1.UserRole_USER_ROLE_OPERATOR, p.GetNeeds())):
+		return fmt.Errorf("method %s: it is open to teams, and not to a remote operator", m.name)
 	case m.stream && p.GetLeader():
 		return fmt.Errorf("method %s: a stream cannot be forwarded to the leader", m.name)
 	case p.GetLocal() && (p.GetLeader() || p.GetRead()):

@@ -80,7 +80,7 @@ func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 	if err := s.ensureFresh(ss.Context(), c, ss.SetHeader); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(WithCaller(ss.Context(), c.caller))
+	ctx, cancel := context.WithCancelCause(c.context(ss.Context()))
 	defer cancel(nil)
 	o := &openStream{
 		call:    c,
@@ -178,7 +178,10 @@ func (s *Server) recheck(ctx context.Context, was *call) error {
 	if c.caller.Kind == User {
 		c.user = c.newUserProof(was.user.Since, was.user.Stale)
 		c.user.Open = true
-		return s.authoriseUser(ctx, c)
+		if err := s.authoriseUser(ctx, c); err != nil {
+			return err
+		}
+		return c.checkSameStacks(was)
 	}
 	c.proof = c.newProof(was.proof.Since)
 	c.proof.Open = true

@@ -100,6 +100,9 @@ func (s *Server) authoriseUser(ctx context.Context, c *call) error {
 		return err
 	}
 	c.caller.UserRole = role
+	if IsTeamRole(role) {
+		return c.authoriseTeamUser()
+	}
 	if !Grants(role, m.policy.GetNeeds()) {
 		return errMissingRole(c.caller.User, role, m.policy)
 	}

@@ -73,6 +73,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateUser": admins, "Control/ListUsers": admins, "Control/GetUser": admins, "Control/RemoveUser": admins, "Control/ReissueUser": admins,
 	"Control/CreateToken": admins, "Control/ListTokens": admins, "Control/GetToken": admins, "Control/RevokeToken": admins,
 	"Control/AcceptNode": admins, "Control/RejectNode": admins,
+	"Control/CreateTeam": admins, "Control/UpdateTeam": admins, "Control/RemoveTeam": admins, "Control/ListTeams": viewers, "Control/GetTeam": viewers,
 	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins, "Control/ReadNodeReport": admins,
 }
 
@@ -84,6 +85,7 @@ type fakeAuthorizer struct {
 	role  modelv1.UserRole
 	err   error
 	asked []UserProof
+	teams []TeamRole
 }
 
 func (*fakeAuthorizer) Node(context.Context, Proof) (modelv1.Role, error) {

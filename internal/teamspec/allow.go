@@ -182,6 +182,7 @@ func normalVolumeOptions(value string) string {
 		options[key] = text
 	}
 	m := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: "any", VolumeOptions: options}
+	volumespec.ReplacePasswords(&modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Mounts: []*modelv1.Mount{m}}}, "any") // a hidden one is not valid
 	if volumespec.ValidateMount(m) != nil {
 		return ""
 	}

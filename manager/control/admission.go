@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
@@ -30,6 +31,10 @@ type admission struct {
 	running *modelv1.TaskTemplate
 	// chooseTarget sets the target revision of svc, and starts the update to it.
 	chooseTarget func() error
+	// name is that of the service. team owns it, and teamCheck collects the rules that it breaks; both are nil without a team.
+	name      string
+	team      *modelv1.Team
+	teamCheck *teamspec.Check
 	wanted
 	warnings []string
 }
@@ -53,9 +58,10 @@ const (
 	newSettings origin = 1 << iota // create and update
 	rollback
 	fileRotation
+	teamRules // new rules forbid the previous revision
 
 	anyRequest = newSettings | rollback
-	anyOrigin  = anyRequest | fileRotation
+	anyOrigin  = anyRequest | fileRotation | teamRules
 )
 
 // admissionSteps is the only way in for a service. A new rule is a new line.
@@ -63,14 +69,17 @@ var admissionSteps = []struct {
 	run     func(*admission) error
 	origins origin
 }{
+	{(*admission).findTeam, anyRequest},
 	{(*admission).chooseDefaults, newSettings},
 	{(*admission).resolveAndValidate, newSettings},
 	{(*admission).claimName, newSettings},
 	{(*admission).checkAgainstOld, newSettings},
 	{(*admission).inherit, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
+	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
 	{(*admission).revise, anyOrigin},
+	{(*admission).checkTeamRules, anyRequest},
 	{(*admission).claimNetworksAndFiles, anyOrigin},
 	{(*admission).publishPorts, anyRequest},
 	{(*admission).keepClientData, anyRequest},
@@ -120,8 +129,8 @@ func (a *admission) chooseDefaults() error {
 // because the valid settings of a container depend on them.
 func (a *admission) resolveAndValidate() error {
 	name := a.spec.GetName()
-	if name == "" && a.old == nil {
-		name = randomServiceName(a.tx.Snapshot)
+	if a.old == nil {
+		name = a.name
 	}
 	var unresolved error
 	if a.template != nil {

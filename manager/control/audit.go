@@ -34,7 +34,7 @@ func (s *Server) ReadAudit(msg *controlv1.ReadAuditRequest, stream grpc.ServerSt
 	if msg.GetExport() {
 		return s.exportAudit(s.snapshot(), stream)
 	}
-	w := s.cfg.DB.Store().Watch(store.Key{Kind: store.KindAudit}) // before the snapshot, so that no record is missed
+	w := s.cfg.DB.Watch(store.Key{Kind: store.KindAudit}) // before the snapshot, so that no record is missed
 	defer w.Close()
 	snap := s.snapshot()
 	r := &auditReader{msg: msg, stream: stream, lastSeq: msg.GetAfter()}

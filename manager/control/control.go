@@ -2,13 +2,13 @@
 // defaults, commits changes and answers queries.
 //
 // It writes the objects that operators own: the specs of nodes and of the cluster,
-// services with their revisions, users and join tokens. Other packages act on them:
+// services with their revisions, users, teams and join tokens. Other packages act on them:
 // reconcile creates and places tasks, and membership changes the raft group. Package rpc
 // authorizes the callers and selects the manager.
 //
 // The Server embeds those of the packages nodes, volumes and explain. They and this package find objects with package
 // lookup, show them with package display and commit changes with package request. A service changes only through
-// admissionSteps.
+// admissionSteps. The user of a team reaches only the server of ForTeams.
 //
 // Invariants:
 //
@@ -35,6 +35,7 @@ import (
 	"github.com/skep-project/skep/manager/control/explain"
 	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -75,7 +76,7 @@ type Config struct {
 	DB    *store.DB
 	Group Group
 	// Events contains the recent events. It must observe the store of DB.
-	Events *events.Buffer
+	Events events.Reader
 	// Users issues the certificates of users.
 	Users UserCA
 	// Roots creates the next root CA.
@@ -117,8 +118,9 @@ type Server struct {
 	*volumeServer
 	*explainServer
 
-	cfg     Config
-	fetches *rate.Limiter // see fetchRate
+	cfg       Config
+	fetches   *rate.Limiter // see fetchRate
+	teamRates teams.Rates
 }
 
 // The aliases give the embedded servers different names.
@@ -135,11 +137,15 @@ func New(cfg Config) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+	return newServer(cfg), nil
+}
+
+func newServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, fetches: rate.NewLimiter(fetchRate, fetchBurst)}
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
 	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
-	return s, nil
+	return s
 }
 
 func (s *Server) snapshot() *store.Snapshot { return s.cfg.DB.Snapshot() }

@@ -16,7 +16,7 @@ import (
 // mayOnlyDiscover reports whether the caller has a role without the permission to see whole objects.
 func mayOnlyDiscover(ctx context.Context) bool {
 	c, ok := rpc.FromContext(ctx)
-	return ok && c.Kind == rpc.User && c.UserRole != modelv1.UserRole_USER_ROLE_UNSPECIFIED && !rpc.Grants(c.UserRole, rpcv1.Need_NEED_VIEW)
+	return ok && c.Kind == rpc.User && c.UserRole != modelv1.UserRole_USER_ROLE_UNSPECIFIED && !rpc.IsTeamRole(c.UserRole) && !rpc.Grants(c.UserRole, rpcv1.Need_NEED_VIEW)
 }
 
 func discoveredNode(v *controlv1.NodeView) *controlv1.NodeView {

@@ -16,9 +16,11 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -142,6 +144,9 @@ func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", ft.name, name),
 			fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", ft.name, name))
 	}
+	if err := teams.Admit(tx, ft.name, name, teamspec.Use{Objects: 1, FileBytes: int64(size)}, f.GetSpec()); err != nil {
+		return err
+	}
 	if err := checkTotal(tx.Snapshot, size); err != nil {
 		return err
 	}
@@ -153,7 +158,7 @@ func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
 func checkTotal(snap *store.Snapshot, size int) error {
 	count, total := 1, size
 	for _, ft := range []fileType{secrets, configs} {
-		for f := range snap.Files(ft.kind) {
+		for f := range snap.Whole().Files(ft.kind) {
 			count, total = count+1, total+len(f.GetData())
 		}
 	}
@@ -194,6 +199,9 @@ func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Messag
 		next := store.WithoutData(f)
 		next.Spec = proto.CloneOf(f.GetSpec())
 		next.Spec.Labels = spec.GetLabels()
+		if err := teams.Admit(tx, ft.name, next.GetSpec().GetName(), teamspec.Use{}, next.GetSpec()); err != nil {
+			return err
+		}
 		return tx.PutFile(next)
 	})
 	return a.Object.Bytes(), err

@@ -68,6 +68,8 @@ func network(snap *store.Snapshot, ref string) (*modelv1.Network, error) {
 		hint = "it has no settings: services with --network host use the addresses of their hosts"
 	case isIsolatedNetwork(ref):
 		hint = "the managers create it with the first service that uses it"
+	case !snap.InScope(ref):
+		hint = "an admin can share a network with a team: ctl team update --allow network=NETWORK TEAM"
 	default:
 		return nil, err
 	}
@@ -117,6 +119,9 @@ func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetwork
 		n := tx.Network(x)
 		if n == nil || n.GetRemoving() {
 			return nil // already removed
+		}
+		if name := n.GetSpec().GetName(); !tx.InScope(name) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "network %s is shared, and no team may remove it", name), "ask an admin of the swarm")
 		}
 		if err := refuseInUse(tx, n); err != nil {
 			return err

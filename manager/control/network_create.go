@@ -20,7 +20,10 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -53,6 +56,12 @@ func admitNetwork(tx *store.Tx, x id.ID, requested *modelv1.NetworkSpec) error {
 	}
 	if value, has := requested.GetOptions()[clusterspec.EncryptedOption]; has && tx.FeatureLevel() >= featurelevel.Third {
 		keepOption(spec, clusterspec.EncryptedOption, value) // without it, programs that compare options replace the network
+	}
+	if _, has := spec.GetOptions()[clusterspec.TeamsOption]; has && tx.FeatureLevel() < featurelevel.Fourth {
+		return request.RefuseLevel("the option "+clusterspec.TeamsOption+" needs", featurelevel.Fourth, tx.FeatureLevel())
+	}
+	if err := teams.Admit(tx, "network", spec.GetName(), teamspec.Use{Objects: 1}, spec); err != nil {
+		return err
 	}
 	return createNetwork(tx, &modelv1.Network{Id: x.Bytes(), Spec: spec}, subnets)
 }
@@ -87,7 +96,7 @@ func createNetwork(tx *store.Tx, n *modelv1.Network, subnets []netip.Prefix) err
 	if _, held := tx.Holder(store.ClaimNetworkName, name); held {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "network %s already exists", name), "choose another name")
 	}
-	newest, count := newestChosen(tx.Snapshot)
+	newest, count := newestChosen(tx.Whole())
 	if count >= maxNetworks {
 		return refuseMoreNetworks()
 	}
@@ -164,7 +173,7 @@ func chooseSubnet(snap *store.Snapshot, pools networkspec.Pools, newest netip.Pr
 				return false
 			}
 			for b := range networkspec.Blocks(subnet) {
-				if _, held := snap.Holder(store.ClaimSubnet, b.String()); held || hosts[b] {
+				if _, held := snap.Whole().Holder(store.ClaimSubnet, b.String()); held || hosts[b] {
 					return false
 				}
 			}

@@ -18,9 +18,9 @@ import (
 
 // isolatedByDefault reports whether a new service without networks gets the isolated network. It
 // gets that of its hosts in a cluster that is older than networks, and while one is not at their
-// feature level.
-func isolatedByDefault(snap *store.Snapshot) bool {
-	return clusterspec.DefaultNetwork(snap.Cluster().GetSpec()) == clusterspec.IsolatedNetwork && snap.FeatureLevel() >= featurelevel.Second
+// feature level. A team never gets that.
+func (a *admission) isolatedByDefault() bool {
+	return a.team != nil || clusterspec.DefaultNetwork(a.tx.Cluster().GetSpec()) == clusterspec.IsolatedNetwork && a.tx.FeatureLevel() >= featurelevel.Second
 }
 
 // resolveNetworks sets the networks of the wanted template. After an error, it is only fit to find other errors.
@@ -34,7 +34,7 @@ func (a *admission) resolveNetworks(service string) (err error) {
 	if len(a.template.GetNetworks()) == 0 {
 		a.template.Networks = a.running.GetNetworks()
 	}
-	after, err := a.networks.networksAfter(a.tx, service, a.template.GetNetworks(), a.running.GetNetworks())
+	after, err := a.networksAfter(service, a.template.GetNetworks(), a.running.GetNetworks())
 	if err == nil {
 		a.template.Networks = after
 	}
@@ -47,15 +47,15 @@ func (a *admission) resolveNetworks(service string) (err error) {
 func (a *admission) firstNetworks(name string) ([]*modelv1.NetworkMembership, error) {
 	tx, edit, tpl := a.tx, a.networks, a.template
 	ports := len(a.spec.GetPorts())+len(tpl.GetHostPorts()) > 0
-	if !edit.isEmpty() || len(tpl.GetNetworks()) > 0 || !ports && !isolatedByDefault(tx.Snapshot) {
+	if !edit.isEmpty() || len(tpl.GetNetworks()) > 0 || !ports && !a.isolatedByDefault() {
 		return edit.apply(tx, name, tpl.GetNetworks(), nil)
 	}
-	if !isolatedByDefault(tx.Snapshot) {
+	if !a.isolatedByDefault() {
 		a.warnings = append(a.warnings, "the service is in the network isolated, because it publishes ports; the default of the swarm is the network of the hosts")
 	}
 	edit.add = []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}}
 	networks, err := edit.apply(tx, name, nil, nil)
-	if r := rpc.RefusalOf(err); r != nil && !ports {
+	if r := rpc.RefusalOf(err); r != nil && !ports && a.team == nil {
 		return nil, rpc.Refuse(err, r.GetHint()+"; or let the service use the network of its hosts: --network host")
 	}
 	return networks, err
@@ -64,9 +64,10 @@ func (a *admission) firstNetworks(name string) ([]*modelv1.NetworkMembership, er
 // networksAfter returns the networks of a service after an update. have are those in the request's
 // template, and before are those that the service has now. A service that loses its last network
 // gets the default one.
-func (e networkEdit) networksAfter(tx *store.Tx, service string, have, before []*modelv1.NetworkMembership) ([]*modelv1.NetworkMembership, error) {
+func (a *admission) networksAfter(service string, have, before []*modelv1.NetworkMembership) ([]*modelv1.NetworkMembership, error) {
+	tx, e := a.tx, a.networks
 	after, err := e.apply(tx, service, have, before)
-	if err != nil || len(after) > 0 || len(before) == 0 || slices.ContainsFunc(e.add, isHostNetwork) || !isolatedByDefault(tx.Snapshot) {
+	if err != nil || len(after) > 0 || len(before) == 0 || slices.ContainsFunc(e.add, isHostNetwork) || !a.isolatedByDefault() {
 		return after, err
 	}
 	after, err = connect(tx, service, nil, []*controlv1.NetworkRef{{Ref: clusterspec.IsolatedNetwork}})

@@ -30,7 +30,11 @@ const (
 // nodeView returns a node with its state as a manager, as this manager sees it.
 func (s *Server) nodeView(snap *store.Snapshot, n *modelv1.Node) *controlv1.NodeView {
 	x := idOf(n.GetId())
-	return &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self, Manager: s.managerStatus(snap, x)}
+	view := &controlv1.NodeView{Node: publicNode(n), Self: x == s.cfg.Self, Manager: s.managerStatus(snap, x)}
+	if snap.IsForTeams() { // the description names the volumes of all teams
+		return discoveredNode(view)
+	}
+	return view
 }
 
 // managerStatus returns the state of a node as a member of the raft group, or nil if it is none.

@@ -103,6 +103,9 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
 	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
 	const hint = "choose another port"
+	if tx.IsForTeams() && countPortClaims(tx.Whole(), p, everyNode) > countPortClaims(tx.Snapshot, p, everyNode) {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is not available", name, port), hint)
+	}
 	if owner, held := tx.Holder(store.ClaimPort, store.PortKey(p)); held && owner != x {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s", name, port, tx.Service(owner).GetSpec().GetName()), hint)
 	}
@@ -130,6 +133,17 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 		}
 	}
 	return nil
+}
+
+// countPortClaims counts the claims that can exclude a port.
+func countPortClaims(snap *store.Snapshot, p *modelv1.PublishedPort, everyNode bool) (n int) {
+	if everyNode {
+		n = len(slices.Collect(snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")))
+	}
+	if snap.Claim(store.ClaimPort, store.PortKey(p)) != nil {
+		n++
+	}
+	return n
 }
 
 // usesHostPort reports whether one of these revisions of a service publishes the port in mode
@@ -169,7 +183,7 @@ func choosePort(tx *store.Tx, p *modelv1.PublishedPort, others []*modelv1.Publis
 	for i := range uint32(count) {
 		p.Published = clusterspec.FirstChosenPort + (start+i)%count
 		taken := slices.ContainsFunc(others, func(o *modelv1.PublishedPort) bool { return o != p && portspec.Of(o) == portspec.Of(p) })
-		if !taken && portUse(tx.Snapshot, p) == "" && tx.Publisher(p) == nil {
+		if !taken && portUse(tx.Snapshot, p) == "" && tx.Whole().Publisher(p) == nil {
 			return nil
 		}
 	}

@@ -173,7 +173,7 @@ func (s *Server) AbortRootRotation(ctx context.Context, msg *controlv1.AbortRoot
 // WatchRoot sends the root CA, and sends it again after each change, at most once per
 // watchRootInterval. The stream ends if this manager loses contact with the quorum.
 func (s *Server) WatchRoot(_ *controlv1.WatchRootRequest, stream grpc.ServerStreamingServer[controlv1.WatchRootResponse]) error {
-	w := s.cfg.DB.Store().Watch(store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindUser})
+	w := s.cfg.DB.Watch(store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindUser})
 	defer w.Close()
 	ticker := time.NewTicker(contactInterval)
 	defer ticker.Stop()

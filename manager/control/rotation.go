@@ -14,8 +14,10 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -36,6 +38,10 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Messag
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, next id.ID) error {
 		f := tx.File(x)
 		if err := ft.checkRotation(tx.Snapshot, f, ref); err != nil {
+			return err
+		}
+		// Only a larger version counts, so that a team at its limit can replace a leaked secret.
+		if err := teams.Admit(tx, ft.name, f.GetSpec().GetName(), teamspec.Use{FileBytes: int64(len(data) - len(f.GetData()))}); err != nil {
 			return err
 		}
 		if err := checkTotal(tx.Snapshot, len(data)); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -183,7 +184,7 @@ func removeService(tx *store.Tx, x id.ID) error {
 // randomServiceName returns a random name that no service uses.
 func randomServiceName(snap *store.Snapshot) string {
 	for n := 0; ; n++ {
-		name := nameAdjectives[rand.IntN(len(nameAdjectives))] + "_" + nameNouns[rand.IntN(len(nameNouns))]
+		name := teams.NamePrefix(snap) + nameAdjectives[rand.IntN(len(nameAdjectives))] + "_" + nameNouns[rand.IntN(len(nameNouns))]
 		if n >= 3 {
 			name = fmt.Sprintf("%s%d", name, rand.IntN(n))
 		}

@@ -66,7 +66,7 @@ func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []stri
 		warnings = append(warnings, fmt.Sprintf("service %s: under start-first, the old and the new task use a pinned volume at the same time; "+
 			"for a database, use --update-order stop-first", spec.GetName()))
 	}
-	g, err := schedule.GroupOf(idOf(svc.GetId()), revision)
+	g, err := schedule.GroupOf(idOf(svc.GetId()), revision, snap.TeamOf(spec.GetName()))
 	if err != nil || spec.GetGlobal() == nil || len(g.Constraints) == 0 {
 		return warnings
 	}
@@ -76,5 +76,5 @@ func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []stri
 		}
 	}
 	return append(warnings, fmt.Sprintf("service %s runs on no node, because none satisfies %s", spec.GetName(),
-		strings.Join(revision.GetTemplate().GetPlacement().GetConstraints(), " and ")))
+		strings.Join(slices.Concat(snap.TeamOf(spec.GetName()).GetSpec().GetConstraints(), revision.GetTemplate().GetPlacement().GetConstraints()), " and ")))
 }

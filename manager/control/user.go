@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -100,7 +101,7 @@ func (s *Server) CreateUser(ctx context.Context, msg *controlv1.CreateUserReques
 func checkNewUser(msg *controlv1.CreateUserRequest) (ca.PublicKey, error) {
 	var f faults.List
 	f.AddError("name", ca.CheckUserName(msg.GetName()))
-	f.Check(rpc.IsRole(msg.GetRole()), "role %v: want discovery, viewer, operator, rotator or admin", msg.GetRole())
+	validateRole(&f, msg.GetRole(), msg.GetGrants())
 	validateLifetime(&f, msg.GetTtl())
 	key, err := ca.ParseCSR(msg.GetCsr())
 	f.AddError("key", err)
@@ -116,7 +117,8 @@ func validateLifetime(f *faults.List, ttl int64) {
 // sameUser returns nil if u has the role and the key of the request, otherwise
 // ErrAlreadyExists.
 func sameUser(u *modelv1.User, msg *controlv1.CreateUserRequest, key ca.PublicKey) error {
-	if u.GetRole() == msg.GetRole() && bytes.Equal(u.GetCurrent().GetKeySha256(), key.SHA256[:]) {
+	sameGrants := slices.EqualFunc(u.GetGrants(), msg.GetGrants(), func(a, b *modelv1.Grant) bool { return proto.Equal(a, b) })
+	if u.GetRole() == msg.GetRole() && sameGrants && bytes.Equal(u.GetCurrent().GetKeySha256(), key.SHA256[:]) {
 		return nil
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "user %s already exists", msg.GetName()),
@@ -131,7 +133,10 @@ func (s *Server) createUser(ctx context.Context, tx *store.Tx, x id.ID, msg *con
 	if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
 		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
 	}
-	u := &modelv1.User{Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Ttl: msg.GetTtl(), CreatedBy: by}
+	if err := holdTeams(tx, msg.GetGrants()); err != nil {
+		return err
+	}
+	u := &modelv1.User{Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Grants: msg.GetGrants(), Ttl: msg.GetTtl(), CreatedBy: by}
 	if u.GetTtl() == 0 {
 		u.Ttl = int64(ca.UserLifetime)
 	}

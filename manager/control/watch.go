@@ -28,7 +28,7 @@ func (s *Server) WatchService(msg *controlv1.WatchServiceRequest, stream grpc.Se
 	x := idOf(svc.GetId())
 	// The view of a task contains the name of its node and the time at which the contact
 	// to the node was lost, so changes of nodes matter too.
-	w := s.cfg.DB.Store().Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode})
+	w := s.cfg.DB.Watch(store.Key{Kind: store.KindService, ID: x}, store.KeyTasksOfService(x), store.Key{Kind: store.KindNode})
 	defer w.Close()
 	pulls := make(chan nodes.Progress)
 	if msg.GetPulls() {

@@ -11,11 +11,11 @@ import (
 // records.
 const recheckPeriod = time.Minute
 
-// Watch calls recheck at once, after each change of a node, a user, the raft group or the roots,
+// Watch calls recheck at once, after each change of a node, a user, a team, the raft group or the roots,
 // and once a minute, until ctx ends. rpc.Server.Recheck is meant for this. Watch calls it
 // again after a barrier has shown which members' certificates have no record.
 func (a *Authorizer) Watch(ctx context.Context, recheck func()) error {
-	w := a.Store.Watch(store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindUser}, store.Key{Kind: store.KindMember}, store.Key{Kind: store.KindCluster})
+	w := a.Store.Watch(store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindUser}, store.Key{Kind: store.KindTeam}, store.Key{Kind: store.KindMember}, store.Key{Kind: store.KindCluster})
 	defer w.Close()
 	tick := time.NewTicker(recheckPeriod)
 	defer tick.Stop()

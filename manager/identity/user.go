@@ -6,6 +6,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -76,4 +77,17 @@ func userResult(u *modelv1.User, status certStatus, p rpc.UserProof) error {
 // reissue returns the hint for a user whose certificate is not valid.
 func reissue(name string) string {
 	return fmt.Sprintf("ask an admin for a new certificate: ctl user renew %s -o FILE", name)
+}
+
+var _ rpc.TeamAuthorizer = (*Authorizer)(nil)
+
+// TeamRoles returns the roles that a user has in teams.
+func (a *Authorizer) TeamRoles(user id.ID) (roles []rpc.TeamRole) {
+	snap := a.Store.Snapshot()
+	for _, g := range snap.User(user).GetGrants() {
+		if t := snap.TeamByName(g.GetTeam()); t != nil {
+			roles = append(roles, rpc.TeamRole{Team: t.GetSpec(), Role: g.GetRole()})
+		}
+	}
+	return roles
 }

@@ -41,6 +41,7 @@ type refusalKey struct {
 
 // NewPreview returns the preview of a snapshot.
 func NewPreview(snap *store.Snapshot) *Preview {
+	snap = snap.Whole() // the tasks of all teams take room on the nodes
 	w := &watcher{now: snap.Now(), dirty: make(map[id.ID]struct{}), lastAddresses: make(map[id.ID]netip.Addr)}
 	w.reset(snap)
 	return &Preview{round: newRound(Config{Log: slog.New(slog.DiscardHandler)}, snap, w), refusals: make(map[refusalKey]refusalList)}

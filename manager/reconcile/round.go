@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/schedule"
@@ -156,7 +157,8 @@ func (r *round) group(rev revision) *schedule.Group {
 	if g, ok := r.groups[rev]; ok {
 		return g
 	}
-	g, err := schedule.GroupOf(rev.service, r.snap.Revision(rev.service, rev.number))
+	team := r.snap.TeamOfService(rev.service)
+	g, err := schedule.GroupOf(rev.service, r.snap.Revision(rev.service, rev.number), team)
 	if err != nil {
 		// Control accepts only valid placements, so a newer version wrote this one. Running
 		// tasks stay: only new ones could get the wrong node.
@@ -164,9 +166,24 @@ func (r *round) group(rev revision) *schedule.Group {
 			slog.String("service", rev.service.String()), slog.Any("err", err))
 		g.Unreadable = err.Error()
 	}
+	g.Unreadable = cmp.Or(g.Unreadable, r.brokenRules(rev, team))
 	g.Encrypted = r.snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
 	r.groups[rev] = &g
 	return &g
+}
+
+// brokenRules returns why a revision may not run under the present rules of its team, or "". Package control checks the revisions
+// in use. But during a paused update, a slot can return to an older one that only an ended task has.
+func (r *round) brokenRules(rev revision, team *modelv1.Team) string {
+	svc := r.snap.Service(rev.service)
+	if team == nil || rev.number == svc.GetTarget() {
+		return ""
+	}
+	check := teamspec.NewCheck(team.GetSpec(), svc.GetSpec().GetName(), func(x []byte) string { return r.snap.Network(idOf(x)).GetSpec().GetName() })
+	if check.Settings(r.snap.Revision(rev.service, rev.number).GetTemplate()); check.Failed() {
+		return check.Text()
+	}
+	return ""
 }
 
 // failedItself reports whether t has failed before a manager asked it to stop.

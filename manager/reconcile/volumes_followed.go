@@ -125,7 +125,7 @@ func (f *Follower) follows(number uint64, m *modelv1.Mount, v *modelv1.Volume) b
 // allowsNodeOf reports whether the node of v satisfies the constraints of a revision.
 func (f *Follower) allowsNodeOf(number uint64, v *modelv1.Volume) bool {
 	service, node := idOf(f.service.GetId()), f.snap.Node(idOf(v.GetNode()))
-	g, err := schedule.GroupOf(service, f.snap.Revision(service, number))
+	g, err := schedule.GroupOf(service, f.snap.Revision(service, number), f.snap.TeamOfService(service))
 	if err != nil || node == nil {
 		return false
 	}

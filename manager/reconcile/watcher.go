@@ -111,7 +111,7 @@ func hasStopped(s *modelv1.NodeStatus) bool {
 func newWatcher(s *store.Store) *watcher {
 	w := &watcher{
 		store: s,
-		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask},
+		watch: s.Watch(store.Key{Kind: store.KindService}, store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindTeam},
 			store.Key{Kind: store.KindNode}, store.Key{Kind: store.KindCluster}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindVolume}),
 		dirty: make(map[id.ID]struct{}), wakes: make(map[id.ID]time.Time),
 		unplaced: make(map[id.ID]bool), globals: make(map[id.ID]map[id.ID]string), emptier: make(map[id.ID]struct{}),
@@ -191,7 +191,7 @@ func (w *watcher) apply(snap *store.Snapshot, c store.Change) {
 		for v := range snap.ClaimsOn(store.InUse(store.KindNetwork), c.ID().String()+"/") { // it can have more addresses
 			w.mark(idOf(v.GetOwner()))
 		}
-	case store.KindCluster:
+	case store.KindCluster, store.KindTeam:
 		for s := range snap.Services() {
 			w.mark(idOf(s.GetId()))
 		}

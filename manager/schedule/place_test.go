@@ -36,7 +36,7 @@ var (
 )
 
 func must(t interface{ Fatal(...any) }, template *modelv1.TaskTemplate, service id.ID) *Group {
-	g, err := GroupOf(service, &modelv1.Revision{Template: template})
+	g, err := GroupOf(service, &modelv1.Revision{Template: template}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

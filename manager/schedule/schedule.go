@@ -174,9 +174,9 @@ type Group struct {
 	counted map[id.ID]int
 }
 
-// GroupOf returns the group for the tasks of revision r. It returns an error for an
+// GroupOf returns the group for the tasks of revision r. team owns the service, and may be nil. It returns an error for an
 // invalid constraint or preference. Package control accepts only valid ones.
-func GroupOf(service id.ID, r *modelv1.Revision) (Group, error) {
+func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, error) {
 	t := r.GetTemplate()
 	g := Group{
 		Service:      service,
@@ -186,11 +186,21 @@ func GroupOf(service id.ID, r *modelv1.Revision) (Group, error) {
 		MaxPerNode:   t.GetPlacement().GetMaxReplicasPerNode(),
 		Platforms:    t.GetPlacement().GetPlatforms(),
 	}
+	if team != nil { // older agents do not separate teams
+		g.FeatureLevel = max(g.FeatureLevel, featurelevel.Fourth)
+	}
 	for _, p := range t.GetHostPorts() {
 		g.Reserve.Ports = append(g.Reserve.Ports, portspec.Of(p))
 	}
 	for _, d := range t.GetContainer().GetDevices() {
 		g.Devices = append(g.Devices, d.GetSource())
+	}
+	for _, s := range team.GetSpec().GetConstraints() {
+		c, err := constraint.Parse(s)
+		if err != nil {
+			return g, err
+		}
+		g.Constraints = append(g.Constraints, c.OfTeam(team.GetSpec().GetName()))
 	}
 	for _, s := range t.GetPlacement().GetConstraints() {
 		c, err := constraint.Parse(s)

@@ -53,7 +53,7 @@ func missingTasksOf(snap *store.Snapshot, svc *modelv1.Service, lost map[string]
 // nodesWithoutTask counts the nodes in service that satisfy the constraints of a global service and are no key of served.
 func nodesWithoutTask(snap *store.Snapshot, svc *modelv1.Service, served map[id.ID]bool) (count int) {
 	service := id.ID(svc.GetId())
-	g, _ := schedule.GroupOf(service, snap.Revision(service, svc.GetTarget())) // with an unreadable placement, more nodes count
+	g, _ := schedule.GroupOf(service, snap.Revision(service, svc.GetTarget()), snap.TeamOfService(service)) // with an unreadable placement, more nodes count
 	for n := range snap.Nodes() {
 		if _, hasTask := served[id.ID(n.GetId())]; !hasTask && isInService(n) && g.ViolatedConstraint(new(schedule.NodeOf(n))) == "" {
 			count++

@@ -95,7 +95,7 @@ func (tx *Tx) RenewTeamUse(t *modelv1.Team) error {
 // renewClaim expects the version of a claim, and gives it a new one.
 func (tx *Tx) renewClaim(kind, key string, owner id.ID) (err error) {
 	tx.expectBase(KindClaim, ClaimKey(kind, key))
-	if holder, held := tx.Holder(kind, key); held {
+	if holder, held := tx.Whole().Holder(kind, key); held {
 		err = tx.Release(kind, key, holder)
 	}
 	return errors.Join(err, tx.Claim(kind, key, owner))

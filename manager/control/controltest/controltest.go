@@ -25,12 +25,14 @@ import (
 type World struct {
 	*swarmtest.World
 	*control.Server
+	// Events is empty unless the test lets it observe the store.
+	Events *events.Buffer
 }
 
 // NewWorld returns a swarm with the given number of managers, see [swarmtest.World.Init]. Its server cannot ask nodes.
 func NewWorld(t *testing.T, managers byte) *World {
 	t.Helper()
-	w := &World{World: swarmtest.New(t)}
+	w := &World{World: swarmtest.New(t), Events: &events.Buffer{}}
 	w.Init(managers, nil, false)
 	w.SetCallNode(nil)
 	return w
@@ -39,15 +41,20 @@ func NewWorld(t *testing.T, managers byte) *World {
 // SetCallNode replaces the server by one whose agents answer with call.
 func (w *World) SetCallNode(call swarmtest.Call) {
 	w.Helper()
-	s, err := control.New(control.Config{
-		Self: swarmtest.Num(1), DB: w.DB, Group: w.Group, Events: &events.Buffer{}, CallNode: call,
-		RecordUse: func(context.Context, rpc.Caller, *logv1.AuditEvent) error { return nil },
-		Users:     struct{ control.UserCA }{}, Roots: struct{ control.RootRotator }{},
-		Managers:       func(*store.Snapshot) *cav1.ManagerList { return &cav1.ManagerList{} },
-		SignCheckpoint: func(*modelv1.RootCA, audit.Purpose, *audit.Seal) error { return errdefs.ErrNotImplemented },
-	})
+	s, err := control.New(w.Config(call))
 	if err != nil {
 		w.Fatal(err)
 	}
 	w.Server, w.API = s, s
+}
+
+// Config returns the configuration of a server whose agents answer with call.
+func (w *World) Config(call swarmtest.Call) control.Config {
+	return control.Config{
+		Self: swarmtest.Num(1), DB: w.DB, Group: w.Group, Events: w.Events, CallNode: call,
+		RecordUse: func(context.Context, rpc.Caller, *logv1.AuditEvent) error { return nil },
+		Users:     struct{ control.UserCA }{}, Roots: struct{ control.RootRotator }{},
+		Managers:       func(*store.Snapshot) *cav1.ManagerList { return &cav1.ManagerList{} },
+		SignCheckpoint: func(*modelv1.RootCA, audit.Purpose, *audit.Seal) error { return errdefs.ErrNotImplemented },
+	}
 }

@@ -37,12 +37,15 @@ func (e *Evictions) evicts(n *modelv1.Node, t *store.Task) bool {
 		return true
 	}
 	rev := e.snap.Revision(t.Service, t.Revision)
-	if n == nil || len(rev.GetTemplate().GetPlacement().GetConstraints()) == 0 {
+	if n == nil || rev == nil {
 		return false
 	}
 	if e.groups[rev] == nil {
-		g, _ := schedule.GroupOf(t.Service, rev) // a constraint that this version cannot read evicts no task
+		g, _ := schedule.GroupOf(t.Service, rev, e.snap.TeamOfService(t.Service)) // a constraint that this version cannot read evicts no task
 		e.groups[rev] = &g
+	}
+	if len(e.groups[rev].Constraints) == 0 {
+		return false
 	}
 	node := schedule.NodeOf(n)
 	return e.groups[rev].EvictingConstraint(&node) != ""

@@ -37,7 +37,7 @@ func OwnNodeRefusal(snap *store.Snapshot, t *store.Task) string {
 	if t.Slot != 0 || n == nil {
 		return ""
 	}
-	g, _ := schedule.GroupOf(t.Service, snap.Revision(t.Service, t.Revision)) // the refusal of the service names an unreadable placement
+	g, _ := schedule.GroupOf(t.Service, snap.Revision(t.Service, t.Revision), snap.TeamOfService(t.Service)) // the refusal of the service names an unreadable placement
 	return g.Refusal(new(schedule.NodeOf(n)))
 }
 
@@ -83,7 +83,7 @@ func (c Coverage) LeftOut(svc *modelv1.Service) (nodes []id.ID) {
 			covered[t.Node] = true
 		}
 	}
-	g, _ := schedule.GroupOf(x, c.snap.Revision(x, revision)) // with an unreadable placement, more nodes count
+	g, _ := schedule.GroupOf(x, c.snap.Revision(x, revision), c.snap.TeamOfService(x)) // with an unreadable placement, more nodes count
 	all := c.nodes()
 	for i := range all {
 		if n := &all[i]; !covered[n.ID] && (run == nil || n.joinedAt <= run.GetStartedAt()) && g.ViolatedConstraint(&n.Node) == "" {

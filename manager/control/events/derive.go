@@ -21,6 +21,7 @@ const (
 	TypeSecret  = "secret"
 	TypeConfig  = "config"
 	TypeVolume  = "volume"
+	TypeTeam    = "team"
 	// TypeUser events are visible only to callers who may list users.
 	TypeUser = "user"
 	// TypeToken events are visible only to callers who may list join tokens.
@@ -69,7 +70,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 		case store.KindMember:
 			eb.member(c)
 			continue
-		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume:
+		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume, store.KindTeam:
 		default:
 			continue
 		}
@@ -99,6 +100,8 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 			eb.file(TypeConfig, x, before.File(x), after.File(x))
 		case store.KindVolume:
 			eb.volume(x, before.Volume(x), after.Volume(x))
+		case store.KindTeam:
+			eb.team(x, before.Team(x), after.Team(x))
 		}
 	}
 	return eb.out

@@ -42,7 +42,8 @@ func (e *Entry) Passes(f *controlv1.EventFilter) bool {
 	v := e.Event
 	named := slices.Contains(f.GetActions(), v.GetAction())
 	switch {
-	case len(f.GetTypes()) > 0 && !slices.Contains(f.GetTypes(), v.GetType()),
+	case v == nil, // see Scoped
+		len(f.GetTypes()) > 0 && !slices.Contains(f.GetTypes(), v.GetType()),
 		len(f.GetActions()) > 0 && !named,
 		v.GetType() == TypeTask && intermediateActions[v.GetAction()] && !f.GetAll() && !named:
 		return false

@@ -76,6 +76,9 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, nodesWithNetworks(snap, []*store.Task{t}))
 		e.task(t)
 		s.explainCommits(ctx, e)
+	case snap.IsForTeams():
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "explain node %s: the users of teams see only its state", display.NodeName(n)),
+			`"ctl node ls" shows it; ask an admin for more`)
 	default:
 		resp.Object = "node " + display.NodeName(n)
 		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))

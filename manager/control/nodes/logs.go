@@ -88,7 +88,7 @@ type logStream struct {
 }
 
 func (s *logStream) run(ctx context.Context) error {
-	watch := s.cfg.DB.Store().Watch(s.tasks.keys()...)
+	watch := s.cfg.DB.Watch(s.tasks.keys()...)
 	defer watch.Close()
 	// The first message shows the client that this manager answers, also if there are no lines yet.
 	if err := s.send(&controlv1.ReadServiceLogsResponse{}); err != nil {

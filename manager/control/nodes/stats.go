@@ -36,6 +36,7 @@ func (s *Server) WatchStats(msg *controlv1.WatchStatsRequest, client grpc.Server
 	if interval < minStatsInterval || interval > maxStatsInterval {
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "statistics: interval %v: want %v to %v", interval, minStatsInterval, maxStatsInterval)
 	}
+	msg.Nodes = msg.GetNodes() && !snap.IsForTeams() // teams get the values of their tasks only
 	tasks, err := statsTasks(snap, msg.GetRefs())
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/reconcile"
@@ -21,13 +22,13 @@ const maxCheckedSlots = 1000
 // It is no error, because the labels of the node can change, and the volume can move.
 func pinWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []string) {
 	revision, name := snap.Revision(idOf(svc.GetId()), svc.GetTarget()), svc.GetSpec().GetName()
-	if len(revision.GetTemplate().GetPlacement().GetConstraints()) == 0 {
+	if len(revision.GetTemplate().GetPlacement().GetConstraints()) == 0 && snap.TeamOf(name) == nil {
 		return nil
 	}
 	for _, v := range serviceVolumes(snap, svc) {
 		if c := constraintAgainst(snap, svc, svc.GetTarget(), v); c != "" && len(warnings) < maxListed {
 			warnings = append(warnings, fmt.Sprintf("service %s: volume %s is pinned to node %s, which does not satisfy the constraint %s, so no task can run with the volume; "+
-				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(name, c), moveHint(snap, svc, v)))
+				"remove the constraint: %s; %s", name, v.GetName(), volumeNode(snap, v), c, constraintRemoval(snap, name, c), moveHint(snap, svc, v)))
 		}
 	}
 	return warnings
@@ -58,13 +59,13 @@ func Conflict(snap *store.Snapshot, svc *modelv1.Service, revision uint64, v *mo
 	if c == "" {
 		return "", ""
 	}
-	return constraintRemoval(svc.GetSpec().GetName(), c), moveHint(snap, svc, v)
+	return constraintRemoval(snap, svc.GetSpec().GetName(), c), moveHint(snap, svc, v)
 }
 
 // constraintAgainst returns the first constraint of a revision that the node of v violates, or "".
 func constraintAgainst(snap *store.Snapshot, svc *modelv1.Service, number uint64, v *modelv1.Volume) string {
 	service, node := idOf(svc.GetId()), snap.Node(idOf(v.GetNode()))
-	g, err := schedule.GroupOf(service, snap.Revision(service, number))
+	g, err := schedule.GroupOf(service, snap.Revision(service, number), snap.TeamOfService(service))
 	if err != nil || node == nil { // the reason of the task names these faults
 		return ""
 	}
@@ -73,8 +74,14 @@ func constraintAgainst(snap *store.Snapshot, svc *modelv1.Service, number uint64
 }
 
 // constraintRemoval returns the command that removes a constraint, quoted for a shell.
-func constraintRemoval(service, constraint string) string {
-	return "ctl service update --constraint-rm '" + strings.ReplaceAll(constraint, "'", `'\''`) + "' " + service
+func constraintRemoval(snap *store.Snapshot, service, text string) string {
+	kind, name, team := "service", service, snap.TeamOf(service).GetSpec()
+	for _, typed := range team.GetConstraints() {
+		if c, _ := constraint.Parse(typed); c.OfTeam(team.GetName()).String() == text {
+			kind, name, text = "team", team.GetName(), typed
+		}
+	}
+	return "ctl " + kind + " update --constraint-rm '" + strings.ReplaceAll(text, "'", `'\''`) + "' " + name
 }
 
 // moveHint returns how a volume gets to a node that the constraints of a service allow. A move needs the id of the pin

@@ -395,8 +395,11 @@ func (s *Server) markOlderData(ctx context.Context, snap *store.Snapshot, v *mod
 // A new pin then goes to the node that has the data.
 func (s *Server) nodeForVolume(ctx context.Context, snap *store.Snapshot, msg *controlv1.CreateVolumeRequest, m *modelv1.Mount) (*modelv1.Node, []string, error) {
 	n, err := lookup.LiveNode(ctx, snap, s.cfg.Self, msg.GetNode())
-	if err != nil || msg.GetNode() != lookup.Self || msg.GetName() == "" || !volumespec.IsPinned(m) {
+	if err != nil || msg.GetNode() != lookup.Self {
 		return n, nil, err
+	}
+	if n = defaultNode(snap, m.GetSource(), n); msg.GetName() == "" || !volumespec.IsPinned(m) {
+		return n, nil, nil
 	}
 	if v := snap.VolumeByName(msg.GetName()); v != nil {
 		answered, _ := request.IsAnswered(ctx, snap, msg) // pinVolume refuses an invalid request

@@ -20,10 +20,12 @@ import (
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
@@ -54,12 +56,18 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	}
 	mount := &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_VOLUME, Source: msg.GetName(), VolumeDriver: msg.GetDriver(), VolumeOptions: msg.GetOptions()}
 	if mount.GetSource() == "" {
-		mount.Source = randomVolumeName()
+		mount.Source = teams.NamePrefix(snap) + randomVolumeName()
 	}
 	if err := volumespec.ValidateMount(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
+	if err := checkTeamRules(snap, mount, msg.GetLabels()); err != nil {
+		return nil, err
+	}
 	n, warnings, err := s.nodeForVolume(ctx, snap, msg, mount)
+	if err == nil {
+		err = checkTeamNode(snap, mount.GetSource(), n)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -110,6 +118,9 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
+			if err := teams.Admit(tx, "volume", chosen.GetName(), teamspec.Use{Objects: 1}); err != nil {
+				return err
+			}
 			return tx.PutVolume(chosen)
 		case mayChoose(tx.Snapshot, v, n):
 			chosen.Moved = v.GetMoved() || hasOtherCopy(tx.Snapshot, v, n)

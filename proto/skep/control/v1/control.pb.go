@@ -6491,7 +6491,9 @@ type CreateUserRequest struct {
 	// Lifetime of each of the user's certificates, in nanoseconds. 0: 8 h.
 	Ttl int64 `protobuf:"varint,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Certificate request, DER. Only its public key is used.
-	Csr           []byte `protobuf:"bytes,5,opt,name=csr,proto3" json:"csr,omitempty"`
+	Csr []byte `protobuf:"bytes,5,opt,name=csr,proto3" json:"csr,omitempty"`
+	// Roles in teams. With them, role is USER_ROLE_TEAM_OPERATOR if one of them is operator, and else USER_ROLE_TEAM_VIEWER.
+	Grants        []*v1.Grant `protobuf:"bytes,6,rep,name=grants,proto3" json:"grants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6557,6 +6559,13 @@ func (x *CreateUserRequest) GetTtl() int64 {
 func (x *CreateUserRequest) GetCsr() []byte {
 	if x != nil {
 		return x.Csr
+	}
+	return nil
+}
+
+func (x *CreateUserRequest) GetGrants() []*v1.Grant {
+	if x != nil {
+		return x.Grants
 	}
 	return nil
 }
@@ -8949,7 +8958,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9443,14 +9452,15 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04user\x18\x02 \x01(\v2\x13.skep.model.v1.UserR\x04user\x12\x14\n" +
 	"\x05chain\x18\x03 \x03(\fR\x05chain\x12\x14\n" +
 	"\x05roots\x18\x04 \x03(\fR\x05roots\x123\n" +
-	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"\x97\x01\n" +
+	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"\xc5\x01\n" +
 	"\x11CreateUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
 	"\x04role\x18\x03 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\x12\x10\n" +
 	"\x03ttl\x18\x04 \x01(\x03R\x03ttl\x12\x10\n" +
-	"\x03csr\x18\x05 \x01(\fR\x03csr\"I\n" +
+	"\x03csr\x18\x05 \x01(\fR\x03csr\x12,\n" +
+	"\x06grants\x18\x06 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\"I\n" +
 	"\x12CreateUserResponse\x123\n" +
 	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"=\n" +
 	"\x10ListUsersRequest\x12)\n" +
@@ -9612,11 +9622,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06change\x18\x01 \x01(\rR\x06change\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\asetting\x18\x04 \x01(\tR\asetting2\xefJ\n" +
-	"\aControl\x12|\n" +
+	"\asetting\x18\x04 \x01(\tR\asetting2\x82P\n" +
+	"\aControl\x12~\n" +
 	"\n" +
-	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"%\xa2\xbb\x18!\n" +
-	"\x01\x05\x18\x01(\x012\x18see the swarm's settings\x12\x88\x01\n" +
+	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
+	"\x01\x05\x18\x01(\x012\x18see the swarm's settingsH\x01\x12\x88\x01\n" +
 	"\rUpdateCluster\x12%.skep.control.v1.UpdateClusterRequest\x1a&.skep.control.v1.UpdateClusterResponse\"(\xa2\xbb\x18$\n" +
 	"\x01\x05\x10\x01(\x032\x1bchange the swarm's settings\x12\x90\x01\n" +
 	"\x11RaiseFeatureLevel\x12).skep.control.v1.RaiseFeatureLevelRequest\x1a*.skep.control.v1.RaiseFeatureLevelResponse\"$\xa2\xbb\x18 \n" +
@@ -9624,12 +9634,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fGetJoinToken\x12$.skep.control.v1.GetJoinTokenRequest\x1a%.skep.control.v1.GetJoinTokenResponse\"\x1f\xa2\xbb\x18\x1b\n" +
 	"\x01\x05\x18\x01(\x032\x10see a join token8\x01\x12\x86\x01\n" +
 	"\x0fRotateJoinToken\x12'.skep.control.v1.RotateJoinTokenRequest\x1a(.skep.control.v1.RotateJoinTokenResponse\" \xa2\xbb\x18\x1c\n" +
-	"\x01\x05\x10\x01(\x052\x13rotate a join token\x12o\n" +
-	"\tListNodes\x12!.skep.control.v1.ListNodesRequest\x1a\".skep.control.v1.ListNodesResponse\"\x1b\xa2\xbb\x18\x17\n" +
-	"\x01\x05\x18\x01(\a2\x0elist the nodes\x12e\n" +
-	"\aGetNode\x12\x1f.skep.control.v1.GetNodeRequest\x1a .skep.control.v1.GetNodeResponse\"\x17\xa2\xbb\x18\x13\n" +
+	"\x01\x05\x10\x01(\x052\x13rotate a join token\x12q\n" +
+	"\tListNodes\x12!.skep.control.v1.ListNodesRequest\x1a\".skep.control.v1.ListNodesResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x18\x01(\a2\x0elist the nodesH\x01\x12g\n" +
+	"\aGetNode\x12\x1f.skep.control.v1.GetNodeRequest\x1a .skep.control.v1.GetNodeResponse\"\x19\xa2\xbb\x18\x15\n" +
 	"\x01\x05\x18\x01(\a2\n" +
-	"see a node\x12\x9b\x01\n" +
+	"see a nodeH\x01\x12\x9b\x01\n" +
 	"\x10CheckNodeNetwork\x12(.skep.control.v1.CheckNodeNetworkRequest\x1a).skep.control.v1.CheckNodeNetworkResponse\"2\xa2\xbb\x18.\n" +
 	"\x01\x05\x18\x01(\x012%check the container network of a node\x12q\n" +
 	"\n" +
@@ -9641,97 +9651,97 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x18\x01(\x012\x1alist the failures of nodes\x12q\n" +
 	"\n" +
 	"RemoveNode\x12\".skep.control.v1.RemoveNodeRequest\x1a#.skep.control.v1.RemoveNodeResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x10\x01(\x032\rremove a node\x12}\n" +
-	"\rCreateService\x12%.skep.control.v1.CreateServiceRequest\x1a&.skep.control.v1.CreateServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10create a service\x12{\n" +
-	"\fListServices\x12$.skep.control.v1.ListServicesRequest\x1a%.skep.control.v1.ListServicesResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x18\x01(\a2\x11list the services\x12q\n" +
+	"\x01\x05\x10\x01(\x032\rremove a node\x12\x7f\n" +
+	"\rCreateService\x12%.skep.control.v1.CreateServiceRequest\x1a&.skep.control.v1.CreateServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10create a serviceH\x01\x12}\n" +
+	"\fListServices\x12$.skep.control.v1.ListServicesRequest\x1a%.skep.control.v1.ListServicesResponse\" \xa2\xbb\x18\x1c\n" +
+	"\x01\x05\x18\x01(\a2\x11list the servicesH\x01\x12s\n" +
 	"\n" +
-	"GetService\x12\".skep.control.v1.GetServiceRequest\x1a#.skep.control.v1.GetServiceResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x18\x01(\a2\rsee a service\x12}\n" +
-	"\rUpdateService\x12%.skep.control.v1.UpdateServiceRequest\x1a&.skep.control.v1.UpdateServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10change a service\x12\x97\x01\n" +
-	"\x0ePreviewService\x12&.skep.control.v1.PreviewServiceRequest\x1a'.skep.control.v1.PreviewServiceResponse\"4\xa2\xbb\x180\n" +
-	"\x01\x05\x18\x01(\x022'see what a change of a service would do\x12\x80\x01\n" +
+	"GetService\x12\".skep.control.v1.GetServiceRequest\x1a#.skep.control.v1.GetServiceResponse\"\x1c\xa2\xbb\x18\x18\n" +
+	"\x01\x05\x18\x01(\a2\rsee a serviceH\x01\x12\x7f\n" +
+	"\rUpdateService\x12%.skep.control.v1.UpdateServiceRequest\x1a&.skep.control.v1.UpdateServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10change a serviceH\x01\x12\x99\x01\n" +
+	"\x0ePreviewService\x12&.skep.control.v1.PreviewServiceRequest\x1a'.skep.control.v1.PreviewServiceResponse\"6\xa2\xbb\x182\n" +
+	"\x01\x05\x18\x01(\x022'see what a change of a service would doH\x01\x12\x82\x01\n" +
 	"\n" +
-	"TryChanges\x12\".skep.control.v1.TryChangesRequest\x1a#.skep.control.v1.TryChangesResponse\")\xa2\xbb\x18%\n" +
-	"\x01\x05\x10\x01\x18\x01(\x012\x1atry the changes of a stack\x12}\n" +
-	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10remove a service\x12\x83\x01\n" +
+	"TryChanges\x12\".skep.control.v1.TryChangesRequest\x1a#.skep.control.v1.TryChangesResponse\"+\xa2\xbb\x18'\n" +
+	"\x01\x05\x10\x01\x18\x01(\x012\x1atry the changes of a stackH\x01\x12\x7f\n" +
+	"\rRemoveService\x12%.skep.control.v1.RemoveServiceRequest\x1a&.skep.control.v1.RemoveServiceResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10remove a serviceH\x01\x12\x83\x01\n" +
 	"\x0fBalanceServices\x12'.skep.control.v1.BalanceServicesRequest\x1a(.skep.control.v1.BalanceServicesResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10balance services\x12z\n" +
-	"\aExplain\x12\x1f.skep.control.v1.ExplainRequest\x1a .skep.control.v1.ExplainResponse\",\xa2\xbb\x18(\n" +
-	"\x01\x05\x18\x01(\x012\x1fexplain a service, task or node\x12}\n" +
-	"\rCreateNetwork\x12%.skep.control.v1.CreateNetworkRequest\x1a&.skep.control.v1.CreateNetworkResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10create a network\x12{\n" +
-	"\fListNetworks\x12$.skep.control.v1.ListNetworksRequest\x1a%.skep.control.v1.ListNetworksResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x18\x01(\a2\x11list the networks\x12q\n" +
+	"\x01\x05\x10\x01(\x022\x10balance services\x12|\n" +
+	"\aExplain\x12\x1f.skep.control.v1.ExplainRequest\x1a .skep.control.v1.ExplainResponse\".\xa2\xbb\x18*\n" +
+	"\x01\x05\x18\x01(\x012\x1fexplain a service, task or nodeH\x01\x12\x7f\n" +
+	"\rCreateNetwork\x12%.skep.control.v1.CreateNetworkRequest\x1a&.skep.control.v1.CreateNetworkResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10create a networkH\x01\x12}\n" +
+	"\fListNetworks\x12$.skep.control.v1.ListNetworksRequest\x1a%.skep.control.v1.ListNetworksResponse\" \xa2\xbb\x18\x1c\n" +
+	"\x01\x05\x18\x01(\a2\x11list the networksH\x01\x12s\n" +
 	"\n" +
-	"GetNetwork\x12\".skep.control.v1.GetNetworkRequest\x1a#.skep.control.v1.GetNetworkResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x18\x01(\a2\rsee a network\x12}\n" +
-	"\rRemoveNetwork\x12%.skep.control.v1.RemoveNetworkRequest\x1a&.skep.control.v1.RemoveNetworkResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x10\x01(\x022\x10remove a network\x12y\n" +
-	"\fCreateSecret\x12$.skep.control.v1.CreateSecretRequest\x1a%.skep.control.v1.CreateSecretResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fcreate a secret\x12w\n" +
-	"\vListSecrets\x12#.skep.control.v1.ListSecretsRequest\x1a$.skep.control.v1.ListSecretsResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x18\x01(\x012\x10list the secrets\x12m\n" +
-	"\tGetSecret\x12!.skep.control.v1.GetSecretRequest\x1a\".skep.control.v1.GetSecretResponse\"\x19\xa2\xbb\x18\x15\n" +
-	"\x01\x05\x18\x01(\x012\fsee a secret\x12y\n" +
-	"\fUpdateSecret\x12$.skep.control.v1.UpdateSecretRequest\x1a%.skep.control.v1.UpdateSecretResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fchange a secret\x12y\n" +
-	"\fRotateSecret\x12$.skep.control.v1.RotateSecretRequest\x1a%.skep.control.v1.RotateSecretResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0frotate a secret\x12y\n" +
-	"\fRemoveSecret\x12$.skep.control.v1.RemoveSecretRequest\x1a%.skep.control.v1.RemoveSecretResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fremove a secret\x12y\n" +
-	"\fCreateVolume\x12$.skep.control.v1.CreateVolumeRequest\x1a%.skep.control.v1.CreateVolumeResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fcreate a volume\x12w\n" +
-	"\vListVolumes\x12#.skep.control.v1.ListVolumesRequest\x1a$.skep.control.v1.ListVolumesResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x18\x01(\x012\x10list the volumes\x12m\n" +
-	"\tGetVolume\x12!.skep.control.v1.GetVolumeRequest\x1a\".skep.control.v1.GetVolumeResponse\"\x19\xa2\xbb\x18\x15\n" +
-	"\x01\x05\x18\x01(\x012\fsee a volume\x12y\n" +
-	"\fRemoveVolume\x12$.skep.control.v1.RemoveVolumeRequest\x1a%.skep.control.v1.RemoveVolumeResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fremove a volume\x12q\n" +
+	"GetNetwork\x12\".skep.control.v1.GetNetworkRequest\x1a#.skep.control.v1.GetNetworkResponse\"\x1c\xa2\xbb\x18\x18\n" +
+	"\x01\x05\x18\x01(\a2\rsee a networkH\x01\x12\x7f\n" +
+	"\rRemoveNetwork\x12%.skep.control.v1.RemoveNetworkRequest\x1a&.skep.control.v1.RemoveNetworkResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x10\x01(\x022\x10remove a networkH\x01\x12{\n" +
+	"\fCreateSecret\x12$.skep.control.v1.CreateSecretRequest\x1a%.skep.control.v1.CreateSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fcreate a secretH\x01\x12y\n" +
+	"\vListSecrets\x12#.skep.control.v1.ListSecretsRequest\x1a$.skep.control.v1.ListSecretsResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x18\x01(\x012\x10list the secretsH\x01\x12o\n" +
+	"\tGetSecret\x12!.skep.control.v1.GetSecretRequest\x1a\".skep.control.v1.GetSecretResponse\"\x1b\xa2\xbb\x18\x17\n" +
+	"\x01\x05\x18\x01(\x012\fsee a secretH\x01\x12{\n" +
+	"\fUpdateSecret\x12$.skep.control.v1.UpdateSecretRequest\x1a%.skep.control.v1.UpdateSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fchange a secretH\x01\x12{\n" +
+	"\fRotateSecret\x12$.skep.control.v1.RotateSecretRequest\x1a%.skep.control.v1.RotateSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0frotate a secretH\x01\x12{\n" +
+	"\fRemoveSecret\x12$.skep.control.v1.RemoveSecretRequest\x1a%.skep.control.v1.RemoveSecretResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fremove a secretH\x01\x12{\n" +
+	"\fCreateVolume\x12$.skep.control.v1.CreateVolumeRequest\x1a%.skep.control.v1.CreateVolumeResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fcreate a volumeH\x01\x12y\n" +
+	"\vListVolumes\x12#.skep.control.v1.ListVolumesRequest\x1a$.skep.control.v1.ListVolumesResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x18\x01(\x012\x10list the volumesH\x01\x12o\n" +
+	"\tGetVolume\x12!.skep.control.v1.GetVolumeRequest\x1a\".skep.control.v1.GetVolumeResponse\"\x1b\xa2\xbb\x18\x17\n" +
+	"\x01\x05\x18\x01(\x012\fsee a volumeH\x01\x12{\n" +
+	"\fRemoveVolume\x12$.skep.control.v1.RemoveVolumeRequest\x1a%.skep.control.v1.RemoveVolumeResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fremove a volumeH\x01\x12s\n" +
 	"\n" +
-	"MoveVolume\x12\".skep.control.v1.MoveVolumeRequest\x1a#.skep.control.v1.MoveVolumeResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x10\x01(\x022\rmove a volume\x12u\n" +
-	"\vUnpinVolume\x12#.skep.control.v1.UnpinVolumeRequest\x1a$.skep.control.v1.UnpinVolumeResponse\"\x1b\xa2\xbb\x18\x17\n" +
-	"\x01\x05\x10\x01(\x022\x0eunpin a volume\x12y\n" +
-	"\fCreateConfig\x12$.skep.control.v1.CreateConfigRequest\x1a%.skep.control.v1.CreateConfigResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fcreate a config\x12w\n" +
-	"\vListConfigs\x12#.skep.control.v1.ListConfigsRequest\x1a$.skep.control.v1.ListConfigsResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x18\x01(\x012\x10list the configs\x12m\n" +
-	"\tGetConfig\x12!.skep.control.v1.GetConfigRequest\x1a\".skep.control.v1.GetConfigResponse\"\x19\xa2\xbb\x18\x15\n" +
-	"\x01\x05\x18\x01(\x022\fsee a config\x12y\n" +
-	"\fUpdateConfig\x12$.skep.control.v1.UpdateConfigRequest\x1a%.skep.control.v1.UpdateConfigResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fchange a config\x12y\n" +
-	"\fRotateConfig\x12$.skep.control.v1.RotateConfigRequest\x1a%.skep.control.v1.RotateConfigResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0frotate a config\x12y\n" +
-	"\fRemoveConfig\x12$.skep.control.v1.RemoveConfigRequest\x1a%.skep.control.v1.RemoveConfigResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x10\x01(\x022\x0fremove a config\x12z\n" +
-	"\fResolveImage\x12$.skep.control.v1.ResolveImageRequest\x1a%.skep.control.v1.ResolveImageResponse\"\x1d\xa2\xbb\x18\x19\n" +
-	"\x01\x05\x18\x01(\x022\x10resolve an image\x12k\n" +
-	"\tListTasks\x12!.skep.control.v1.ListTasksRequest\x1a\".skep.control.v1.ListTasksResponse\"\x17\xa2\xbb\x18\x13\n" +
+	"MoveVolume\x12\".skep.control.v1.MoveVolumeRequest\x1a#.skep.control.v1.MoveVolumeResponse\"\x1c\xa2\xbb\x18\x18\n" +
+	"\x01\x05\x10\x01(\x022\rmove a volumeH\x01\x12w\n" +
+	"\vUnpinVolume\x12#.skep.control.v1.UnpinVolumeRequest\x1a$.skep.control.v1.UnpinVolumeResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x10\x01(\x022\x0eunpin a volumeH\x01\x12{\n" +
+	"\fCreateConfig\x12$.skep.control.v1.CreateConfigRequest\x1a%.skep.control.v1.CreateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fcreate a configH\x01\x12y\n" +
+	"\vListConfigs\x12#.skep.control.v1.ListConfigsRequest\x1a$.skep.control.v1.ListConfigsResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x18\x01(\x012\x10list the configsH\x01\x12o\n" +
+	"\tGetConfig\x12!.skep.control.v1.GetConfigRequest\x1a\".skep.control.v1.GetConfigResponse\"\x1b\xa2\xbb\x18\x17\n" +
+	"\x01\x05\x18\x01(\x022\fsee a configH\x01\x12{\n" +
+	"\fUpdateConfig\x12$.skep.control.v1.UpdateConfigRequest\x1a%.skep.control.v1.UpdateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fchange a configH\x01\x12{\n" +
+	"\fRotateConfig\x12$.skep.control.v1.RotateConfigRequest\x1a%.skep.control.v1.RotateConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0frotate a configH\x01\x12{\n" +
+	"\fRemoveConfig\x12$.skep.control.v1.RemoveConfigRequest\x1a%.skep.control.v1.RemoveConfigResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x10\x01(\x022\x0fremove a configH\x01\x12|\n" +
+	"\fResolveImage\x12$.skep.control.v1.ResolveImageRequest\x1a%.skep.control.v1.ResolveImageResponse\"\x1f\xa2\xbb\x18\x1b\n" +
+	"\x01\x05\x18\x01(\x022\x10resolve an imageH\x01\x12m\n" +
+	"\tListTasks\x12!.skep.control.v1.ListTasksRequest\x1a\".skep.control.v1.ListTasksResponse\"\x19\xa2\xbb\x18\x15\n" +
 	"\x01\x05\x18\x01(\a2\n" +
-	"list tasks\x12o\n" +
-	"\x04Exec\x12\x1c.skep.control.v1.ExecRequest\x1a\x1d.skep.control.v1.ExecResponse\"&\xa2\xbb\x18\"\n" +
-	"\x01\x05\x18\x01(\x062\x17run a program in a task@\x01(\x010\x01\x12x\n" +
-	"\bCopyFrom\x12 .skep.control.v1.CopyFromRequest\x1a!.skep.control.v1.CopyFromResponse\"%\xa2\xbb\x18!\n" +
-	"\x01\x05\x18\x01(\x062\x16copy files from a task@\x010\x01\x12r\n" +
-	"\x06CopyTo\x12\x1e.skep.control.v1.CopyToRequest\x1a\x1f.skep.control.v1.CopyToResponse\"#\xa2\xbb\x18\x1f\n" +
-	"\x01\x05\x18\x01(\x062\x14copy files to a task@\x01(\x010\x01\x12~\n" +
+	"list tasksH\x01\x12q\n" +
+	"\x04Exec\x12\x1c.skep.control.v1.ExecRequest\x1a\x1d.skep.control.v1.ExecResponse\"(\xa2\xbb\x18$\n" +
+	"\x01\x05\x18\x01(\x062\x17run a program in a task@\x01H\x01(\x010\x01\x12z\n" +
+	"\bCopyFrom\x12 .skep.control.v1.CopyFromRequest\x1a!.skep.control.v1.CopyFromResponse\"'\xa2\xbb\x18#\n" +
+	"\x01\x05\x18\x01(\x062\x16copy files from a task@\x01H\x010\x01\x12t\n" +
+	"\x06CopyTo\x12\x1e.skep.control.v1.CopyToRequest\x1a\x1f.skep.control.v1.CopyToResponse\"%\xa2\xbb\x18!\n" +
+	"\x01\x05\x18\x01(\x062\x14copy files to a task@\x01H\x01(\x010\x01\x12~\n" +
 	"\tLoadImage\x12!.skep.control.v1.LoadImageRequest\x1a\".skep.control.v1.LoadImageResponse\"&\xa2\xbb\x18\"\n" +
 	"\x01\x05\x18\x01(\x022\x17load images into a node@\x01(\x010\x01\x12\x8d\x01\n" +
 	"\x0eReadNodeReport\x12&.skep.control.v1.ReadNodeReportRequest\x1a'.skep.control.v1.ReadNodeReportResponse\"(\xa2\xbb\x18$\n" +
-	"\x01\x05\x18\x01(\x032\x19read the report of a node@\x010\x01\x12\x89\x01\n" +
-	"\rListProcesses\x12%.skep.control.v1.ListProcessesRequest\x1a&.skep.control.v1.ListProcessesResponse\")\xa2\xbb\x18%\n" +
-	"\x01\x05\x18\x01(\x062\x1clist the processes of a task\x12x\n" +
+	"\x01\x05\x18\x01(\x032\x19read the report of a node@\x010\x01\x12\x8b\x01\n" +
+	"\rListProcesses\x12%.skep.control.v1.ListProcessesRequest\x1a&.skep.control.v1.ListProcessesResponse\"+\xa2\xbb\x18'\n" +
+	"\x01\x05\x18\x01(\x062\x1clist the processes of a taskH\x01\x12z\n" +
 	"\n" +
-	"WatchStats\x12\".skep.control.v1.WatchStatsRequest\x1a#.skep.control.v1.WatchStatsResponse\"\x1f\xa2\xbb\x18\x1b\n" +
-	"\x01\x05\x18\x01(\x012\x12see what tasks use0\x01\x12{\n" +
-	"\fWatchService\x12$.skep.control.v1.WatchServiceRequest\x1a%.skep.control.v1.WatchServiceResponse\"\x1c\xa2\xbb\x18\x18\n" +
-	"\x01\x05\x18\x01(\x012\x0fwatch a service0\x01\x12\x8d\x01\n" +
-	"\x0fReadServiceLogs\x12'.skep.control.v1.ReadServiceLogsRequest\x1a(.skep.control.v1.ReadServiceLogsResponse\"%\xa2\xbb\x18!\n" +
-	"\x01\x05\x18\x01(\b2\x18read the output of tasks0\x01\x12q\n" +
+	"WatchStats\x12\".skep.control.v1.WatchStatsRequest\x1a#.skep.control.v1.WatchStatsResponse\"!\xa2\xbb\x18\x1d\n" +
+	"\x01\x05\x18\x01(\x012\x12see what tasks useH\x010\x01\x12}\n" +
+	"\fWatchService\x12$.skep.control.v1.WatchServiceRequest\x1a%.skep.control.v1.WatchServiceResponse\"\x1e\xa2\xbb\x18\x1a\n" +
+	"\x01\x05\x18\x01(\x012\x0fwatch a serviceH\x010\x01\x12\x8f\x01\n" +
+	"\x0fReadServiceLogs\x12'.skep.control.v1.ReadServiceLogsRequest\x1a(.skep.control.v1.ReadServiceLogsResponse\"'\xa2\xbb\x18#\n" +
+	"\x01\x05\x18\x01(\b2\x18read the output of tasksH\x010\x01\x12q\n" +
 	"\n" +
 	"CreateUser\x12\".skep.control.v1.CreateUserRequest\x1a#.skep.control.v1.CreateUserResponse\"\x1a\xa2\xbb\x18\x16\n" +
 	"\x01\x05\x10\x01(\x032\rcreate a user\x12o\n" +
@@ -9744,13 +9754,13 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"RemoveUser\x12\".skep.control.v1.RemoveUserRequest\x1a#.skep.control.v1.RemoveUserResponse\"\x1a\xa2\xbb\x18\x16\n" +
 	"\x01\x05\x10\x01(\x032\rremove a user\x12\x82\x01\n" +
 	"\vReissueUser\x12#.skep.control.v1.ReissueUserRequest\x1a$.skep.control.v1.ReissueUserResponse\"(\xa2\xbb\x18$\n" +
-	"\x01\x05\x10\x01(\x032\x1brenew another's certificate\x12|\n" +
-	"\tRenewUser\x12!.skep.control.v1.RenewUserRequest\x1a\".skep.control.v1.RenewUserResponse\"(\xa2\xbb\x18$\n" +
-	"\x01\x05\x10\x01(\x042\x1brenew one's own certificate\x12~\n" +
+	"\x01\x05\x10\x01(\x032\x1brenew another's certificate\x12~\n" +
+	"\tRenewUser\x12!.skep.control.v1.RenewUserRequest\x1a\".skep.control.v1.RenewUserResponse\"*\xa2\xbb\x18&\n" +
+	"\x01\x05\x10\x01(\x042\x1brenew one's own certificateH\x01\x12~\n" +
 	"\x14FetchUserCertificate\x12,.skep.control.v1.FetchUserCertificateRequest\x1a-.skep.control.v1.FetchUserCertificateResponse\"\t\xa2\xbb\x18\x05\n" +
-	"\x01\x01\x10\x01\x12{\n" +
-	"\fListManagers\x12$.skep.control.v1.ListManagersRequest\x1a%.skep.control.v1.ListManagersResponse\"\x1e\xa2\xbb\x18\x1a\n" +
-	"\x01\x05\x18\x01(\x042\x11list the managers\x12x\n" +
+	"\x01\x01\x10\x01\x12}\n" +
+	"\fListManagers\x12$.skep.control.v1.ListManagersRequest\x1a%.skep.control.v1.ListManagersResponse\" \xa2\xbb\x18\x1c\n" +
+	"\x01\x05\x18\x01(\x042\x11list the managersH\x01\x12x\n" +
 	"\vCreateToken\x12#.skep.control.v1.CreateTokenRequest\x1a$.skep.control.v1.CreateTokenResponse\"\x1e\xa2\xbb\x18\x1a\n" +
 	"\x01\x05\x10\x01(\x032\x11make a join token\x12x\n" +
 	"\n" +
@@ -9765,26 +9775,40 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x01\x05\x10\x01(\x032\raccept a node\x12q\n" +
 	"\n" +
 	"RejectNode\x12\".skep.control.v1.RejectNodeRequest\x1a#.skep.control.v1.RejectNodeResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x10\x01(\x032\rreject a node\x12u\n" +
-	"\vWatchEvents\x12#.skep.control.v1.WatchEventsRequest\x1a$.skep.control.v1.WatchEventsResponse\"\x19\xa2\xbb\x18\x15\n" +
-	"\x01\x05\x18\x01(\x012\fwatch events0\x01\x12~\n" +
+	"\x01\x05\x10\x01(\x032\rreject a node\x12w\n" +
+	"\vWatchEvents\x12#.skep.control.v1.WatchEventsRequest\x1a$.skep.control.v1.WatchEventsResponse\"\x1b\xa2\xbb\x18\x17\n" +
+	"\x01\x05\x18\x01(\x012\fwatch eventsH\x010\x01\x12~\n" +
 	"\fGetUnlockKey\x12$.skep.control.v1.GetUnlockKeyRequest\x1a%.skep.control.v1.GetUnlockKeyResponse\"!\xa2\xbb\x18\x1d\n" +
 	"\x01\x05\x18\x01(\x052\x12see the unlock key8\x01\x12\x88\x01\n" +
 	"\x0fRotateUnlockKey\x12'.skep.control.v1.RotateUnlockKeyRequest\x1a(.skep.control.v1.RotateUnlockKeyResponse\"\"\xa2\xbb\x18\x1e\n" +
 	"\x01\x05\x10\x01(\x052\x15rotate the unlock key\x12y\n" +
 	"\tReadAudit\x12!.skep.control.v1.ReadAuditRequest\x1a\".skep.control.v1.ReadAuditResponse\"#\xa2\xbb\x18\x1f\n" +
-	"\x01\x05\x18\x01(\x032\x14read the audit trail8\x010\x01\x12g\n" +
-	"\aGetRoot\x12\x1f.skep.control.v1.GetRootRequest\x1a .skep.control.v1.GetRootResponse\"\x19\xa2\xbb\x18\x15\n" +
-	"\x01\x05\x18\x01(\x042\fsee the root\x12s\n" +
+	"\x01\x05\x18\x01(\x032\x14read the audit trail8\x010\x01\x12i\n" +
+	"\aGetRoot\x12\x1f.skep.control.v1.GetRootRequest\x1a .skep.control.v1.GetRootResponse\"\x1b\xa2\xbb\x18\x17\n" +
+	"\x01\x05\x18\x01(\x042\fsee the rootH\x01\x12s\n" +
 	"\n" +
 	"RotateRoot\x12\".skep.control.v1.RotateRootRequest\x1a#.skep.control.v1.RotateRootResponse\"\x1c\xa2\xbb\x18\x18\n" +
 	"\x01\x05\x10\x01(\x052\x0frotate the root\x12\x95\x01\n" +
 	"\x11AbortRootRotation\x12).skep.control.v1.AbortRootRotationRequest\x1a*.skep.control.v1.AbortRootRotationResponse\")\xa2\xbb\x18%\n" +
 	"\x01\x05\x10\x01(\x032\x1cabort a rotation of the root\x12\x84\x01\n" +
 	"\vCondemnNode\x12#.skep.control.v1.CondemnNodeRequest\x1a$.skep.control.v1.CondemnNodeResponse\"*\xa2\xbb\x18&\n" +
-	"\x01\x05\x10\x01(\x032\x1ddeclare a manager compromised\x12q\n" +
-	"\tWatchRoot\x12!.skep.control.v1.WatchRootRequest\x1a\".skep.control.v1.WatchRootResponse\"\x1b\xa2\xbb\x18\x17\n" +
-	"\x01\x05\x18\x01(\x042\x0ewatch the root0\x01B>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\x01\x05\x10\x01(\x032\x1ddeclare a manager compromised\x12s\n" +
+	"\tWatchRoot\x12!.skep.control.v1.WatchRootRequest\x1a\".skep.control.v1.WatchRootResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x18\x01(\x042\x0ewatch the rootH\x010\x01\x12q\n" +
+	"\n" +
+	"CreateTeam\x12\".skep.control.v1.CreateTeamRequest\x1a#.skep.control.v1.CreateTeamResponse\"\x1a\xa2\xbb\x18\x16\n" +
+	"\x01\x05\x10\x01(\x032\rcreate a team\x12q\n" +
+	"\n" +
+	"UpdateTeam\x12\".skep.control.v1.UpdateTeamRequest\x1a#.skep.control.v1.UpdateTeamResponse\"\x1a\xa2\xbb\x18\x16\n" +
+	"\x01\x05\x10\x01(\x032\rchange a team\x12q\n" +
+	"\tListTeams\x12!.skep.control.v1.ListTeamsRequest\x1a\".skep.control.v1.ListTeamsResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x18\x01(\x012\x0elist the teamsH\x01\x12g\n" +
+	"\aGetTeam\x12\x1f.skep.control.v1.GetTeamRequest\x1a .skep.control.v1.GetTeamResponse\"\x19\xa2\xbb\x18\x15\n" +
+	"\x01\x05\x18\x01(\x012\n" +
+	"see a teamH\x01\x12q\n" +
+	"\n" +
+	"RemoveTeam\x12\".skep.control.v1.RemoveTeamRequest\x1a#.skep.control.v1.RemoveTeamResponse\"\x1a\xa2\xbb\x18\x16\n" +
+	"\x01\x05\x10\x01(\x032\rremove a teamB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_control_proto_rawDescOnce sync.Once
@@ -9979,42 +10003,53 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*v1.User)(nil),                      // 175: skep.model.v1.User
 	(*v12.ManagerList)(nil),              // 176: skep.ca.v1.ManagerList
 	(v1.UserRole)(0),                     // 177: skep.model.v1.UserRole
-	(*v1.JoinToken)(nil),                 // 178: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                     // 179: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),       // 180: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),               // 181: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),          // 182: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),          // 183: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),             // 184: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),          // 185: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),            // 186: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),           // 187: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),          // 188: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),                  // 189: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),              // 190: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                // 191: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),             // 192: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),        // 193: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),         // 194: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),            // 195: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),       // 196: skep.control.v1.ReadServiceLogsRequest
-	(*BalanceServicesResponse)(nil),      // 197: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),              // 198: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),         // 199: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),         // 200: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),            // 201: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),         // 202: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),           // 203: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),          // 204: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),         // 205: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),                 // 206: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),             // 207: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),               // 208: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),            // 209: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),       // 210: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),        // 211: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),           // 212: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),      // 213: skep.control.v1.ReadServiceLogsResponse
+	(*v1.Grant)(nil),                     // 178: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                 // 179: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                     // 180: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),       // 181: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),               // 182: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),          // 183: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),          // 184: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),             // 185: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),          // 186: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),            // 187: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),           // 188: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),          // 189: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),                  // 190: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),              // 191: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                // 192: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),             // 193: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),        // 194: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),         // 195: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),            // 196: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),       // 197: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),            // 198: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),            // 199: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),             // 200: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),               // 201: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),            // 202: skep.control.v1.RemoveTeamRequest
+	(*BalanceServicesResponse)(nil),      // 203: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),              // 204: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),         // 205: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),         // 206: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),            // 207: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),         // 208: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),           // 209: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),          // 210: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),         // 211: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),                 // 212: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),             // 213: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),               // 214: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),            // 215: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),       // 216: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),        // 217: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),           // 218: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),      // 219: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),           // 220: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),           // 221: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),            // 222: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),              // 223: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),           // 224: skep.control.v1.RemoveTeamResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10118,191 +10153,202 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	175, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
 	176, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
 	177, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	100, // 101: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	28,  // 102: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	175, // 103: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	175, // 104: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	100, // 105: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 106: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 107: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	176, // 108: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	156, // 109: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	146, // 110: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	178, // 111: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 112: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	178, // 113: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	178, // 114: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	134, // 115: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	136, // 116: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	137, // 117: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	139, // 118: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	61,  // 119: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	140, // 120: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	48,  // 121: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	57,  // 122: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	59,  // 123: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	179, // 124: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	170, // 125: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	142, // 126: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	13,  // 127: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 128: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 129: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 130: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 131: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 132: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 133: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 134: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 135: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 136: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	44,  // 137: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	46,  // 138: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	48,  // 139: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	53,  // 140: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	55,  // 141: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	57,  // 142: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	41,  // 143: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	138, // 144: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	59,  // 145: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	180, // 146: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	181, // 147: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	61,  // 148: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	63,  // 149: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	65,  // 150: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	67,  // 151: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	69,  // 152: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	71,  // 153: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	73,  // 154: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	75,  // 155: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	182, // 156: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	77,  // 157: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	183, // 158: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 159: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	184, // 160: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	185, // 161: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	186, // 162: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	187, // 163: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	79,  // 164: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	81,  // 165: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	83,  // 166: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	85,  // 167: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	188, // 168: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	87,  // 169: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	89,  // 170: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	92,  // 171: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	189, // 172: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	190, // 173: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	191, // 174: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	192, // 175: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	193, // 176: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	194, // 177: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	195, // 178: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	94,  // 179: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	196, // 180: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	101, // 181: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	103, // 182: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	105, // 183: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	107, // 184: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	109, // 185: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	111, // 186: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	113, // 187: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	115, // 188: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	117, // 189: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	119, // 190: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	121, // 191: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	123, // 192: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	125, // 193: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	127, // 194: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	96,  // 195: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	129, // 196: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	131, // 197: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	133, // 198: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 199: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 200: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 201: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 202: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 203: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	14,  // 204: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 205: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 206: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 207: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 208: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 209: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 210: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 211: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 212: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 213: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	45,  // 214: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	47,  // 215: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	50,  // 216: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	54,  // 217: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	56,  // 218: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	58,  // 219: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	42,  // 220: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	141, // 221: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	60,  // 222: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	197, // 223: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	198, // 224: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	62,  // 225: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	64,  // 226: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	66,  // 227: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	68,  // 228: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	70,  // 229: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	72,  // 230: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	74,  // 231: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	76,  // 232: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	199, // 233: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	78,  // 234: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	200, // 235: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 236: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	201, // 237: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	202, // 238: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	203, // 239: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	204, // 240: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	80,  // 241: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	82,  // 242: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	84,  // 243: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	86,  // 244: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	205, // 245: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	88,  // 246: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	90,  // 247: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	93,  // 248: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	206, // 249: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	207, // 250: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	208, // 251: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	209, // 252: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	210, // 253: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	211, // 254: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	212, // 255: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	95,  // 256: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	213, // 257: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	102, // 258: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	104, // 259: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	106, // 260: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	108, // 261: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	110, // 262: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	112, // 263: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	114, // 264: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	116, // 265: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	118, // 266: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	120, // 267: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	122, // 268: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	124, // 269: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	126, // 270: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	128, // 271: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	98,  // 272: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	130, // 273: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	132, // 274: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	135, // 275: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 276: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 277: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 278: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 279: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 280: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	204, // [204:281] is the sub-list for method output_type
-	127, // [127:204] is the sub-list for method input_type
-	127, // [127:127] is the sub-list for extension type_name
-	127, // [127:127] is the sub-list for extension extendee
-	0,   // [0:127] is the sub-list for field type_name
+	178, // 101: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	100, // 102: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	28,  // 103: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	175, // 104: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	175, // 105: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	100, // 106: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	100, // 107: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	100, // 108: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	176, // 109: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	156, // 110: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	146, // 111: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	179, // 112: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	28,  // 113: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	179, // 114: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	179, // 115: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	134, // 116: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	136, // 117: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	137, // 118: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	139, // 119: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	61,  // 120: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	140, // 121: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	48,  // 122: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	57,  // 123: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	59,  // 124: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	180, // 125: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	170, // 126: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	142, // 127: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	13,  // 128: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 129: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 130: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 131: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 132: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 133: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 134: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 135: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 136: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 137: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	44,  // 138: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	46,  // 139: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	48,  // 140: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	53,  // 141: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	55,  // 142: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	57,  // 143: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	41,  // 144: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	138, // 145: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	59,  // 146: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	181, // 147: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	182, // 148: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	61,  // 149: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	63,  // 150: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	65,  // 151: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	67,  // 152: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	69,  // 153: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	71,  // 154: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	73,  // 155: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	75,  // 156: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	183, // 157: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	77,  // 158: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	184, // 159: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 160: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	185, // 161: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	186, // 162: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	187, // 163: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	188, // 164: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	79,  // 165: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	81,  // 166: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	83,  // 167: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	85,  // 168: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	189, // 169: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	87,  // 170: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	89,  // 171: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	92,  // 172: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	190, // 173: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	191, // 174: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	192, // 175: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	193, // 176: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	194, // 177: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	195, // 178: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	196, // 179: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	94,  // 180: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	197, // 181: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	101, // 182: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	103, // 183: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	105, // 184: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	107, // 185: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	109, // 186: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	111, // 187: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	113, // 188: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	115, // 189: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	117, // 190: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	119, // 191: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	121, // 192: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	123, // 193: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	125, // 194: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	127, // 195: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	96,  // 196: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	129, // 197: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	131, // 198: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	133, // 199: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 200: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 201: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 202: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 203: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 204: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	198, // 205: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	199, // 206: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	200, // 207: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	201, // 208: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	202, // 209: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	14,  // 210: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 211: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 212: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 213: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 214: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 215: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 216: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 217: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 218: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 219: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	45,  // 220: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	47,  // 221: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	50,  // 222: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	54,  // 223: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	56,  // 224: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	58,  // 225: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	42,  // 226: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	141, // 227: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	60,  // 228: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	203, // 229: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	204, // 230: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	62,  // 231: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	64,  // 232: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	66,  // 233: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	68,  // 234: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	70,  // 235: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	72,  // 236: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	74,  // 237: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	76,  // 238: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	205, // 239: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	78,  // 240: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	206, // 241: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 242: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	207, // 243: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	208, // 244: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	209, // 245: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	210, // 246: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	80,  // 247: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	82,  // 248: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	84,  // 249: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	86,  // 250: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	211, // 251: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	88,  // 252: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	90,  // 253: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	93,  // 254: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	212, // 255: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	213, // 256: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	214, // 257: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	215, // 258: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	216, // 259: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	217, // 260: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	218, // 261: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	95,  // 262: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	219, // 263: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	102, // 264: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	104, // 265: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	106, // 266: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	108, // 267: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	110, // 268: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	112, // 269: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	114, // 270: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	116, // 271: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	118, // 272: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	120, // 273: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	122, // 274: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	124, // 275: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	126, // 276: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	128, // 277: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	98,  // 278: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	130, // 279: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	132, // 280: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	135, // 281: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 282: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 283: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 284: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 285: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 286: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	220, // 287: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	221, // 288: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	222, // 289: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	223, // 290: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	224, // 291: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	210, // [210:292] is the sub-list for method output_type
+	128, // [128:210] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -10319,6 +10365,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
 	file_skep_control_v1_stats_proto_init()
+	file_skep_control_v1_team_proto_init()
 	file_skep_control_v1_top_proto_init()
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}

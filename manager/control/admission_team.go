@@ -1,0 +1,97 @@
+package control
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/networkspec"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// findTeam settles the name of the service, and with it the team. The rules of a team bind the service, whoever changes it.
+func (a *admission) findTeam() error {
+	if a.name = cmp.Or(a.old.GetSpec().GetName(), a.spec.GetName()); a.name == "" {
+		a.name = randomServiceName(a.tx.Snapshot)
+	}
+	a.tx.ExpectTeamRules()
+	if a.team = a.tx.TeamOf(a.name); a.team == nil {
+		return teams.CheckName(a.tx.Snapshot, "service", a.name)
+	}
+	a.teamCheck = teams.NewCheck(a.tx.Snapshot, a.team, a.name)
+	a.refuseUnsharedNetworks()
+	return nil
+}
+
+// refuseUnsharedNetworks records the networks that the caller does not find and an admin could share. The change goes on
+// without them, so that its refusal names the other broken rules too.
+func (a *admission) refuseUnsharedNetworks() {
+	a.networks.add = slices.DeleteFunc(slices.Clone(a.networks.add), func(r *controlv1.NetworkRef) bool {
+		if networkspec.IsReserved(r.GetRef()) || teamspec.MayJoin(a.team.GetSpec(), r.GetRef()) {
+			return false
+		}
+		_, err := network(a.tx.Snapshot, r.GetRef())
+		if errdefs.IsNotFound(err) {
+			a.teamCheck.Network(r.GetRef())
+		}
+		return errdefs.IsNotFound(err)
+	})
+}
+
+// limitTasksOfTeam leaves an unchanged template as it is, so that an adopted service scales without a restart.
+func (a *admission) limitTasksOfTeam() error {
+	if a.team != nil && a.template != nil && !proto.Equal(a.template, a.running) {
+		teamspec.LimitTasks(a.template)
+	}
+	return nil
+}
+
+// checkTeamRules checks the new spec and target. The other revisions have passed this step, or the adoption.
+func (a *admission) checkTeamRules() error {
+	target := a.templateOf(a.svc.GetTarget())
+	if a.team == nil {
+		if object, team := borrowedObject(a.tx.Snapshot, target); team != "" {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "service %s: it has no team, and team %s could change its %s", a.name, team, object),
+				"use a secret, config or network of no team; such a network can be shared: ctl team update --allow network=NAME "+team)
+		}
+		return nil
+	}
+	if proto.Equal(a.svc, a.old) { // as the second deployment of a stack requests it
+		return teams.Refusal("service", a.name, a.teamCheck)
+	}
+	a.teamCheck.Settings(a.svc.GetSpec(), target)
+	use := teams.UseOf(a.tx.Snapshot, a.team, a.svc)
+	use.Objects += volumes.CountNewPins(a.tx.Snapshot, a.svc, target)
+	if err := teams.CheckGrowth(a.tx, a.team, a.teamCheck, use); err != nil {
+		return err
+	}
+	return teams.Refusal("service", a.name, a.teamCheck)
+}
+
+// borrowedObject returns a secret, config or network in the template that a team owns. A service without a team can be root
+// on its host, so it must not depend on one.
+func borrowedObject(snap *store.Snapshot, t *modelv1.TaskTemplate) (object, team string) {
+	add := func(kind, name string) {
+		if owner := snap.TeamOf(name); owner != nil && team == "" {
+			object, team = kind+" "+name, owner.GetSpec().GetName()
+		}
+	}
+	for _, ft := range []fileType{secrets, configs} {
+		for _, r := range filespec.ReferencesOf(ft.kind, t) {
+			add(ft.name, r.GetName())
+		}
+	}
+	for _, m := range t.GetNetworks() {
+		add("network", snap.Network(idOf(m.GetNetwork())).GetSpec().GetName())
+	}
+	return object, team
+}

@@ -1,0 +1,180 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxTeams limits the teams of a swarm, and maxGrants those of a user. The leader refuses more.
+const maxTeams, maxGrants = 1000, 100
+
+// findTeam returns the team with a name or a whole id.
+func findTeam(snap *store.Snapshot, ref string) (*modelv1.Team, error) {
+	x, _ := id.Parse(ref)
+	if t := cmp.Or(snap.Team(x), snap.TeamByName(ref)); t != nil {
+		return t, nil
+	}
+	return nil, lookup.NotFound("team", faults.Truncate(ref))
+}
+
+func teamView(snap *store.Snapshot, t *modelv1.Team) *controlv1.TeamView {
+	return &controlv1.TeamView{Team: t, Use: teams.UseOf(snap, t, nil).Amounts()}
+}
+
+// ListTeams returns the teams with their use, by id.
+func (s *Server) ListTeams(_ context.Context, msg *controlv1.ListTeamsRequest) (*controlv1.ListTeamsResponse, error) {
+	snap, resp := s.snapshot(), &controlv1.ListTeamsResponse{}
+	resp.Teams, resp.NextPage = listPage(&controlv1.Page{After: msg.GetAfter()}, snap.Teams(), func(t *modelv1.Team) (*controlv1.TeamView, bool) { return teamView(snap, t), true })
+	return resp, nil
+}
+
+// GetTeam returns one team with its objects.
+func (s *Server) GetTeam(ctx context.Context, msg *controlv1.GetTeamRequest) (*controlv1.GetTeamResponse, error) {
+	snap := s.snapshot()
+	t, err := findTeam(snap, msg.GetRef())
+	if err != nil {
+		return nil, err
+	}
+	resp := &controlv1.GetTeamResponse{Team: teamView(snap, t), Objects: teamObjects(teams.Part(snap, t), nil)}
+	if isAdmin(ctx) {
+		resp.Users = teamUsers(snap, t)
+	}
+	return resp, nil
+}
+
+// teamObjects returns the objects of the team in part, and those of the nodes' volumes that it owns, by kind and name.
+func teamObjects(part *store.Snapshot, onNodes []*controlv1.VolumeView) (all []*controlv1.TeamObject) {
+	add := func(kind, name string, removed bool) {
+		if !removed && part.InScope(name) {
+			all = append(all, &controlv1.TeamObject{Kind: kind, Name: name})
+		}
+	}
+	for svc := range part.Services() {
+		add("service", svc.GetSpec().GetName(), svc.GetRemoving())
+	}
+	for n := range part.Networks() {
+		add("network", n.GetSpec().GetName(), n.GetRemoving())
+	}
+	for _, ft := range []fileType{secrets, configs} {
+		for f := range part.Files(ft.kind) {
+			add(ft.name, f.GetSpec().GetName(), f.GetRemoving())
+		}
+	}
+	for v := range part.Volumes() {
+		add("volume", v.GetName(), false)
+	}
+	for _, v := range onNodes {
+		add("volume", v.GetVolume().GetName(), false)
+	}
+	order := func(a, b *controlv1.TeamObject) int {
+		return cmp.Or(cmp.Compare(a.GetKind(), b.GetKind()), cmp.Compare(a.GetName(), b.GetName()))
+	}
+	slices.SortFunc(all, order)
+	return slices.CompactFunc(all, func(a, b *controlv1.TeamObject) bool { return order(a, b) == 0 })
+}
+
+func teamUsers(snap *store.Snapshot, t *modelv1.Team) (names []string) {
+	for u := range snap.Users() {
+		if slices.ContainsFunc(u.GetGrants(), func(g *modelv1.Grant) bool { return g.GetTeam() == t.GetSpec().GetName() }) {
+			names = append(names, u.GetName())
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// CreateTeam creates a team, which adopts the objects with its names.
+func (s *Server) CreateTeam(ctx context.Context, msg *controlv1.CreateTeamRequest) (*controlv1.CreateTeamResponse, error) {
+	x := id.New()
+	change, err := s.changeTeam(ctx, msg, func(snap *store.Snapshot) (*modelv1.Team, error) {
+		switch name, has := msg.GetSpec().GetName(), snap.FeatureLevel(); {
+		case has < featurelevel.Fourth:
+			return nil, request.RefuseLevel("teams need", featurelevel.Fourth, has)
+		case snap.TeamByName(name) != nil:
+			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "team %s already exists", name), "change it with: ctl team update "+name)
+		case len(slices.Collect(snap.Teams())) >= maxTeams:
+			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d teams", maxTeams), "remove teams that are not needed: ctl team rm TEAM")
+		}
+		return &modelv1.Team{Id: x.Bytes()}, nil
+	})
+	return &controlv1.CreateTeamResponse{Change: change}, err
+}
+
+// UpdateTeam replaces the spec of a team.
+func (s *Server) UpdateTeam(ctx context.Context, msg *controlv1.UpdateTeamRequest) (*controlv1.UpdateTeamResponse, error) {
+	change, err := s.changeTeam(ctx, msg, func(snap *store.Snapshot) (*modelv1.Team, error) {
+		switch t, err := findTeam(snap, msg.GetRef()); {
+		case err != nil:
+			return nil, err
+		case t.GetMeta().GetVersion() != msg.GetVersion():
+			return nil, outOfSequence("team "+msg.GetRef(), t.GetMeta().GetVersion(), msg.GetVersion())
+		case t.GetSpec().GetName() != msg.GetSpec().GetName():
+			return nil, rpc.Errorf(errdefs.ErrNotImplemented, "team %s: its name cannot change", msg.GetRef())
+		default:
+			return t, nil
+		}
+	})
+	return &controlv1.UpdateTeamResponse{Change: change}, err
+}
+
+// RemoveTeam deletes a team without users.
+func (s *Server) RemoveTeam(ctx context.Context, msg *controlv1.RemoveTeamRequest) (*controlv1.RemoveTeamResponse, error) {
+	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(findTeam(snap, msg.GetRef())) }
+	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+		if users := teamUsers(tx.Snapshot, tx.Team(x)); len(users) > 0 {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", msg.GetRef()),
+				"remove them first: ctl user rm "+strings.Join(users[:min(len(users), maxGrants)], " "))
+		}
+		return errors.Join(tx.Delete(store.KindTeam, x.Bytes()), tx.RenewTeamRules())
+	})
+	return &controlv1.RemoveTeamResponse{Id: a.Object.Bytes()}, err
+}
+
+// validateRole checks the role of a new user, and its roles in teams.
+func validateRole(f *faults.List, role modelv1.UserRole, grants []*modelv1.Grant) {
+	if len(grants) == 0 {
+		f.Check(rpc.IsRole(role), "role %v: want discovery, viewer, operator, rotator or admin", role)
+		return
+	}
+	f.Check(len(grants) <= maxGrants, "%d teams: at most %d", len(grants), maxGrants)
+	want, named := modelv1.UserRole_USER_ROLE_TEAM_VIEWER, map[string]bool{}
+	for _, g := range grants[:min(len(grants), maxGrants)] {
+		if g.GetRole() == modelv1.UserRole_USER_ROLE_OPERATOR {
+			want = modelv1.UserRole_USER_ROLE_TEAM_OPERATOR
+		} else {
+			f.Check(g.GetRole() == modelv1.UserRole_USER_ROLE_VIEWER, "team %.70s: role %s: want viewer or operator", g.GetTeam(), rpc.RoleName(g.GetRole()))
+		}
+		f.Check(!named[g.GetTeam()], "team %.70s is named twice", g.GetTeam())
+		named[g.GetTeam()] = true
+	}
+	f.Check(role == want, "role %v: with these teams, want %v", role, want)
+}
+
+// holdTeams returns an error if a team of a new user does not exist. The transaction then conflicts with the removal of one.
+func holdTeams(tx *store.Tx, grants []*modelv1.Grant) error {
+	if len(grants) == 0 {
+		return nil
+	}
+	for _, g := range grants {
+		if tx.TeamByName(g.GetTeam()) == nil {
+			return lookup.NotFound("team", faults.Truncate(g.GetTeam()))
+		}
+	}
+	return tx.RenewTeamRules()
+}

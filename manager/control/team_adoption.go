@@ -1,0 +1,150 @@
+package control
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// maxObstacles limits the objects that the refusal of a team's settings names. It counts the others.
+const maxObstacles = 20
+
+// checkObjects returns an error if existing objects break the new rules. c.tx has the new team.
+func (c *teamChange) checkObjects() error {
+	for svc := range c.tx.Base().Services() {
+		if err := c.checkService(svc); err != nil {
+			return err
+		}
+	}
+	for n := range c.tx.Networks() {
+		if !n.GetRemoving() {
+			c.checkOwned("network", n.GetSpec().GetName(), func(check *teamspec.Check) { check.Settings(n.GetSpec()) })
+		}
+	}
+	for _, ft := range []fileType{secrets, configs} {
+		for f := range c.tx.Files(ft.kind) {
+			if !f.GetRemoving() {
+				c.checkOwned(ft.name, f.GetSpec().GetName(), func(check *teamspec.Check) { check.Settings(f.GetSpec()) })
+			}
+		}
+	}
+	for _, v := range c.onNodes {
+		c.checkOwned("on node "+v.GetNodeName()+", volume", v.GetVolume().GetName(), func(check *teamspec.Check) { check.VolumeOptions(v.GetVolume().GetOptions()) })
+	}
+	c.warnIf(len(c.silent) > 0 && !slices.Equal(c.old.GetSpec().GetStacks(), c.team.GetSpec().GetStacks()),
+		"not all nodes have listed their volumes; the team also owns those with its names on: %s", c.silentNodes())
+	return c.refusal()
+}
+
+func (c *teamChange) silentNodes() string {
+	var names []string
+	for node := range c.silent {
+		names = append(names, display.NodeNameOf(c.tx.Snapshot, node))
+	}
+	slices.Sort(names)
+	return rpc.OneLine(strings.Join(names, ", "), display.MaxText)
+}
+
+// checkOwned records the rules that an object breaks, if the team owns it.
+func (c *teamChange) checkOwned(kind, name string, run func(*teamspec.Check)) {
+	if !teamspec.Owns(c.team.GetSpec(), name) {
+		return
+	}
+	check := teams.NewCheck(c.tx.Snapshot, c.team, name)
+	if run(check); check.Failed() {
+		c.obstacles, c.flags = append(c.obstacles, fmt.Sprintf("%s %s uses %s", kind, name, check.Violations())), append(c.flags, check.Flags()...)
+	}
+}
+
+// checkService checks each revision that a service runs, and drops a previous one that breaks a rule.
+func (c *teamChange) checkService(svc *modelv1.Service) error {
+	x, name := idOf(svc.GetId()), svc.GetSpec().GetName()
+	if owner := c.tx.TeamOf(name); owner != nil && !bytes.Equal(owner.GetId(), c.team.GetId()) {
+		return nil
+	}
+	var numbers []uint64
+	if !svc.GetRemoving() {
+		numbers = append(taskRevisions(c.tx.Snapshot, svc), svc.GetTarget(), svc.GetCurrent())
+		c.checkOwned("service", name, func(check *teamspec.Check) { check.Settings(svc.GetSpec()) })
+	}
+	for t := range c.tx.TasksByService(x) {
+		if !t.Terminal() && c.tx.Node(t.Node) != nil { // the team can run programs also in a task that stops
+			numbers = append(numbers, t.Revision)
+			c.checkTask(name, t)
+		}
+	}
+	slices.Sort(numbers)
+	for _, number := range slices.Compact(numbers) {
+		c.checkRevision(svc, number)
+	}
+	previous := teamChange{tx: c.tx, team: c.team}
+	if previous.checkRevision(svc, svc.GetPrevious()); len(previous.obstacles) == 0 || svc.GetRemoving() {
+		return nil
+	}
+	c.warnIf(true, "service %s cannot be rolled back any more: %s", name, previous.obstacles[0])
+	a := newAdmission(c.tx, x, teamRules)
+	a.chooseTarget = func() error {
+		a.svc.Previous = 0
+		return nil
+	}
+	return a.admit()
+}
+
+func (c *teamChange) checkRevision(svc *modelv1.Service, number uint64) {
+	kind, name, template := "service", svc.GetSpec().GetName(), c.tx.Revision(idOf(svc.GetId()), number).GetTemplate()
+	if svc.GetRemoving() {
+		kind = "a stopping task of service"
+	} else if number != svc.GetTarget() {
+		kind = "an older revision of service"
+	}
+	c.checkOwned(kind, name, func(check *teamspec.Check) { check.Settings(template) })
+	if object, team := borrowedObject(c.tx.Snapshot, template); team != "" && c.tx.TeamOf(name) == nil {
+		c.obstacles = append(c.obstacles, fmt.Sprintf("%s %s has no team and uses %s", kind, name, object))
+	}
+}
+
+// checkTask records a task that the team cannot adopt where it runs, because the adoption restarts nothing.
+func (c *teamChange) checkTask(service string, t *store.Task) {
+	if !c.adopts(service) {
+		return
+	}
+	n, fault := c.tx.Node(t.Node), ""
+	switch violated := teams.ViolatedConstraint(c.team, n); {
+	case violated != "":
+		fault = "does not satisfy " + violated
+	case featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth:
+		fault = "runs an older version"
+	case c.silent[t.Node] != "" && slices.ContainsFunc(c.tx.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), featurelevel.IsVolume):
+		fault = "has not listed its volumes"
+	default:
+		return
+	}
+	c.obstacles = append(c.obstacles, fmt.Sprintf("service %s has a task on node %s, which %s", service, display.NodeName(n), fault))
+}
+
+func (c *teamChange) refusal() error {
+	if len(c.obstacles) == 0 {
+		return nil
+	}
+	slices.Sort(c.obstacles)
+	listed := slices.Compact(c.obstacles)
+	if more := len(listed) - maxObstacles; more > 0 {
+		listed = append(listed[:maxObstacles], fmt.Sprintf("and %d more", more))
+	}
+	hint := "change or remove these objects, and repeat the command when their updates have ended"
+	if slices.Sort(c.flags); len(c.flags) > 0 && !slices.Equal(c.old.GetSpec().GetStacks(), c.team.GetSpec().GetStacks()) {
+		hint += "; or add: " + strings.Join(slices.Compact(c.flags), " ")
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s: objects break its rules: %s", c.team.GetSpec().GetName(), strings.Join(listed, "; ")), hint)
+}

@@ -1,0 +1,62 @@
+package control
+
+import (
+	"context"
+	"path"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/events"
+	"github.com/skep-project/skep/manager/control/nodes"
+	"github.com/skep-project/skep/manager/control/teams"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+)
+
+var _ rpc.TeamServer = (*Server)(nil)
+
+// ForTeams returns the server for a call by the user of some teams. It has the same handlers. But its Config has no CA, and
+// its state, its nodes and its events have only the objects of the teams. A new field of Config is missing there.
+func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (any, error) {
+	for _, name := range names {
+		if team := s.snapshot().TeamByName(name); isChange && team != nil {
+			if err := s.teamRates.Wait(ctx, team.GetSpec()); err != nil {
+				return nil, err
+			}
+		}
+	}
+	db := s.cfg.DB.ForTeams(names)
+	cfg := Config{
+		Self: s.cfg.Self, DB: db, Group: s.cfg.Group, Events: events.Scoped{Reader: s.cfg.Events, Snapshot: db.Snapshot},
+		ResolveImage: s.cfg.ResolveImage, ImagePlatforms: s.cfg.ImagePlatforms, RecordUse: s.cfg.RecordUse,
+	}
+	if s.cfg.CallNode != nil {
+		cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error {
+			if err := (teams.NodeScope{Snapshot: db.Snapshot()}).Check(kind, request); err != nil {
+				return err
+			}
+			err := s.cfg.CallNode(ctx, node, kind, request, response)
+			teams.NodeScope{Snapshot: db.Snapshot()}.Filter(response)
+			return err
+		}
+	}
+	if s.cfg.OpenNode != nil {
+		cfg.OpenNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request proto.Message) (nodes.Stream, error) {
+			if err := (teams.NodeScope{Snapshot: db.Snapshot()}).Check(kind, request); err != nil {
+				return nil, err
+			}
+			return s.cfg.OpenNode(ctx, node, kind, request)
+		}
+	}
+	return newServer(cfg), nil
+}
+
+// TeamOwns reports whether ref is a name of the team, or the id of one of its objects.
+func (s *Server) TeamOwns(team, ref string) bool {
+	snap := s.snapshot().ForTeams([]string{team})
+	name, _, _ := strings.Cut(path.Base(ref), ".") // of NODE/VOLUME and SERVICE.SLOT
+	x, _ := id.Parse(ref)
+	return snap.InScope(name) || snap.Service(x) != nil || snap.Task(x) != nil || snap.File(x) != nil || snap.InScope(snap.Network(x).GetSpec().GetName())
+}

@@ -1,0 +1,146 @@
+package teams_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/manager/control/controltest"
+	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/reconcile"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+func TestATeamAdoptsItsObjectsWithoutARestart(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.must(w.service(w.Server, "shop_web", onWorkers))
+		w.must(w.service(w.Server, "shopping", bindsRoot))
+		w.must(w.secret(w.Server, "Blog-key", 1))
+		w.volumes[2] = []*modelv1.NodeVolume{{Name: "shop_data"}, {Name: "data"}}
+		w.run()
+		tasks := slices.Collect(w.Snapshot().Tasks())
+		for _, dry := range []bool{true, false} {
+			resp, err := w.CreateTeam(w.Ctx(), parse(w.T, &controlv1.CreateTeamRequest{}, fmt.Sprint(`spec {name: "shop" stacks: "blog"} dry_run: `, dry)))
+			w.must(resp, err)
+			var got []string
+			for _, o := range resp.GetChange().GetAdopted() {
+				got = append(got, o.GetKind()+" "+o.GetName())
+			}
+			if want := []string{"secret Blog-key", "service shop_web", "volume shop_data"}; !slices.Equal(got, want) || dry != (w.Snapshot().TeamByName("shop") == nil) {
+				w.Errorf("dry run %v: got %q and the team %v, want %q", dry, got, w.Snapshot().TeamByName("shop"), want)
+			}
+		}
+		w.must(nil, w.Update("shop_web", func(*controlv1.UpdateServiceRequest) {}))
+		if w.run(); !slices.Equal(tasks, slices.Collect(w.Snapshot().Tasks())) {
+			w.Error("the adoption has changed tasks")
+		}
+	})
+}
+
+func TestAnAdoptionIsRefusedWhileAnObjectBreaksARule(t *testing.T) {
+	t.Parallel()
+	const onNode2 = `networks {ref: "isolated"} template {placement {constraints: "node.hostname==dev02"} container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`
+	for want, tt := range map[string]struct {
+		settings string
+		then     func(*world)
+	}{
+		"service shop_web uses a bind mount of /": {bindsRoot, func(*world) {}},
+		"an older revision of service shop_web uses a bind mount": {bindsRoot, func(w *world) {
+			w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts = nil }))
+		}},
+		"a stopping task of service shop_web uses a bind mount": {bindsRoot, func(w *world) {
+			w.must(w.RemoveService(w.Ctx(), parse(w.T, &controlv1.RemoveServiceRequest{}, `ref: "shop_web"`)))
+		}},
+		"node dev01, which does not satisfy node.role==worker": {strings.ReplaceAll(onWorkers, "worker", "manager"), func(*world) {}},
+		"node dev02, which runs an older version":              {onNode2, func(w *world) { w.describe(2, 3, nil) }},
+		"node dev02, which has not listed its volumes":         {onNode2, func(w *world) { delete(w.volumes, 2) }},
+		"on node dev02, volume shop_data uses the volume options": {onNode2, func(w *world) {
+			w.volumes[2] = []*modelv1.NodeVolume{{Name: "shop_data", Options: map[string]string{"type": "none", "o": "bind", "device": "/"}}}
+		}},
+		"network shop_back uses the setting subnets": {onWorkers, func(w *world) { w.Network("shop_back", "192.168.7.0/24") }},
+		"service proxy has no team and uses network shop_back": {onWorkers, func(w *world) {
+			w.Network("shop_back")
+			w.must(w.service(w.Server, "proxy", `networks {ref: "shop_back"}`))
+		}},
+	} {
+		inWorld(t, func(w *world) {
+			w.must(w.service(w.Server, "shop_web", tt.settings))
+			w.run()
+			tt.then(w)
+			before := w.Snapshot().Index()
+			_, err := w.team("shop", "")
+			if w.WantRefusal(err, errdefs.IsFailedPrecondition, want, "change or remove"); w.Snapshot().Index() != before {
+				w.Errorf("%s: the refused request has changed the state", want)
+			}
+		})
+	}
+}
+
+func TestOfAnAdoptionAndAForbiddenDeploymentOnlyTheFirstIsCommitted(t *testing.T) {
+	t.Parallel()
+	for name, settings := range map[string]string{"shop_web": bindsRoot, "proxy": `template {secrets {name: "shop_key"}}`} {
+		for _, teamFirst := range []bool{true, false} {
+			w := newWorld(t)
+			w.must(w.secret(w.Server, "shop_key", 1))
+			first, second := func() (any, error) { return w.service(w.Server, name, settings) }, func() (any, error) { return w.team("shop", "") }
+			if teamFirst {
+				first, second = second, first
+			}
+			w.beforeNextCommit(func() { w.must(first()) })
+			if _, err := second(); !errdefs.IsPermissionDenied(err) && !errdefs.IsFailedPrecondition(err) {
+				t.Errorf("%s, team first %v: the second request got %v, want a refusal", name, teamFirst, err)
+			}
+		}
+	}
+}
+
+func TestAnAllowanceEndsOnlyUnusedAndTakesTheRollbackWithIt(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		change, err := w.team("shop", `allow: "bind=/"`)
+		if w.must(change, err); !strings.Contains(strings.Join(change.GetWarnings(), "\n"), "become root") {
+			w.Errorf("got the warnings %q, want one about root", change.GetWarnings())
+		}
+		w.must(w.service(w.as("shop"), "shop_web", bindsRoot))
+		w.run()
+		_, err = w.updateTeam("shop", "")
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "service shop_web uses a bind mount of /", "")
+		w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts = nil }))
+		w.run()
+		w.must(w.updateTeam("shop", ""))
+		w.WantRefusal(w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Rollback = true }), errdefs.IsFailedPrecondition, "does not have a previous revision", "")
+		if _, none := reconcile.NewPreview(w.Snapshot()).Refusals(swarmtest.ID(w.View("shop_web").GetService().GetId()), 1, 1); !none {
+			w.Error("a node would get a task of the forbidden revision")
+		}
+	})
+}
+
+func TestATeamIsRemovedOnlyWithoutUsersAndLeavesItsObjects(t *testing.T) {
+	t.Parallel()
+	w, user := newWorld(t), swarmtest.Num(9).Bytes()
+	w.must(w.team("shop", ""))
+	w.must(w.service(w.Server, "shop_web", ""))
+	w.Do(&logv1.Operation{Op: &logv1.Operation_PutUser{PutUser: &modelv1.User{Id: user, Name: "ci", Grants: []*modelv1.Grant{{Team: "shop"}}}}})
+	_, err := w.RemoveTeam(w.Ctx(), parse(t, &controlv1.RemoveTeamRequest{}, `ref: "shop"`))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "team shop still has users", "ctl user rm ci")
+	w.Do(&logv1.Operation{Op: &logv1.Operation_Delete{Delete: &logv1.Delete{Kind: store.KindUser, Key: user}}})
+	w.must(w.RemoveTeam(w.Ctx(), parse(t, &controlv1.RemoveTeamRequest{}, `ref: "shop"`)))
+	w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.CapAdd = []string{"SYS_ADMIN"} }))
+}
+
+func TestTeamsNeedFeatureLevelFour(t *testing.T) {
+	t.Parallel()
+	w := &world{World: controltest.NewWorld(t, 1)}
+	w.RaiseToLevelTwo()
+	_, err := w.team("shop", "")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "teams need feature level 4", "")
+	_, err = w.CreateNetwork(w.Ctx(), parse(t, &controlv1.CreateNetworkRequest{}, `spec {name: "front" options {key: "teams" value: "connect"}}`))
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "feature level 4", "")
+}

@@ -1,0 +1,75 @@
+// Package teams has what all parts of the control API need to keep a team within its bounds. Handlers call CheckName before
+// they look anything up, and turn a teamspec.Check into an error with Refusal. A NodeScope stands between the server of a
+// team and the agents.
+//
+// Package teamspec has the rules, and package store hides the objects of others. Package control has the records of teams.
+//
+// Invariant: a refusal does not depend on whether an object of another team exists.
+package teams
+
+import (
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// CheckName returns an error if the caller may not create an object with the name.
+func CheckName(snap *store.Snapshot, kind, name string) error {
+	if snap.InScope(name) {
+		return nil
+	}
+	var prefixes []string
+	for t := range snap.Teams() {
+		for _, stack := range t.GetSpec().GetStacks() {
+			prefixes = append(prefixes, stack+"_")
+		}
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %.100s: the name belongs to no team in which the user is an operator", kind, name),
+		"begin the name with "+strings.Join(prefixes, " or ")+"; an admin can add a stack: ctl team update --stack NAME TEAM")
+}
+
+// NamePrefix returns how a name must begin that the managers choose for the caller. It is empty unless the caller has exactly one team.
+func NamePrefix(snap *store.Snapshot) (prefix string) {
+	for t := range snap.Teams() {
+		if prefix != "" || !snap.IsForTeams() {
+			return ""
+		}
+		prefix = t.GetSpec().GetName() + "_"
+	}
+	return prefix
+}
+
+// NewCheck begins the check of an object of the team.
+func NewCheck(snap *store.Snapshot, team *modelv1.Team, name string) *teamspec.Check {
+	return teamspec.NewCheck(team.GetSpec(), name, func(x []byte) string { return snap.Network(idOf(x)).GetSpec().GetName() })
+}
+
+// Refusal returns the error for the rules that an object breaks, or nil.
+func Refusal(kind, name string, c *teamspec.Check) error {
+	if !c.Failed() {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: %s", kind, name, c.Text()), c.Hint())
+}
+
+// ViolatedConstraint returns a constraint that keeps the team from the node, or "". team may be nil.
+func ViolatedConstraint(team *modelv1.Team, n *modelv1.Node) string {
+	g, err := schedule.GroupOf(id.ID{}, nil, team)
+	if err != nil {
+		return err.Error()
+	}
+	return g.ViolatedConstraint(new(schedule.NodeOf(n)))
+}
+
+// idOf converts the id of a stored object, which the store has validated.
+func idOf(b []byte) id.ID {
+	x, _ := id.FromBytes(b)
+	return x
+}

@@ -1,0 +1,98 @@
+package volumes
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/containerd/errdefs"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
+	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/teams"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// checkTeamRules returns an error if the caller may not create the volume of a mount, or its team may not have it.
+func checkTeamRules(snap *store.Snapshot, m *modelv1.Mount, labels map[string]string) error {
+	m = proto.CloneOf(m)
+	m.VolumeLabels = labels
+	var more teamspec.Use
+	if volumespec.IsPinned(m) && snap.VolumeByName(m.GetSource()) == nil {
+		more.Objects = 1
+	}
+	_, err := snap.Try(func(tx *store.Tx) error { return teams.Admit(tx, "volume", m.GetSource(), more, m) })
+	return err
+}
+
+// checkTeamNode returns an error if the constraints of its team keep a volume from the node.
+func checkTeamNode(snap *store.Snapshot, volume string, n *modelv1.Node) error {
+	if c := teams.ViolatedConstraint(snap.TeamOf(volume), n); c != "" {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "volume %s: node %s does not satisfy %s", volume, display.NodeName(n), c),
+			`choose another node; "ctl node ls" lists them`)
+	}
+	return nil
+}
+
+// defaultNode returns the node for a volume whose creator has named none: the called one, unless only others suit its team.
+func defaultNode(snap *store.Snapshot, volume string, called *modelv1.Node) *modelv1.Node {
+	if checkTeamNode(snap, volume, called) == nil {
+		return called
+	}
+	if n := snap.Node(idOf(snap.VolumeByName(volume).GetNode())); n != nil {
+		return n
+	}
+	for n := range snap.Nodes() {
+		if lookup.IsReady(n) && n.GetSpec().GetAvailability() == modelv1.Availability_AVAILABILITY_ACTIVE && checkTeamNode(snap, volume, n) == nil {
+			return n
+		}
+	}
+	return called
+}
+
+// CountNewPins returns how many volumes the tasks of a service will pin with the template.
+func CountNewPins(snap *store.Snapshot, svc *modelv1.Service, template *modelv1.TaskTemplate) (count int64) {
+	const enough = 10_000 // a request for more slots must not cost more time
+	if !slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.IsPinned) {
+		return 0
+	}
+	for name, m := range slotMounts(&controlv1.ServiceView{Service: svc, Template: template}, slotsOf(snap, svc)) {
+		if volumespec.IsPinned(m) && snap.VolumeByName(name) == nil {
+			count++
+		}
+		if count == enough {
+			break
+		}
+	}
+	return count
+}
+
+// NodeVolumes asks all nodes for their volumes. silent has the errors of those that have not answered, by node.
+func (s *Server) NodeVolumes(ctx context.Context, snap *store.Snapshot) (found []*controlv1.VolumeView, silent map[id.ID]string) {
+	if s.cfg.CallNode == nil {
+		return nil, nil
+	}
+	var mu sync.Mutex // guards the results
+	var asked sync.WaitGroup
+	silent = map[id.ID]string{}
+	for n := range snap.Nodes() {
+		asked.Go(func() {
+			views, warnings := s.volumesOf(ctx, snap, []*modelv1.Node{n}, &dispatchv1.ListVolumesRequest{})
+			mu.Lock()
+			defer mu.Unlock()
+			if found = append(found, views...); len(warnings) > 0 {
+				silent[idOf(n.GetId())] = warnings[0]
+			}
+		})
+	}
+	asked.Wait()
+	return found, silent
+}
