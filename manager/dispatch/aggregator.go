@@ -39,6 +39,7 @@ type aggregator struct {
 	leases        *leases
 	exclusive     *exclusive.Leases
 	descriptions  map[id.ID]*modelv1.NodeDescription
+	withheld      map[id.ID]*modelv1.NodeDescription // see storable
 	keys          nextKeys
 	reportBatches []*reportBatch // batches of reports, oldest first; all but the last are full
 	lastCommit    time.Time      // start of the last commit
@@ -74,6 +75,7 @@ func newAggregator(cfg Config) *aggregator {
 		exclusive:         exclusive.New(leaseTick, snap.Cluster(), snap.Nodes()),
 		term:              cfg.Raft.Term(),
 		descriptions:      make(map[id.ID]*modelv1.NodeDescription),
+		withheld:          make(map[id.ID]*modelv1.NodeDescription),
 		relayConns:        make(map[*relayConn]struct{}),
 		bySession:         make(map[id.ID]*relayConn),
 		wake:              make(chan struct{}, 1),
@@ -99,6 +101,7 @@ func (agg *aggregator) applySettings(snap *store.Snapshot) {
 		notify(agg.intervalShortened)
 	}
 	agg.interval = interval
+	agg.addWithheld(snap)
 	if snap.FeatureLevel() >= featurelevel.Second {
 		agg.leases.enableConditions(agg.now())
 	}
@@ -320,10 +323,7 @@ func (agg *aggregator) handleLiveness(c *relayConn, l *dispatchv1.Liveness, now 
 		// description from another machine with the same identity, so it cannot show that
 		// desc is unchanged. After a restore, the first description counts even if it is unchanged.
 		snap := agg.cfg.Store.Snapshot()
-		if desc.GetPromotionFault() != "" && snap.FeatureLevel() < featurelevel.Fourth {
-			desc = proto.CloneOf(desc)
-			desc.PromotionFault = ""
-		}
+		desc = agg.storable(snap, node, desc)
 		n := snap.Node(node)
 		if _, written := agg.leases.dirty[node]; written || snap.AwaitsVolumes(n) || !proto.Equal(desc, n.GetDescription()) {
 			agg.descriptions[node] = desc

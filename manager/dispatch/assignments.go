@@ -34,7 +34,8 @@ type assignedWork struct {
 // sentTask is a task that the agent has received.
 type sentTask struct {
 	desired modelv1.TaskState
-	objects []objectKey // the objects to which it refers
+	objects []objectKey       // the objects to which it refers
+	team    *modelv1.TeamSpec // see assignedTeam
 }
 
 // newAssignedWork returns the state of a new session. agentLevel is the feature level of the
@@ -86,6 +87,7 @@ func (w *assignedWork) diff(snap *store.Snapshot, changes []store.Change) *dispa
 			a.Drop = append(a.Drop, task.Bytes())
 		}
 	}
+	w.followTeams(snap, a, changes)
 	w.releaseStarted(snap)
 	w.attach(snap, a)
 	if len(a.GetPut())+len(a.GetDrop())+len(a.GetDropObjects()) == 0 {
@@ -98,12 +100,12 @@ func (w *assignedWork) diff(snap *store.Snapshot, changes []store.Change) *dispa
 // the current registry credentials.
 func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *store.Task) {
 	sent, known := w.tasks[t.ID]
-	desired := snap.AssignedState(t)
-	if known && sent.desired == desired {
-		return // the task changed twice and is already in the message
+	desired, team := snap.AssignedState(t), assignedTeam(snap, t)
+	if known && sent.desired == desired && proto.Equal(sent.team, team) {
+		return // the agent has this assignment, or it is already in the message
 	}
 	a.Put = append(a.Put, &dispatchv1.Assignment{
-		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot,
+		Task: t.ID.Bytes(), Service: t.Service.Bytes(), Revision: t.Revision, Slot: t.Slot, Team: team,
 		Desired: desired, CreatedIndex: t.CreatedIndex, Volumes: assignedVolumes(snap, t), OnlyContinue: snap.OnlyContinues(t),
 	})
 	template, rev := templateOf(t), snap.Revision(t.Service, t.Revision)
@@ -115,7 +117,7 @@ func (w *assignedWork) put(snap *store.Snapshot, a *dispatchv1.Assignments, t *s
 	if !known && w.acceptsDrops && canStart(t) {
 		w.referToFiles(t, rev)
 	}
-	w.tasks[t.ID] = sentTask{desired, sent.objects}
+	w.tasks[t.ID] = sentTask{desired, sent.objects, team}
 	if rev == nil {
 		return
 	}

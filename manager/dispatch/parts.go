@@ -67,6 +67,8 @@ func assignmentItems(a *dispatchv1.Assignments) []proto.Message {
 		out = append(out, n.GetDataPath())
 	}
 	out = appendItems(out, n.GetPeers())
+	out = appendItems(out, n.GetHosts())
+	out = appendItems(out, n.GetTeams())
 	out = appendItems(out, n.GetServices())
 	out = appendItems(out, n.GetTasks())
 	return appendItems(out, a.GetPut())

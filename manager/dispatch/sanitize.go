@@ -28,6 +28,8 @@ const (
 	maxBoot    = 64
 	// maxRoutes is the number of routes that a node reports, see agent/network/router.
 	maxRoutes = 64
+	// maxAddresses is the number of addresses that managers keep for a node. They drop the others.
+	maxAddresses = 64
 	// maxReports is more than an agent sends in one message.
 	maxReports = 5000
 )
@@ -87,6 +89,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		WireguardNextKey: d.GetWireguardNextKey()[:min(maxDigest, len(d.GetWireguardNextKey()))],
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
 		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
+		Addresses: sanitizeAddresses(d.GetAddresses()),
 	}
 	if a, err := netip.ParseAddr(d.GetDataAddress()); err == nil && a.Is4() {
 		out.DataAddress, out.DataAddressChosen = a.String(), d.GetDataAddressChosen()
@@ -123,6 +126,15 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 			out.EngineLabels = map[string]string{}
 		}
 		out.EngineLabels[rpc.OneLine(name, maxName)] = rpc.OneLine(d.GetEngineLabels()[name], maxName)
+	}
+	return out
+}
+
+func sanitizeAddresses(texts []string) (out []string) {
+	for _, text := range texts[:min(maxAddresses, len(texts))] {
+		if a, err := netip.ParseAddr(text); err == nil && a.IsGlobalUnicast() {
+			out = append(out, a.WithZone("").String())
+		}
 	}
 	return out
 }

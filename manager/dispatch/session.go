@@ -340,7 +340,7 @@ func (s *Server) sendResponses(ctx context.Context, stream dispatchv1.Dispatch_S
 
 // watchNode returns a watch for what a node gets. records is the node whose record the watch covers, or zero for all.
 func (s *Server) watchNode(node, records id.ID) *store.Watch {
-	return s.cfg.Store.Watch(store.KeyAssignmentsOfNode(node),
+	return s.cfg.Store.Watch(store.KeyAssignmentsOfNode(node), store.Key{Kind: store.KindTeam},
 		store.Key{Kind: logv1.Kind_KIND_NODE, ID: records}, store.Key{Kind: logv1.Kind_KIND_CLUSTER}, store.Key{Kind: logv1.Kind_KIND_MEMBER})
 }
 

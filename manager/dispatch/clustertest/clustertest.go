@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/store"
@@ -90,6 +91,18 @@ func SeeNode(node int, described, observed string) *logv1.Operation {
 func PutService(service int, name string, target uint64, addresses ...*modelv1.Attachment) *logv1.Operation {
 	return &logv1.Operation{Op: &logv1.Operation_PutService{PutService: &modelv1.Service{
 		Id: ID(service).Bytes(), Spec: &modelv1.ServiceSpec{Name: name}, Current: 1, Target: target, VirtualAddresses: addresses}}}
+}
+
+// PutTeam creates or changes the team with a number. Its only stack is its name.
+func (c *Cluster) PutTeam(team int, name string, allow ...string) {
+	if c.Snapshot().FeatureLevel() < featurelevel.Fourth {
+		c.Must(&logv1.Operation{Op: &logv1.Operation_RaiseFeatureLevel{RaiseFeatureLevel: &logv1.RaiseFeatureLevel{Level: featurelevel.Fourth}}})
+	}
+	spec := &modelv1.TeamSpec{Name: name, Stacks: []string{name}, Allow: allow}
+	c.Must(&logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: &modelv1.Team{Id: ID(team).Bytes(), Spec: spec}}})
+	if c.Snapshot().TeamOf(name) == nil {
+		c.Must(&logv1.Operation{Op: &logv1.Operation_Claim{Claim: &modelv1.Claim{Kind: store.ClaimTeamStack, Key: name, Owner: ID(team).Bytes()}}})
+	}
 }
 
 // WithPorts adds ports to a PutService operation.

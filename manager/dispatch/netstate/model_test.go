@@ -46,7 +46,8 @@ func (r receivedNetworks) receive(fail func(string, ...any), v *Session, whole b
 	if err != nil || proto.Unmarshal(text, decoded) != nil {
 		fail("a state cannot be encoded: %v", err)
 	}
-	items := slices.Concat(messages(decoded.GetNetworks()), messages(decoded.GetPeers()), messages(decoded.GetServices()), messages(decoded.GetTasks()))
+	items := slices.Concat(messages(decoded.GetNetworks()), messages(decoded.GetPeers()), messages(decoded.GetServices()), messages(decoded.GetTasks()),
+		messages(decoded.GetTeams()), messages(decoded.GetHosts()))
 	if path := decoded.GetDataPath(); path != nil {
 		items = append(items, path)
 	}
@@ -86,6 +87,10 @@ func keyOfMessage(m proto.Message) string {
 		return fmt.Sprintf("%v %x 0", kindService, m.GetId())
 	case *dispatchv1.NetworkTask:
 		return fmt.Sprintf("%v %x 0", kindTask, m.GetTask())
+	case *dispatchv1.NetworkTeam:
+		return fmt.Sprintf("%v %x 0", kindTeam, m.GetId())
+	case *dispatchv1.NetworkHost:
+		return fmt.Sprintf("%v %x 0", kindHost, m.GetNode())
 	}
 	return "data path"
 }

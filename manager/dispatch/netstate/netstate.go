@@ -4,7 +4,7 @@
 // then Next, which returns what has changed for that node. Package dispatch sends the messages.
 //
 // A node with a task in a network receives the other tasks, services and nodes of this network. Every node receives the
-// services that publish ports, with their tasks.
+// services that publish ports, with their tasks. A node with a task of a team also receives that team and the addresses of all nodes.
 //
 // Invariant: the networks that Refresh reads are not older than the tasks of the node in the snapshot that it returns.
 package netstate
@@ -31,6 +31,8 @@ const (
 	kindPeer    = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_PEER
 	kindTask    = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_TASK
 	kindService = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_SERVICE
+	kindTeam    = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_TEAM
+	kindHost    = dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_HOST
 )
 
 // Networks has the objects that nodes need, in one set for each scope. It reads a record of the
@@ -50,6 +52,7 @@ type Networks struct {
 	objects  map[objectKey]*usedObject
 	nodes    map[id.ID]networkNode // with a number
 	sessions map[*Session]struct{}
+	hasHosts bool // objects has the hosts, from the first task of a team on
 	changed  bool // a set has changed since the sessions were woken
 	// changedAt is the time of the newest change in Unix nanoseconds: the log time of the snapshot, or when a node
 	// was removed after its stay.
@@ -127,12 +130,12 @@ func (n *Networks) update() *store.Snapshot {
 	first := n.watch == nil
 	if first {
 		n.watch = n.store.Watch(store.Key{Kind: store.KindTask}, store.Key{Kind: store.KindNode},
-			store.Key{Kind: store.KindService}, store.Key{Kind: store.KindRevision}, store.Key{Kind: store.KindNetwork})
+			store.Key{Kind: store.KindService}, store.Key{Kind: store.KindRevision}, store.Key{Kind: store.KindNetwork}, store.Key{Kind: store.KindTeam})
 		n.sets, n.objects, n.nodes = make(map[networkScope]*networkSet), make(map[objectKey]*usedObject), make(map[id.ID]networkNode)
 	}
 	changes, reset := n.watch.Take()
 	snap := n.store.Snapshot()
-	if first || reset {
+	if first || reset || slices.ContainsFunc(changes, func(c store.Change) bool { return c.Kind == store.KindTeam }) {
 		n.readAll(snap)
 	} else {
 		for _, c := range changes {
@@ -154,6 +157,7 @@ func (n *Networks) readChanged(snap *store.Snapshot, c store.Change) {
 	case store.KindNetwork: // it can get more subnets
 		n.read(snap, objectKey{kind: kindNetwork, id: c.ID()})
 	case store.KindNode:
+		n.readHost(snap, c.Key)
 		if n.readNode(snap, c.ID()) || seen {
 			n.readTasks(snap, snap.TasksByNode(c.ID()))
 		}
@@ -167,11 +171,12 @@ func (n *Networks) readChanged(snap *store.Snapshot, c store.Change) {
 	}
 }
 
-// readAll reads everything again, because changes were lost.
+// readAll reads everything again, because changes were lost or objects can have another team.
 func (n *Networks) readAll(snap *store.Snapshot) {
 	for k := range n.objects {
 		n.read(snap, k)
 	}
+	n.readHosts(snap)
 	for x := range n.nodes {
 		n.readNode(snap, x)
 	}
@@ -241,6 +246,9 @@ func (n *Networks) read(snap *store.Snapshot, k objectKey) {
 	}
 	n.useAll(snap, k, content, u.scopes, 1) // before the release, so that objects that both need stay
 	n.useAll(snap, k, was.content(), was.scopes, -1)
+	n.useTeam(snap, content, 1)
+	n.useTeam(snap, was.content(), -1)
+	n.readHostPorts(snap, content, was.content())
 	if len(u.uses) == 0 {
 		delete(n.objects, k)
 	}

@@ -122,7 +122,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 			return &dispatchv1.Network{
 				Id: n.GetId(), Name: n.GetSpec().GetName(), Subnets: n.GetSubnets(),
 				Internal: n.GetSpec().GetInternal(), Isolated: n.GetSpec().GetIsolated(), Metadata: clusterspec.AllowsMetadata(n.GetSpec()),
-				Ipv6: n.GetSpec().GetIpv6(),
+				Ipv6: n.GetSpec().GetIpv6(), OfTeam: snap.TeamOf(n.GetSpec().GetName()) != nil, ConnectsTeams: clusterspec.ConnectsTeams(n.GetSpec()),
 			}
 		}
 	case kindPeer:
@@ -135,6 +135,10 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 			}
 			return peer
 		}
+	case kindTeam:
+		return networkTeam(snap.Team(k.id))
+	case kindHost:
+		return networkHost(snap, k.id)
 	case kindTask:
 		if t := networkTask(snap, snap.Task(k.id)); t != nil {
 			return t
@@ -146,6 +150,7 @@ func contentOf(snap *store.Snapshot, k objectKey) proto.Message {
 				Id: svc.GetId(), Name: svc.GetSpec().GetName(), VirtualAddresses: svc.GetVirtualAddresses(),
 				Memberships: target.GetTemplate().GetNetworks(), Ports: svc.GetSpec().GetPorts(),
 			}
+			setServiceTeam(snap, m)
 			// Another service can have the name and the aliases by now. Without a name, agents do not resolve the aliases
 			// either. The virtual addresses stay for open connections.
 			if svc.GetRemoving() {
@@ -180,6 +185,7 @@ func networkTask(snap *store.Snapshot, t *store.Task) *dispatchv1.NetworkTask {
 	if t.Held() { // agents of all versions leave a stopping task out of their names, unlike a starting one
 		m.Stopping, m.HostPorts, m.Hostname = true, nil, ""
 	}
+	setTaskTeam(m, snap.TeamOfService(t.Service))
 	for _, a := range t.Attachments {
 		m.Attachments = append(m.Attachments, a.Proto())
 	}

@@ -12,7 +12,7 @@ import (
 type networkScope struct {
 	kind    scopeKind
 	network id.ID  // only for inNetwork and inIsolatedNetwork
-	node    uint32 // only for inIsolatedNetwork
+	node    uint32 // only for inIsolatedNetwork and teamsOfNode
 }
 
 type scopeKind uint8
@@ -30,12 +30,18 @@ const (
 	// all nodes with a number, because clients can connect to any of them, and the answers return
 	// through the same one.
 	publishing
+	// teamsOfNode selects one node. It needs the teams of its tasks.
+	teamsOfNode
+	// withTeams selects the nodes that run a task of a team. They need the hosts of all nodes.
+	withTeams
 )
 
 // scopesOf returns the scopes in which an object itself and those to which it refers are needed.
-// Only tasks and services have any. A scope can be in the result twice.
+// Only hosts, tasks and services have any. A scope can be in the result twice.
 func scopesOf(snap *store.Snapshot, m proto.Message) (scopes []networkScope) {
 	switch m := m.(type) {
+	case *dispatchv1.NetworkHost:
+		return []networkScope{{kind: withTeams}}
 	case *dispatchv1.NetworkTask:
 		for _, a := range m.GetAttachments() {
 			scopes = append(scopes, scopeOfTask(snap, a.GetNetwork(), m.GetNode()))

@@ -52,10 +52,11 @@ func (n nodeNetworks) find(k objectKey) *networkObject {
 
 // A Session has the network state that one session has sent.
 type Session struct {
-	networks *Networks
-	node     id.ID
-	accepted bool            // by the agent
-	wake     chan<- struct{} // of the session
+	networks     *Networks
+	node         id.ID
+	accepted     bool // by the agent
+	acceptsTeams bool
+	wake         chan<- struct{} // of the session
 
 	// current has the sets that Refresh has read. Only the session's goroutine writes it,
 	// and it holds networks.mu to do so.
@@ -72,7 +73,7 @@ type Session struct {
 // Open returns the state of a new session of a node, whose agent has a feature level. Networks sends to wake, without
 // waiting, when the session has changes. The caller must close the result.
 func (n *Networks) Open(node id.ID, agentLevel uint32, wake chan<- struct{}) *Session {
-	s := &Session{networks: n, node: node, accepted: agentLevel >= featurelevel.Second, wake: wake}
+	s := &Session{networks: n, node: node, accepted: agentLevel >= featurelevel.Second, acceptsTeams: agentLevel >= featurelevel.Fourth, wake: wake}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.sessions == nil {
@@ -113,6 +114,9 @@ func (s *Session) Refresh(changes []store.Change, whole bool) *store.Snapshot {
 	}
 	number := snap.Node(s.node).GetNumber()
 	current := n.ofNode(number)
+	if s.acceptsTeams {
+		current = append(current, n.forTeams(number)...)
+	}
 	if s.changedAt == 0 && !slices.Equal(s.current, current) { // this session reads the change first
 		s.changedAt = n.changedAt
 	}
@@ -205,6 +209,10 @@ func Add(n *dispatchv1.NetworkState, m proto.Message) {
 		n.Networks = append(n.Networks, m)
 	case *dispatchv1.NetworkPeer:
 		n.Peers = append(n.Peers, m)
+	case *dispatchv1.NetworkTeam:
+		n.Teams = append(n.Teams, m)
+	case *dispatchv1.NetworkHost:
+		n.Hosts = append(n.Hosts, m)
 	case *dispatchv1.NetworkService:
 		n.Services = append(n.Services, m)
 	case *dispatchv1.NetworkTask:

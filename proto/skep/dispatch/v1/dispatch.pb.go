@@ -145,6 +145,8 @@ const (
 	ObjectKind_OBJECT_KIND_NETWORK_PEER    ObjectKind = 3
 	ObjectKind_OBJECT_KIND_NETWORK_TASK    ObjectKind = 4
 	ObjectKind_OBJECT_KIND_NETWORK_SERVICE ObjectKind = 5
+	ObjectKind_OBJECT_KIND_NETWORK_TEAM    ObjectKind = 6
+	ObjectKind_OBJECT_KIND_NETWORK_HOST    ObjectKind = 7
 	// A FileData, with only an id.
 	ObjectKind_OBJECT_KIND_FILE ObjectKind = 10
 )
@@ -158,6 +160,8 @@ var (
 		3:  "OBJECT_KIND_NETWORK_PEER",
 		4:  "OBJECT_KIND_NETWORK_TASK",
 		5:  "OBJECT_KIND_NETWORK_SERVICE",
+		6:  "OBJECT_KIND_NETWORK_TEAM",
+		7:  "OBJECT_KIND_NETWORK_HOST",
 		10: "OBJECT_KIND_FILE",
 	}
 	ObjectKind_value = map[string]int32{
@@ -167,6 +171,8 @@ var (
 		"OBJECT_KIND_NETWORK_PEER":    3,
 		"OBJECT_KIND_NETWORK_TASK":    4,
 		"OBJECT_KIND_NETWORK_SERVICE": 5,
+		"OBJECT_KIND_NETWORK_TEAM":    6,
+		"OBJECT_KIND_NETWORK_HOST":    7,
 		"OBJECT_KIND_FILE":            10,
 	}
 )
@@ -1463,7 +1469,10 @@ type NetworkState struct {
 	Services []*NetworkService `protobuf:"bytes,5,rep,name=services,proto3" json:"services,omitempty"`
 	// Log time of the oldest change in the message, in Unix nanoseconds. 0 in a complete set, and if objects are
 	// only dropped.
-	ChangedAt     int64 `protobuf:"varint,6,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	ChangedAt int64 `protobuf:"varint,6,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	// Only a node with a task of a team receives these two, and only with feature level 4 or higher.
+	Teams         []*NetworkTeam `protobuf:"bytes,7,rep,name=teams,proto3" json:"teams,omitempty"`
+	Hosts         []*NetworkHost `protobuf:"bytes,8,rep,name=hosts,proto3" json:"hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1538,6 +1547,20 @@ func (x *NetworkState) GetChangedAt() int64 {
 		return x.ChangedAt
 	}
 	return 0
+}
+
+func (x *NetworkState) GetTeams() []*NetworkTeam {
+	if x != nil {
+		return x.Teams
+	}
+	return nil
+}
+
+func (x *NetworkState) GetHosts() []*NetworkHost {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
 }
 
 // DataPath contains the settings for the packets between hosts.
@@ -1710,7 +1733,11 @@ type Network struct {
 	// Containers reach the metadata service of the cloud provider.
 	Metadata bool `protobuf:"varint,6,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	// As in skep.model.v1.NetworkSpec.
-	Ipv6          bool `protobuf:"varint,7,opt,name=ipv6,proto3" json:"ipv6,omitempty"`
+	Ipv6 bool `protobuf:"varint,7,opt,name=ipv6,proto3" json:"ipv6,omitempty"`
+	// A team owns the network, so only its containers are in it.
+	OfTeam bool `protobuf:"varint,8,opt,name=of_team,json=ofTeam,proto3" json:"of_team,omitempty"`
+	// Containers of different teams reach each other.
+	ConnectsTeams bool `protobuf:"varint,9,opt,name=connects_teams,json=connectsTeams,proto3" json:"connects_teams,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1794,6 +1821,20 @@ func (x *Network) GetIpv6() bool {
 	return false
 }
 
+func (x *Network) GetOfTeam() bool {
+	if x != nil {
+		return x.OfTeam
+	}
+	return false
+}
+
+func (x *Network) GetConnectsTeams() bool {
+	if x != nil {
+		return x.ConnectsTeams
+	}
+	return false
+}
+
 // NetworkTask is a task of the networks that has not ended, on any node.
 type NetworkTask struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1822,7 +1863,11 @@ type NetworkTask struct {
 	Nameservers []string `protobuf:"bytes,11,rep,name=nameservers,proto3" json:"nameservers,omitempty"`
 	// Host name of its container, with the placeholders replaced. Containers of its networks resolve it.
 	// Empty: its template sets none, or none that DNS allows.
-	Hostname      string `protobuf:"bytes,12,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	Hostname string `protobuf:"bytes,12,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// Id of the team of its service. Empty: it has none.
+	Team []byte `protobuf:"bytes,13,opt,name=team,proto3" json:"team,omitempty"`
+	// Replaces hostname if the name resolves only in the networks of the team.
+	TeamHostname  string `protobuf:"bytes,14,opt,name=team_hostname,json=teamHostname,proto3" json:"team_hostname,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1941,6 +1986,20 @@ func (x *NetworkTask) GetHostname() string {
 	return ""
 }
 
+func (x *NetworkTask) GetTeam() []byte {
+	if x != nil {
+		return x.Team
+	}
+	return nil
+}
+
+func (x *NetworkTask) GetTeamHostname() string {
+	if x != nil {
+		return x.TeamHostname
+	}
+	return ""
+}
+
 // NetworkService is a service that is connected to the networks or publishes ports. It can
 // have no task.
 type NetworkService struct {
@@ -1953,7 +2012,9 @@ type NetworkService struct {
 	// Additional names, by network. They are those of the revision that an update leads to.
 	Memberships []*v1.NetworkMembership `protobuf:"bytes,4,rep,name=memberships,proto3" json:"memberships,omitempty"`
 	// Ports of every node that lead to the service's tasks.
-	Ports         []*v1.PublishedPort `protobuf:"bytes,5,rep,name=ports,proto3" json:"ports,omitempty"`
+	Ports []*v1.PublishedPort `protobuf:"bytes,5,rep,name=ports,proto3" json:"ports,omitempty"`
+	// Id of its team. Empty: it has none.
+	Team          []byte `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2019,6 +2080,13 @@ func (x *NetworkService) GetMemberships() []*v1.NetworkMembership {
 func (x *NetworkService) GetPorts() []*v1.PublishedPort {
 	if x != nil {
 		return x.Ports
+	}
+	return nil
+}
+
+func (x *NetworkService) GetTeam() []byte {
+	if x != nil {
+		return x.Team
 	}
 	return nil
 }
@@ -2098,7 +2166,10 @@ type Assignment struct {
 	Volumes []*AssignedVolume `protobuf:"bytes,7,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// The agent continues the container of the task, but starts no new one. The task comes from a
 	// restored state, so another container may have its addresses by now.
-	OnlyContinue  bool `protobuf:"varint,8,opt,name=only_continue,json=onlyContinue,proto3" json:"only_continue,omitempty"`
+	OnlyContinue bool `protobuf:"varint,8,opt,name=only_continue,json=onlyContinue,proto3" json:"only_continue,omitempty"`
+	// The team of the service: its name and, for a task with volumes, its stacks and the allowed volume options.
+	// The manager sends the assignment again when they change. Absent: the service has no team.
+	Team          *v1.TeamSpec `protobuf:"bytes,9,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2187,6 +2258,13 @@ func (x *Assignment) GetOnlyContinue() bool {
 		return x.OnlyContinue
 	}
 	return false
+}
+
+func (x *Assignment) GetTeam() *v1.TeamSpec {
+	if x != nil {
+		return x.Team
+	}
+	return nil
 }
 
 // Template is one revision of a service, with the data of the service that the agent
@@ -2753,7 +2831,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -2857,7 +2935,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	" \x03(\v2\x1a.skep.dispatch.v1.FileDataR\x05files\".\n" +
 	"\bFileData\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\xc5\x02\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\xaf\x03\n" +
 	"\fNetworkState\x127\n" +
 	"\tdata_path\x18\x01 \x01(\v2\x1a.skep.dispatch.v1.DataPathR\bdataPath\x123\n" +
 	"\x05peers\x18\x02 \x03(\v2\x1d.skep.dispatch.v1.NetworkPeerR\x05peers\x125\n" +
@@ -2865,7 +2943,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x05tasks\x18\x04 \x03(\v2\x1d.skep.dispatch.v1.NetworkTaskR\x05tasks\x12<\n" +
 	"\bservices\x18\x05 \x03(\v2 .skep.dispatch.v1.NetworkServiceR\bservices\x12\x1d\n" +
 	"\n" +
-	"changed_at\x18\x06 \x01(\x03R\tchangedAt\"\x8b\x01\n" +
+	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
+	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\x8b\x01\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
@@ -2878,7 +2958,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +
 	"\rwireguard_key\x18\x03 \x01(\fR\fwireguardKey\x12,\n" +
 	"\x12wireguard_next_key\x18\x04 \x01(\fR\x10wireguardNextKey\x12!\n" +
-	"\fipv6_address\x18\x05 \x01(\tR\vipv6Address\"\xaf\x01\n" +
+	"\fipv6_address\x18\x05 \x01(\tR\vipv6Address\"\xef\x01\n" +
 	"\aNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2886,7 +2966,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\binternal\x18\x04 \x01(\bR\binternal\x12\x1a\n" +
 	"\bisolated\x18\x05 \x01(\bR\bisolated\x12\x1a\n" +
 	"\bmetadata\x18\x06 \x01(\bR\bmetadata\x12\x12\n" +
-	"\x04ipv6\x18\a \x01(\bR\x04ipv6\"\x9f\x03\n" +
+	"\x04ipv6\x18\a \x01(\bR\x04ipv6\x12\x17\n" +
+	"\aof_team\x18\b \x01(\bR\x06ofTeam\x12%\n" +
+	"\x0econnects_teams\x18\t \x01(\bR\rconnectsTeams\"\xd8\x03\n" +
 	"\vNetworkTask\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x12\n" +
@@ -2901,17 +2983,20 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\bstopping\x18\n" +
 	" \x01(\bR\bstopping\x12 \n" +
 	"\vnameservers\x18\v \x03(\tR\vnameservers\x12\x1a\n" +
-	"\bhostname\x18\f \x01(\tR\bhostname\"\xf4\x01\n" +
+	"\bhostname\x18\f \x01(\tR\bhostname\x12\x12\n" +
+	"\x04team\x18\r \x01(\fR\x04team\x12#\n" +
+	"\rteam_hostname\x18\x0e \x01(\tR\fteamHostname\"\x88\x02\n" +
 	"\x0eNetworkService\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12F\n" +
 	"\x11virtual_addresses\x18\x03 \x03(\v2\x19.skep.model.v1.AttachmentR\x10virtualAddresses\x12B\n" +
 	"\vmemberships\x18\x04 \x03(\v2 .skep.model.v1.NetworkMembershipR\vmemberships\x122\n" +
-	"\x05ports\x18\x05 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\"e\n" +
+	"\x05ports\x18\x05 \x03(\v2\x1c.skep.model.v1.PublishedPortR\x05ports\x12\x12\n" +
+	"\x04team\x18\x06 \x01(\fR\x04team\"e\n" +
 	"\tObjectRef\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.skep.dispatch.v1.ObjectKindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"\xa4\x02\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\"\xd1\x02\n" +
 	"\n" +
 	"Assignment\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\fR\x04task\x12\x18\n" +
@@ -2921,7 +3006,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\adesired\x18\x05 \x01(\x0e2\x18.skep.model.v1.TaskStateR\adesired\x12#\n" +
 	"\rcreated_index\x18\x06 \x01(\x04R\fcreatedIndex\x12:\n" +
 	"\avolumes\x18\a \x03(\v2 .skep.dispatch.v1.AssignedVolumeR\avolumes\x12#\n" +
-	"\ronly_continue\x18\b \x01(\bR\fonlyContinue\"\x94\x03\n" +
+	"\ronly_continue\x18\b \x01(\bR\fonlyContinue\x12+\n" +
+	"\x04team\x18\t \x01(\v2\x17.skep.model.v1.TeamSpecR\x04team\"\x94\x03\n" +
 	"\bTemplate\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\fR\aservice\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
@@ -2992,7 +3078,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x16STREAM_KIND_LIST_PULLS\x10\r\x12\x1b\n" +
 	"\x17STREAM_KIND_SAVE_BACKUP\x10\x0e\x12\x1a\n" +
 	"\x16STREAM_KIND_LOAD_IMAGE\x10\x0f\x12\x1b\n" +
-	"\x17STREAM_KIND_READ_REPORT\x10\x10*\xcf\x01\n" +
+	"\x17STREAM_KIND_READ_REPORT\x10\x10*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3000,7 +3086,9 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x13OBJECT_KIND_NETWORK\x10\x02\x12\x1c\n" +
 	"\x18OBJECT_KIND_NETWORK_PEER\x10\x03\x12\x1c\n" +
 	"\x18OBJECT_KIND_NETWORK_TASK\x10\x04\x12\x1f\n" +
-	"\x1bOBJECT_KIND_NETWORK_SERVICE\x10\x05\x12\x14\n" +
+	"\x1bOBJECT_KIND_NETWORK_SERVICE\x10\x05\x12\x1c\n" +
+	"\x18OBJECT_KIND_NETWORK_TEAM\x10\x06\x12\x1c\n" +
+	"\x18OBJECT_KIND_NETWORK_HOST\x10\a\x12\x14\n" +
 	"\x10OBJECT_KIND_FILE\x10\n" +
 	"2\xc2\x01\n" +
 	"\bDispatch\x12]\n" +
@@ -3071,14 +3159,17 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*ExclusiveLease)(nil),       // 39: skep.dispatch.v1.ExclusiveLease
 	(v1.Role)(0),                 // 40: skep.model.v1.Role
 	(*WitnessState)(nil),         // 41: skep.dispatch.v1.WitnessState
-	(v1.DataPathEncryption)(0),   // 42: skep.model.v1.DataPathEncryption
-	(*v1.Attachment)(nil),        // 43: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 44: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 45: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 46: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 47: skep.dispatch.v1.AssignedVolume
-	(*v1.TaskTemplate)(nil),      // 48: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 49: skep.model.v1.RegistryAuth
+	(*NetworkTeam)(nil),          // 42: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 43: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 44: skep.model.v1.DataPathEncryption
+	(*v1.Attachment)(nil),        // 45: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 46: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 47: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 48: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 49: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 50: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 51: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 52: skep.model.v1.RegistryAuth
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3113,42 +3204,45 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	21, // 29: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
 	22, // 30: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
 	23, // 31: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	42, // 32: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	43, // 33: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	44, // 34: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	43, // 35: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	45, // 36: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	44, // 37: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 38: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	46, // 39: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	47, // 40: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	32, // 41: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	48, // 42: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	49, // 43: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	36, // 44: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 45: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 46: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 47: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 48: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 49: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 50: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	36, // 51: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 52: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 53: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	39, // 54: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 55: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 56: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 57: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 58: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 59: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 60: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 61: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 62: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	59, // [59:63] is the sub-list for method output_type
-	55, // [55:59] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	42, // 32: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	43, // 33: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	44, // 34: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	45, // 35: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	46, // 36: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	45, // 37: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	47, // 38: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	46, // 39: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 40: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	48, // 41: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	49, // 42: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	50, // 43: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	32, // 44: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	51, // 45: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	52, // 46: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	36, // 47: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 48: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 49: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	34, // 50: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	33, // 51: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 52: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 53: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	36, // 54: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 55: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 56: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	39, // 57: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 58: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 59: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 60: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 61: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 62: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 63: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 64: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 65: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	62, // [62:66] is the sub-list for method output_type
+	58, // [58:62] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }
@@ -3157,6 +3251,7 @@ func file_skep_dispatch_v1_dispatch_proto_init() {
 		return
 	}
 	file_skep_dispatch_v1_exclusive_proto_init()
+	file_skep_dispatch_v1_team_proto_init()
 	file_skep_dispatch_v1_volume_proto_init()
 	file_skep_dispatch_v1_witness_proto_init()
 	file_skep_dispatch_v1_dispatch_proto_msgTypes[2].OneofWrappers = []any{}
