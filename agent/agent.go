@@ -83,6 +83,8 @@ type Config struct {
 	VolumesChanged <-chan struct{}
 	// HostRoutes returns the IPv4 networks to which the host has a route. May be nil.
 	HostRoutes func() ([]string, error)
+	// HostAddresses returns the IP addresses of the host. May be nil.
+	HostAddresses func() ([]string, error)
 	// DataAddress returns the IPv4 address for the packets between hosts if that in Description is an IPv6
 	// address, and the zero address if there is none. May be nil.
 	DataAddress func() netip.Addr
@@ -138,8 +140,9 @@ type Agent struct {
 	conditions conditions
 	streams    *streams.Server
 
-	routes  []string      // the last ones that HostRoutes has returned; see addRoutes
-	changed chan struct{} // capacity 1: the description has changed
+	routes    []string      // the last ones that HostRoutes has returned; see addRoutes
+	addresses []string      // the same for HostAddresses
+	changed   chan struct{} // capacity 1: the description has changed
 
 	// journalMu guards cfg.KEK and journal, which is nil while no journal is open. It is
 	// held while the journal is opened or encrypted under another key, because neither

@@ -121,6 +121,7 @@ func (a *Agent) sendDescription(c *session.Client, host *modelv1.NodeDescription
 	a.addChanging(d)
 	a.addVolumes(d)
 	a.addRoutes(d)
+	a.addAddresses(d)
 	if a.cfg.DataAddress != nil {
 		if address := a.cfg.DataAddress(); address.IsValid() {
 			d.DataAddress = address.String()
@@ -141,6 +142,20 @@ func (a *Agent) addRoutes(d *modelv1.NodeDescription) {
 		a.cfg.Log.Warn("listing the routes of this host failed, the managers keep the last ones", slog.Any("err", err))
 	}
 	d.Routes = a.routes
+}
+
+// addAddresses adds the addresses of the host to the description, so that other nodes keep the containers of teams from
+// them. Only the goroutine of describe calls it.
+func (a *Agent) addAddresses(d *modelv1.NodeDescription) {
+	if a.cfg.HostAddresses == nil {
+		return
+	}
+	if found, err := a.cfg.HostAddresses(); err == nil {
+		a.addresses = found
+	} else {
+		a.cfg.Log.Warn("listing the addresses of this host failed, the managers keep the last ones", slog.Any("err", err))
+	}
+	d.Addresses = a.addresses
 }
 
 // addVolumes adds the pinned volumes to the description. Without them, no task that expects data in

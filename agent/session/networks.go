@@ -40,9 +40,15 @@ func mergedNetworks(old, put, drop *dispatchv1.NetworkState) *dispatchv1.Network
 		Services: mergeObjects(old.GetServices(), put.GetServices(), drop.GetServices(), func(a, b *dispatchv1.NetworkService) int {
 			return bytes.Compare(a.GetId(), b.GetId())
 		}),
+		Teams: mergeObjects(old.GetTeams(), put.GetTeams(), drop.GetTeams(), func(a, b *dispatchv1.NetworkTeam) int {
+			return bytes.Compare(a.GetId(), b.GetId())
+		}),
+		Hosts: mergeObjects(old.GetHosts(), put.GetHosts(), drop.GetHosts(), func(a, b *dispatchv1.NetworkHost) int {
+			return bytes.Compare(a.GetNode(), b.GetNode())
+		}),
 		ChangedAt: put.GetChangedAt(),
 	}
-	objects := len(next.GetPeers()) + len(next.GetNetworks()) + len(next.GetTasks()) + len(next.GetServices())
+	objects := len(next.GetPeers()) + len(next.GetNetworks()) + len(next.GetTasks()) + len(next.GetServices()) + len(next.GetTeams()) + len(next.GetHosts())
 	if objects == 0 && put.GetDataPath() == nil { // the first part of a large change can have only the data path
 		return &dispatchv1.NetworkState{} // the data path ends with the last object
 	}
@@ -63,6 +69,10 @@ func droppedNetworks(refs []*dispatchv1.ObjectRef) *dispatchv1.NetworkState {
 			out.Tasks = append(out.Tasks, &dispatchv1.NetworkTask{Task: o.GetId()})
 		case dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_SERVICE:
 			out.Services = append(out.Services, &dispatchv1.NetworkService{Id: o.GetId()})
+		case dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_TEAM:
+			out.Teams = append(out.Teams, &dispatchv1.NetworkTeam{Id: o.GetId()})
+		case dispatchv1.ObjectKind_OBJECT_KIND_NETWORK_HOST:
+			out.Hosts = append(out.Hosts, &dispatchv1.NetworkHost{Node: o.GetId()})
 		default:
 			continue
 		}

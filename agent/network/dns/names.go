@@ -27,6 +27,7 @@ type container struct {
 	nameservers []nameserver
 	// stack, stackHosts and starting are its parts of [State.Stacks], [State.StackHosts] and [State.Starting].
 	stack, stackHosts, starting scope
+	team                        id.ID // zero: it has none
 }
 
 // scope contains the addresses of a [Scope], by network and canonical name.
@@ -59,6 +60,13 @@ type network struct {
 	addresses map[string][]netip.Addr // by canonical name, without duplicates
 	hosts     map[string][]netip.Addr // the same for host names
 	reverse   map[netip.Addr]string
+	teams     map[string]id.ID // as in [Network], by name without the last dot
+}
+
+// hides reports whether the containers of a team do not find a canonical name in the network.
+func (n *network) hides(name string, team id.ID) bool {
+	owner, has := n.teams[strings.TrimSuffix(name, ".")]
+	return has && !team.IsZero() && owner != team
 }
 
 func newNames(s State) names {
@@ -77,7 +85,7 @@ func newNames(s State) names {
 			}
 			m = append(m, networks[x])
 		}
-		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address], stackHosts[address], starting[address]}
+		all[address] = container{m, ownNameservers(s.Nameservers[address], m.isInternal()), stacks[address], stackHosts[address], starting[address], s.Teams[address]}
 	}
 	return all
 }
@@ -99,7 +107,7 @@ func ownNameservers(own Nameservers, internal bool) (servers []nameserver) {
 
 // newNetwork omits names that cannot be in a DNS message.
 func newNetwork(n Network) *network {
-	x := &network{internal: n.Internal, ipv6: n.IPv6, addresses: make(map[string][]netip.Addr, len(n.Names)), reverse: map[netip.Addr]string{}}
+	x := &network{internal: n.Internal, ipv6: n.IPv6, teams: n.Teams, addresses: make(map[string][]netip.Addr, len(n.Names)), reverse: map[netip.Addr]string{}}
 	for _, entry := range n.Names {
 		name := dns.CanonicalName(entry.Name)
 		if _, ok := dns.IsDomainName(name); !ok {
@@ -133,6 +141,9 @@ func (c container) lookup(q dns.Question, limit int) (records []dns.RR, exists b
 	name := dns.CanonicalName(q.Name)
 	if address, ok := reverseAddress(name); ok {
 		return c.lookupAddress(q, address)
+	}
+	if hides := func(n *network) bool { return n.hides(name, c.team) }; slices.ContainsFunc(c.membership, hides) {
+		c.membership = slices.DeleteFunc(slices.Clone(c.membership), hides) // c is a copy
 	}
 	source := c.sourceOf(name)
 	for _, n := range c.membership {
@@ -178,11 +189,11 @@ func (n *network) records(q dns.Question, a netip.Addr) (all []dns.RR) {
 	return all
 }
 
-func (m membership) lookupAddress(q dns.Question, address netip.Addr) (records []dns.RR, exists bool) {
-	for _, n := range m {
+func (c container) lookupAddress(q dns.Question, address netip.Addr) (records []dns.RR, exists bool) {
+	for _, n := range c.membership {
 		name := n.reverse[containerip.ToIPv4(address)]
 		switch {
-		case name == "" || address.Is6() && !n.ipv6:
+		case name == "" || address.Is6() && !n.ipv6 || n.hides(name, c.team):
 			continue
 		case q.Qtype == dns.TypePTR || q.Qtype == dns.TypeANY:
 			return []dns.RR{&dns.PTR{Hdr: header(q, dns.TypePTR), Ptr: name}}, true

@@ -41,6 +41,8 @@ type State struct {
 	// Starting contains addresses of tasks that are not ready yet, by service. The containers of the service get them in
 	// addition to the other addresses of a name.
 	Starting map[id.ID]Scope `json:"starting,omitempty"`
+	// Teams contains the team of each container that has one, by each of its addresses.
+	Teams map[netip.Addr]id.ID `json:"teams,omitempty"`
 }
 
 // Scope contains names that only some containers find.
@@ -68,6 +70,8 @@ type Network struct {
 	// Hosts lists the host names of tasks in the same way. A container finds one only if none of its networks has the name
 	// in Names. A reverse lookup does not find them.
 	Hosts []Name `json:"hosts,omitempty"`
+	// Teams contains the names that the containers of other teams do not find in this network, in lower case, each with its team.
+	Teams map[string]id.ID `json:"teams,omitempty"`
 	// Internal means that containers in this network do not reach addresses outside of it. A
 	// container that has only internal networks resolves no other names, because queries to
 	// the outside can carry data.

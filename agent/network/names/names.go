@@ -35,6 +35,7 @@ type entry struct {
 	order   int
 	name    string // in lower case
 	service id.ID
+	team    id.ID // of the service
 	// addresses are in ascending order. They never change.
 	addresses []netip.Addr
 }
@@ -45,7 +46,7 @@ func compareNames(a, b entry) int {
 }
 
 func (e entry) equal(other entry) bool {
-	return compareNames(e, other) == 0 && slices.Equal(e.addresses, other.addresses)
+	return compareNames(e, other) == 0 && e.team == other.team && slices.Equal(e.addresses, other.addresses)
 }
 
 func (e entry) isHost() bool { return e.order == hostNames }
@@ -113,6 +114,12 @@ func (l List) network(x id.ID) dns.Network {
 		if e.network != x {
 			break
 		}
+		if !e.team.IsZero() && l.state.Networks[x].SeparatesTeams() {
+			if n.Teams == nil {
+				n.Teams = map[string]id.ID{}
+			}
+			n.Teams[e.name] = e.team
+		}
 		if e.isHost() {
 			n.Hosts = append(n.Hosts, dns.Name{Name: e.name, Addresses: e.addresses})
 			continue
@@ -156,6 +163,9 @@ func hasLocal(s *state.State, service id.ID) bool {
 func nameserversOf(s *state.State, namespace func(task id.ID) string) map[netip.Addr]dns.Nameservers {
 	var all map[netip.Addr]dns.Nameservers // nil without one, as in a state file without the field
 	for x, t := range s.Tasks.All() {
+		if !t.Team.IsZero() { // the host asks IPv6 servers itself, past the rules of the router
+			t.Nameservers = slices.DeleteFunc(slices.Clone(t.Nameservers), netip.Addr.Is6)
+		}
 		if len(t.Nameservers) == 0 || !s.IsLocal(t) {
 			continue
 		}
@@ -197,7 +207,7 @@ func namesOf(s *state.State, service id.ID) (all []entry) {
 			direct = []netip.Addr{svc.Virtual[i].Address}
 		}
 		add := func(order int, name string, addresses []netip.Addr) {
-			all = append(all, entry{network, order, strings.ToLower(name), service, addresses})
+			all = append(all, entry{network, order, strings.ToLower(name), service, svc.Team, addresses})
 		}
 		add(serviceNames, svc.Name, direct)
 		for _, name := range append([]string{svc.Name}, svc.Aliases[network]...) {
@@ -224,15 +234,16 @@ func hostNamesOf(s *state.State, service id.ID) (all []entry) {
 	for _, r := range s.Groups.Get(service).Tasks {
 		if t := r.Value; t.Hostname != "" && !t.Stopping {
 			for _, a := range t.Attachments {
-				k := key{a.Network, t.Hostname, t.Ready}
-				found[k] = append(found[k], a.Address)
+				if k := (key{a.Network, t.Hostname, t.Ready}); !t.TeamHostname || s.Networks[a.Network].OfTeam {
+					found[k] = append(found[k], a.Address)
+				}
 			}
 		}
 	}
 	for k, addresses := range found {
 		if !s.Networks[k.network].Isolated && (k.ready || found[key{k.network, k.name, true}] == nil) {
 			slices.SortFunc(addresses, netip.Addr.Compare)
-			all = append(all, entry{k.network, hostNames, k.name, service, addresses})
+			all = append(all, entry{k.network, hostNames, k.name, service, s.Services.Get(service).Team, addresses})
 		}
 	}
 	return all

@@ -14,7 +14,24 @@ func (l List) withScopes() List {
 	local := localAddresses(l.state)
 	l.DNS.Stacks, l.DNS.StackHosts = l.stacks(local)
 	l.DNS.Starting = startingScopes(l.state, local)
+	l.DNS.Teams = localTeams(l.state)
 	return l
+}
+
+// localTeams returns the teams of the tasks of this node by their addresses, or nil if there is none.
+func localTeams(s *state.State) map[netip.Addr]id.ID {
+	if len(s.Teams) == 0 {
+		return nil
+	}
+	all := map[netip.Addr]id.ID{}
+	for _, r := range s.Tasks {
+		if t := r.Value; t.Node == s.Self && !t.Team.IsZero() {
+			for _, a := range t.Attachments {
+				all[a.Address] = t.Team
+			}
+		}
+	}
+	return all
 }
 
 // localAddresses returns the addresses of the tasks of this node, by service.

@@ -30,6 +30,9 @@ type Swarm struct {
 	PortsOnly map[uint32]bool
 	Keys      map[uint32]sealed.Secret
 	NextKeys  map[uint32]sealed.Secret
+	// Every node receives Teams and AllHosts.
+	Teams    []*dispatchv1.NetworkTeam
+	AllHosts []*dispatchv1.NetworkHost
 }
 
 // NewSwarm returns a swarm without encryption and networks. The hosts are the addresses of the nodes 1, 2 and so on.
@@ -63,7 +66,7 @@ func publicBytes(private sealed.Secret) []byte {
 func (s *Swarm) StateOf(node uint32) *dispatchv1.NetworkState {
 	out := &dispatchv1.NetworkState{
 		DataPath: &dispatchv1.DataPath{Number: node, Encryption: s.Encryption, Port: s.Port, Mtu: s.MTU},
-		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services,
+		Networks: s.Networks, Tasks: s.tasksFor(node), Services: s.Services, Teams: s.Teams, Hosts: s.AllHosts,
 	}
 	if s.PortsOnly[node] {
 		out.Networks, out.Tasks, out.Services = nil, nil, nil
@@ -122,6 +125,18 @@ func (s *Swarm) Service(name string, n *dispatchv1.Network, virtual string, alia
 	return svc
 }
 
+// Team adds a team that adopts a service with its tasks.
+func (s *Swarm) Team(svc *dispatchv1.NetworkService) *dispatchv1.NetworkTeam {
+	team := &dispatchv1.NetworkTeam{Id: id.New().Bytes()}
+	s.Teams, svc.Team = append(s.Teams, team), team.GetId()
+	for _, t := range s.Tasks {
+		if slices.Equal(t.GetService(), svc.GetId()) {
+			t.Team = team.GetId()
+		}
+	}
+	return team
+}
+
 // Publish adds a port of every node. Call it before Task.
 func Publish(svc *dispatchv1.NetworkService, protocol modelv1.PortProtocol, published, target uint32) {
 	svc.Ports = append(svc.Ports, &modelv1.PublishedPort{Protocol: protocol, Published: published, Target: target})
@@ -136,7 +151,7 @@ const (
 // Task adds a ready task with one address.
 func (s *Swarm) Task(node uint32, svc *dispatchv1.NetworkService, n *dispatchv1.Network, address string) *dispatchv1.NetworkTask {
 	t := &dispatchv1.NetworkTask{
-		Task: id.New().Bytes(), Service: svc.GetId(), Node: node, Ready: true, CreatedIndex: 1,
+		Task: id.New().Bytes(), Service: svc.GetId(), Node: node, Ready: true, CreatedIndex: 1, Team: svc.GetTeam(),
 		Attachments: Attachments(n, address),
 	}
 	if len(svc.GetPorts()) > 0 {

@@ -21,6 +21,8 @@ type Basis struct {
 	Key      sealed.Secret  // the private key for WireGuard; zero if the host cannot encrypt
 	Underlay Underlay
 	IPv6     IPv6Host
+	// HadTeams keeps the rules for teams after their last task, because a router can lose packets when its rules change.
+	HadTeams bool
 	// tunnels contains those of the plan. It is nil until Difference needs them.
 	tunnels map[overlay.HardwareAddr]netip.Addr
 	// spread contains that of the last plan for a part of state.
@@ -37,7 +39,10 @@ func (b *Basis) Plan() Plans {
 		s = withoutPeers(s)
 	}
 	o := planIPv4(s, b.Attached, b.Underlay)
-	return Plans{o, planIPv6(s, o, b.Underlay, b.IPv6)}
+	p := Plans{o, planIPv6(s, o, b.Underlay, b.IPv6)}
+	b.addTeams(&p, s)
+	p.addHosts(s, b.Underlay)
+	return p
 }
 
 // HasHostOf reports whether packets leave and reach the host in the same way for both.
@@ -92,6 +97,8 @@ func (b *Basis) Difference(next *Basis, waiting []id.ID) (before, after Plans, e
 	before.IPv4.addElements(after.IPv4)
 	after.IPv4.addElements(before.IPv4)
 	before.IPv6, after.IPv6 = planIPv6(was, before.IPv4, b.Underlay, b.IPv6), planIPv6(is, after.IPv4, next.Underlay, next.IPv6)
+	b.addTeams(&before, was)
+	next.addTeams(&after, is)
 	return before, after, nil
 }
 

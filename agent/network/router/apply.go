@@ -69,7 +69,7 @@ func (r *Router) apply(ctx context.Context, s *state.State, index uint64, attach
 	if err != nil {
 		return nil, err
 	}
-	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, IPv6: clients}
+	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, IPv6: clients, HadTeams: r.hadTeams}
 	compared := time.Now()
 	if err := enlargeHostLink(host, router, u.MTU); err != nil {
 		return nil, err

@@ -70,7 +70,8 @@ func (k *kernel) findUnderlay(s *state.State, address netip.Addr) (u plan.Underl
 	if s.MTU != 0 {
 		u.MTU = min(u.MTU, s.MTU)
 	}
-	return u, nil
+	u.Local, err = k.localPrefixes(s)
+	return u, err
 }
 
 // firstPeers returns the address of the first node with an IPv4 address, and of the first one with an IPv6 address. They

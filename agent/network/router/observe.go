@@ -64,7 +64,7 @@ func (r *Router) observeHost(ctx context.Context, s *state.State, attached map[i
 	if err := host.Do(func() error { return observeHostSettings(ctx, have, &u) }); err != nil {
 		return want, err
 	}
-	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u}
+	basis := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: u, HadTeams: r.hadTeams}
 	if !r.supportsIPv6(ctx) {
 		return basis.Plan().IPv4, host.Do(func() error { return observeHostTables(ctx, have, "ip") })
 	}

@@ -123,6 +123,8 @@ type Router struct {
 	listenersLogged time.Time
 	// tunnelStarted is true if this process has started the tunnel process.
 	tunnelStarted bool
+	// hadTeams is true from the first state with a task of a team on.
+	hadTeams bool
 }
 
 // New returns the router of a node. It changes nothing, and continues with the objects of an earlier process.

@@ -38,6 +38,10 @@ type Target struct {
 func (r *Router) Update(ctx context.Context, t Target) (map[id.ID]error, error) {
 	last, local := r.last, (&plan.Basis{State: t.State, Attached: t.Attached}).LocalAddresses()
 	r.last, r.key, r.silent = nil, t.Key, t.Silent
+	r.hadTeams = r.hadTeams || len(t.State.Teams) > 0
+	if err := r.disconnectUnknown(t); err != nil {
+		return nil, err
+	}
 	if last != nil && time.Since(r.compared) < CheckInterval {
 		results, err := r.updateServices(ctx, last, t.State, t.Index, t.Attached, t.Waiting)
 		if err == nil {
@@ -87,7 +91,7 @@ func (r *Router) updateServices(ctx context.Context, last *plan.Basis, s *state.
 	if r.PeerHasNewKey() || r.cannotEncrypt(s) {
 		return nil, plan.ErrManyChanges
 	}
-	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6}
+	next := &plan.Basis{State: s, Attached: attached, Key: r.key, Underlay: last.Underlay, IPv6: last.IPv6, HadTeams: r.hadTeams}
 	next.Underlay.Silent = r.silent
 	if len(waiting) > 0 || !maps.Equal(attached, last.Attached) { // the MTU of a new container's link never changes
 		if err := r.observeClients(next); err != nil {

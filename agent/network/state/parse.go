@@ -54,7 +54,7 @@ func Parse(in *dispatchv1.NetworkState, earlier *State, preferIPv6 bool) (*State
 	for _, n := range in.GetNetworks() {
 		errs = append(errs, wrap("network", n.GetName(), s.addNetwork(n)))
 	}
-	errs = append(errs, s.addObjects(in, earlier))
+	errs = append(errs, s.addTeams(in), s.addObjects(in, earlier))
 	err := errors.Join(errs...)
 	if err == nil && len(s.Tasks) == len(in.GetTasks()) && len(s.Services) == len(in.GetServices()) {
 		s.source = in
@@ -93,8 +93,7 @@ func (s *State) addObjects(in *dispatchv1.NetworkState, earlier *State) error {
 // parseChanges returns the next state if only tasks and services have changed, and nil otherwise or if one of them is
 // invalid. Its cost depends on their number, apart from the comparison of pointers to the messages.
 func (s *State) parseChanges(in *dispatchv1.NetworkState) *State {
-	if s == nil || s.source == nil || !needsRouter(in) || in.GetDataPath() != s.source.GetDataPath() ||
-		!slices.Equal(in.GetPeers(), s.source.GetPeers()) || !slices.Equal(in.GetNetworks(), s.source.GetNetworks()) {
+	if s == nil || s.source == nil || !needsRouter(in) || !differOnlyInServices(in, s.source) {
 		return nil
 	}
 	tasks, services := map[id.ID]*Task{}, map[id.ID]*Service{}
@@ -129,6 +128,12 @@ func (s *State) parseChanges(in *dispatchv1.NetworkState) *State {
 		}
 	})
 	return next.keepLast(IDMap[Group]{}.with(changed))
+}
+
+// differOnlyInServices reports whether two states share all messages but those of services and tasks.
+func differOnlyInServices(a, b *dispatchv1.NetworkState) bool {
+	return a.GetDataPath() == b.GetDataPath() && slices.Equal(a.GetPeers(), b.GetPeers()) && slices.Equal(a.GetNetworks(), b.GetNetworks()) &&
+		slices.Equal(a.GetTeams(), b.GetTeams()) && slices.Equal(a.GetHosts(), b.GetHosts())
 }
 
 // compareMessages returns the messages of old that next does not have, and the reverse. It compares only the pointers
@@ -193,6 +198,7 @@ func (s *State) addNetwork(in *dispatchv1.Network) error {
 		return err
 	}
 	n := Network{Name: in.GetName(), Internal: in.GetInternal(), Isolated: in.GetIsolated(), Metadata: in.GetMetadata(), IPv6: in.GetIpv6()}
+	n.OfTeam, n.ConnectsTeams = in.GetOfTeam(), in.GetConnectsTeams()
 	for _, text := range in.GetSubnets() {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
@@ -230,7 +236,10 @@ func (s *State) parseTask(in *dispatchv1.NetworkTask, tasks map[id.ID]*Task) err
 		return err
 	}
 	t := Task{source: in, Slot: in.GetSlot(), Node: overlay.Number(in.GetNode()), Ready: in.GetReady() && !in.GetStopping(), Stopping: in.GetStopping()}
-	t.Hostname = strings.ToLower(in.GetHostname())
+	t.Hostname, t.TeamHostname = strings.ToLower(cmp.Or(in.GetTeamHostname(), in.GetHostname())), in.GetTeamHostname() != ""
+	if t.Team, err = id.FromBytes(in.GetTeam()); err != nil {
+		return err
+	}
 	if t.Service, err = id.FromBytes(in.GetService()); err != nil {
 		return err
 	}
@@ -275,6 +284,9 @@ func (s *State) parseService(in *dispatchv1.NetworkService, services map[id.ID]*
 		return err
 	}
 	svc := Service{source: in, Name: in.GetName(), Aliases: map[id.ID][]string{}}
+	if svc.Team, err = id.FromBytes(in.GetTeam()); err != nil {
+		return err
+	}
 	if svc.Virtual, err = s.parseAttachments(in.GetVirtualAddresses()); err != nil {
 		return err
 	}
