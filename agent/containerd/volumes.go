@@ -59,6 +59,9 @@ func (c *controller) attachVolumes(ctx context.Context, tmpl *modelv1.TaskTempla
 		}
 		v := attachedVolume{Volume: volume, subpath: m.GetVolumeSubpath()}
 		v.noCopy, v.MustExist = m.GetVolumeNocopy() || v.subpath != "", started
+		if c.spec.Team != nil {
+			v.Team = c.spec.Team()
+		}
 		dir, err := c.cfg.Volumes.Attach(ctx, c.spec.Task, v.Volume)
 		if err != nil {
 			return nil, err

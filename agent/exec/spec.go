@@ -41,6 +41,9 @@ type Spec struct {
 	RegistryAuth *modelv1.RegistryAuth
 	// Pins has the pinned volumes of the task, by name.
 	Pins map[string]Pin
+	// Team returns the team of the task as in its newest assignment, or nil. The result is shared and must not be changed.
+	// Team is nil if the assignment is unknown.
+	Team func() *modelv1.TeamSpec
 	// ReadFile returns the data of a secret or config in the template, by id. It waits until a
 	// manager has sent the data. Only the start of a container may call it, and the data must
 	// not reach a disk. It is nil if the template is unknown.

@@ -43,6 +43,8 @@ type Volume struct {
 	Pin *Pin
 	// MustExist is true if the volume has to exist already, because the task has used it.
 	MustExist bool
+	// Team is the team of the task, or nil. It must own the name and be allowed the options, also those of an existing volume.
+	Team *modelv1.TeamSpec
 }
 
 // A Pin identifies the data of a pinned volume.

@@ -96,7 +96,7 @@ func nameOf(task id.ID, v exec.Volume) string {
 // Attach implements [exec.Volumes].
 func (m *Manager) Attach(ctx context.Context, task id.ID, v exec.Volume) (string, error) {
 	name := nameOf(task, v)
-	if err := errors.Join(volumespec.ValidateName(name), volumespec.ValidateDriver("", v.Options)); err != nil {
+	if err := errors.Join(volumespec.ValidateName(name), volumespec.ValidateDriver("", v.Options), checkTeam(v)); err != nil {
 		return "", taskstate.Reject(err)
 	}
 	err := m.attach(ctx, task, name, v)
@@ -152,6 +152,9 @@ func (m *Manager) open(name string, v exec.Volume) (record, error) {
 	}
 	if err := m.changeOptions(name, &r, v); err != nil {
 		return r, err
+	}
+	if err := checkTeamOptions(v.Team, r.Options); err != nil {
+		return r, taskstate.Reject(fmt.Errorf("it exists on this node, and %w", err))
 	}
 	if v.Pin != nil {
 		return r, m.checkPin(name, &r, *v.Pin)

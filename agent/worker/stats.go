@@ -21,6 +21,7 @@ type RunningTask struct {
 	Task    id.ID
 	Service string
 	Slot    uint64
+	Team    string // empty: the service has none
 }
 
 // Stats returns the current statistics.
@@ -31,7 +32,7 @@ func (w *Worker) Stats() Stats {
 	for t, a := range w.tasks {
 		m.Tasks[max(a.status.GetState(), taskstate.Assigned)]++
 		if a.status.GetState() == taskstate.Running {
-			m.Running = append(m.Running, RunningTask{Task: t, Service: a.template.GetServiceName(), Slot: a.assignment.GetSlot()})
+			m.Running = append(m.Running, RunningTask{Task: t, Service: a.template.GetServiceName(), Slot: a.assignment.GetSlot(), Team: a.assignment.GetTeam().GetName()})
 		}
 	}
 	return m

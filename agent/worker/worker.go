@@ -330,8 +330,19 @@ func (w *Worker) spec(t id.ID, a *assigned) exec.Spec {
 		Slot: a.assignment.GetSlot(), Revision: a.assignment.GetRevision(), CreatedIndex: a.assignment.GetCreatedIndex(),
 		ServiceName: a.template.GetServiceName(), ServiceLabels: a.template.GetServiceLabels(),
 		NodeHostname: w.cfg.Hostname, Exclusive: a.template.GetExclusive(), Template: a.template.GetTemplate(), RegistryAuth: a.template.GetRegistryAuth(),
-		Pins: pinsOf(a.assignment), ReadFile: w.readFile,
+		Pins: pinsOf(a.assignment), ReadFile: w.readFile, Team: func() *modelv1.TeamSpec { return w.teamOf(t, a) },
 	}
+}
+
+// teamOf returns the team of a task, which can change while the task waits for its start. first applies if the task is
+// not assigned any more.
+func (w *Worker) teamOf(t id.ID, first *assigned) *modelv1.TeamSpec {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if a := w.tasks[t]; a != nil {
+		return a.assignment.GetTeam()
+	}
+	return first.assignment.GetTeam()
 }
 
 // pinsOf returns the pinned volumes of a task.

@@ -35,7 +35,7 @@ func fullSample() Sample {
 	return Sample{
 		State: "active", NotAfter: time.Unix(2e9, 0), RenewAt: time.Unix(1e9, 0),
 		Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m,
-		Tasks:   []TaskUsage{{RunningTask: worker.RunningTask{Task: id.ID{1}, Service: "web", Slot: 3}, Usage: exec.Usage{CPU: 1500 * time.Millisecond}}},
+		Tasks:   []TaskUsage{{RunningTask: worker.RunningTask{Task: id.ID{1}, Service: "web", Slot: 3, Team: "shop"}, Usage: exec.Usage{CPU: 1500 * time.Millisecond}}},
 		Network: &network.Stats{Updates: d.Read(), CommittedUpdates: d.Read(), Router: &network.RouterStats{Refused: map[string]uint64{"ended": 1}}},
 		RPC: rpc.Stats{Methods: []rpc.MethodStats{{
 			Method: "/skep.ca.v1.Authority/Renew", Codes: map[string]uint64{"OK": 1}, Took: d.Read(),
@@ -80,7 +80,7 @@ func TestTasksHaveTheirServiceAndSlot(t *testing.T) {
 	const want = `
 # HELP skep_task_cpu_seconds_total Processor time of a running task.
 # TYPE skep_task_cpu_seconds_total counter
-skep_task_cpu_seconds_total{service="web",slot="3",task="TASK"} 1.5
+skep_task_cpu_seconds_total{service="web",slot="3",task="TASK",team="shop"} 1.5
 `
 	if err := testutil.GatherAndCompare(newRegistry(fullSample), strings.NewReader(strings.Replace(want, "TASK", id.ID{1}.String(), 1)), "skep_task_cpu_seconds_total"); err != nil {
 		t.Error(err)

@@ -27,13 +27,13 @@ var taskMetrics = []metric{
 }
 
 func ofTasks(kind prometheus.ValueType, name, help string, read func(exec.Usage) float64) metric {
-	return values(kind, name, help, []string{"service", "slot", "task"}, func(s *Sample, send emit) {
+	return values(kind, name, help, []string{"service", "slot", "task", "team"}, func(s *Sample, send emit) {
 		for _, t := range s.Tasks {
 			slot := ""
 			if t.Slot != 0 {
 				slot = strconv.FormatUint(t.Slot, 10)
 			}
-			send(read(t.Usage), t.Service, slot, t.Task.String())
+			send(read(t.Usage), t.Service, slot, t.Task.String(), t.Team)
 		}
 	})
 }
