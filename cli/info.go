@@ -151,6 +151,8 @@ type swarmInfo struct {
 	States     map[string]uint32 `json:",omitempty"`
 	Cluster    *clusterInfo      `json:",omitempty"`
 	hasCluster bool
+
+	inTeams bool // as in conn.Conn.InTeams
 }
 
 type clusterInfo struct {

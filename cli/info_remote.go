@@ -50,7 +50,7 @@ func remoteInfo(ctx context.Context, api *conn.Conn, p *conn.RemoteManager) (inf
 	if p, err = conn.CurrentRemote(ctx, api); err != nil { // the manager that answered after any retries
 		return info{}, err
 	}
-	i.Context, i.Swarm.Error = newContextInfo(p), fault
+	i.Context, i.Swarm.Error, i.Swarm.inTeams = newContextInfo(p), fault, api.InTeams()
 	return i, nil
 }
 

@@ -135,6 +135,13 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	if c.DrainDeadline != 0 {
 		field(2, "Drain Deadline", clusterspec.FormatDrainDeadline(c.DrainDeadline))
 	}
+	if !s.inTeams { // the managers leave these settings out, so they would look like the defaults
+		s.managerSettingsText(b, field)
+	}
+}
+
+func (s swarmInfo) managerSettingsText(b *strings.Builder, field func(depth int, name string, value any)) {
+	c := s.Cluster
 	b.WriteString(" Raft:\n")
 	field(2, "Snapshot Interval", c.SnapshotInterval)
 	field(2, "Number of Old Snapshots to Retain", c.OldSnapshots)

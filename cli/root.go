@@ -39,6 +39,7 @@ import (
 	"github.com/skep-project/skep/cli/stats"
 	"github.com/skep-project/skep/cli/support"
 	"github.com/skep-project/skep/cli/swarm"
+	"github.com/skep-project/skep/cli/team"
 	"github.com/skep-project/skep/cli/top"
 	"github.com/skep-project/skep/cli/ui"
 	"github.com/skep-project/skep/cli/user"
@@ -110,7 +111,7 @@ func rootCommands(s *iostreams.Streams) []*cli.Command {
 	return slices.Concat([]*cli.Command{
 		swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s),
 		exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s),
-		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s),
+		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), team.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s),
 	}, hostCommands(s), []*cli.Command{
 		machine.Command(s), labCommand(s),
 		completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) }),

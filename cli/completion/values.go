@@ -26,6 +26,8 @@ func (cur cursor) value(f cli.Flag, before, typed string) Result {
 	case strings.Contains(usage, "`NETWORK`"):
 		cur.typed = typed // names compares it with ids
 		return Result{Kind: Words, Words: withPrefix(before, cur.names("NETWORK", false))}
+	case strings.Contains(usage, "`TEAM`"):
+		return Result{Kind: Words, Words: withPrefix(before, cur.names("TEAM", false))}
 	case f.Names()[0] == "filter":
 		return Result{Kind: Words, Words: withPrefix(before, cur.filter(usage, typed))}
 	case f.Names()[0] == "format":
@@ -82,7 +84,7 @@ func (cur cursor) filter(usage, typed string) []Word {
 		if cur.place.Leaf.Name == "ls" {
 			return withPrefix("type=", words("custom", "builtin"))
 		}
-		return withPrefix("type=", words("swarm", "node", "service", "task", "user", "network", "secret", "config", "volume"))
+		return withPrefix("type=", words("swarm", "node", "service", "task", "user", "network", "secret", "config", "volume", "team"))
 	}
 	return withPrefix(key+"=", words(formatter.FilterValues(key)...))
 }

@@ -46,7 +46,7 @@ func NewClient(c *cli.Context, s *iostreams.Streams) *Client {
 	return &Client{connect: func() (*Conn, error) { return find(c, s) }}
 }
 
-// Role returns the role of the user in whose name the client calls. It is zero on a unix socket, where
+// Role returns the highest role of the user in whose name the client calls. It is zero on a unix socket, where
 // the user has all permissions.
 func (cl *Client) Role() (modelv1.UserRole, error) {
 	c, err := cl.connect()
@@ -57,7 +57,7 @@ func (cl *Client) Role() (modelv1.UserRole, error) {
 	if who == nil {
 		return modelv1.UserRole_USER_ROLE_UNSPECIFIED, nil
 	}
-	return who.Role, nil
+	return who.HighestRole(), nil
 }
 
 // Close closes the connections that no call uses.

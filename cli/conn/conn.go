@@ -91,6 +91,12 @@ func (c *Conn) Pause(ctx context.Context) error {
 // Streams returns the command's input and output streams.
 func (c *Conn) Streams() *iostreams.Streams { return c.streams }
 
+// InTeams reports whether the user has roles only in teams. The managers then hide the objects of others.
+func (c *Conn) InTeams() bool {
+	who, _ := c.Context()
+	return who != nil && rpc.IsTeamRole(who.Role)
+}
+
 // markStale prints a warning with the answer's age, once, if the answer is stale.
 func (c *Conn) markStale(header metadata.MD) {
 	f, ok := rpc.FreshnessOf(header)

@@ -116,3 +116,11 @@ func ListTokens(ctx context.Context, c *Conn) (tokens []*modelv1.JoinToken, now 
 	}, func(a *controlv1.ListTokensResponse) { tokens = append(tokens, a.GetTokens()...) })
 	return tokens, last.GetNow(), err
 }
+
+// ListTeams returns the teams that the user may see.
+func ListTeams(ctx context.Context, c *Conn) (teams []*controlv1.TeamView, err error) {
+	_, err = Pages(func(page *controlv1.Page) (*controlv1.ListTeamsResponse, error) {
+		return Read(ctx, c, controlv1.ControlClient.ListTeams, &controlv1.ListTeamsRequest{After: page.GetAfter()})
+	}, func(a *controlv1.ListTeamsResponse) { teams = append(teams, a.GetTeams()...) })
+	return teams, err
+}

@@ -13,6 +13,8 @@ type Manager struct {
 	Host string
 	// API calls this host and no other. It is safe for concurrent use.
 	API controlv1.ControlClient
+	// InTeams is as in Conn.InTeams.
+	InTeams bool
 }
 
 // Managers returns each host that the flags, the environment and the context select now. It is for callers that ask
@@ -33,7 +35,7 @@ func (cl *Client) Managers() ([]Manager, error) {
 		if cl.pinned[host] == nil {
 			cl.pinned[host] = &Client{connect: func() (*Conn, error) { return cl.connectTo(host) }}
 		}
-		all = append(all, Manager{Host: host, API: controlv1.NewControlClient(cl.pinned[host])})
+		all = append(all, Manager{Host: host, API: controlv1.NewControlClient(cl.pinned[host]), InTeams: c.InTeams()})
 	}
 	return all, nil
 }

@@ -184,7 +184,7 @@ func row(s *iostreams.Streams, store *contextstore.Store, name string, current b
 		return out
 	}
 	id := who.Credential.Identity
-	out["User"], out["Role"], out["Cluster"] = id.Name, rpc.RoleName(who.Role), id.Cluster.Short()
+	out["User"], out["Role"], out["Cluster"] = id.Name, formatter.UserRole(who.Role, who.Grants), id.Cluster.Short()
 	out["Expires"] = "in " + formatter.FormatDuration(id.NotAfter.Sub(s.Now()))
 	if s.Now().After(id.NotAfter) {
 		out["Expires"] = "expired"
@@ -207,6 +207,7 @@ type object struct {
 	Current    bool
 	User       string
 	Role       string
+	Teams      map[string]string `json:",omitempty"`
 	ClusterID  string
 	RootDigest string
 	Generation uint64
@@ -242,7 +243,7 @@ func showOne(s *iostreams.Streams) *cli.Command {
 			}
 			id := who.Credential.Identity
 			return formatter.Inspect(s.Out, c.String("format"), []object{{
-				Name: name, Current: chosen == name, User: id.Name, Role: rpc.RoleName(who.Role), ClusterID: id.Cluster.String(),
+				Name: name, Current: chosen == name, User: id.Name, Role: rpc.RoleName(who.Role), Teams: formatter.TeamRoles(who.Grants), ClusterID: id.Cluster.String(),
 				RootDigest: fmt.Sprintf("%x", ca.RootDigest(who.Credential.Roots.DER()[0])), Generation: id.Generation,
 				NotAfter: id.NotAfter.UTC(), Managers: addresses(who), ListedAt: who.ListedAt.UTC(),
 			}})

@@ -35,6 +35,8 @@ type Context struct {
 	// Role is the user's role at the time the certificate was issued. Managers use the
 	// current role from the user's record.
 	Role modelv1.UserRole
+	// Grants are the user's roles in teams. They are only for display, and missing if an older version has written the context.
+	Grants []*modelv1.Grant
 	// Managers is the newest list of managers, and ListedAt is when the client received
 	// it.
 	Managers *cav1.ManagerList
@@ -58,11 +60,22 @@ func New(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*C
 	if !bytes.Equal(cred.Identity.Cluster.Bytes(), issued.GetCluster()) || cred.Identity.Name != issued.GetUser().GetName() {
 		return nil, fmt.Errorf("response of the manager: the certificate is of user %s of swarm %s", cred.Identity.Name, cred.Identity.Cluster)
 	}
-	return &Context{Credential: cred, Role: issued.GetUser().GetRole(), Managers: issued.GetManagers(), ListedAt: now, key: key}, nil
+	return &Context{Credential: cred, Role: issued.GetUser().GetRole(), Grants: issued.GetUser().GetGrants(), Managers: issued.GetManagers(), ListedAt: now, key: key}, nil
 }
 
 // Name returns the user's name.
 func (c *Context) Name() string { return c.Credential.Identity.Name }
+
+// HighestRole returns the role, or for the user of teams the highest role in one of them.
+func (c *Context) HighestRole() modelv1.UserRole {
+	switch c.Role {
+	case modelv1.UserRole_USER_ROLE_TEAM_VIEWER:
+		return modelv1.UserRole_USER_ROLE_VIEWER
+	case modelv1.UserRole_USER_ROLE_TEAM_OPERATOR:
+		return modelv1.UserRole_USER_ROLE_OPERATOR
+	}
+	return c.Role
+}
 
 // Renewed returns a copy of c with the next certificate of the same user.
 func (c *Context) Renewed(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*Context, error) {

@@ -28,12 +28,18 @@ type file struct {
 	Cluster     id.ID       `json:"cluster"`
 	User        string      `json:"user"`
 	Role        string      `json:"role"`
+	Teams       []grant     `json:"teams,omitempty"`
 	Expires     time.Time   `json:"expires"`
 	Roots       string      `json:"roots"`
 	Certificate string      `json:"certificate"`
 	Key         string      `json:"key"`
 	Managers    managerList `json:"managers"`
 	Last        string      `json:"last,omitempty"`
+}
+
+type grant struct {
+	Team string `json:"team"`
+	Role string `json:"role"`
 }
 
 type managerList struct {
@@ -61,6 +67,9 @@ func (c *Context) Marshal() ([]byte, error) {
 		Roots: encodeCerts(c.Credential.Roots.DER()), Certificate: encodeCerts(c.Credential.Chain), Key: string(key),
 		Managers: managerList{Index: c.Managers.GetIndex(), History: hex.EncodeToString(c.Managers.GetHistory()), ListedAt: c.ListedAt.UTC()},
 		Last:     c.Last,
+	}
+	for _, g := range c.Grants {
+		f.Teams = append(f.Teams, grant{g.GetTeam(), g.GetRole().String()})
 	}
 	for _, m := range c.Managers.GetManagers() {
 		one := manager{Address: m.GetAddress()}
@@ -101,8 +110,15 @@ func Parse(data []byte) (*Context, error) {
 	if err != nil {
 		return nil, fmt.Errorf("context: managers: %w", err)
 	}
-	return &Context{Credential: cred, Role: modelv1.UserRole(modelv1.UserRole_value[f.Role]),
+	return &Context{Credential: cred, Role: modelv1.UserRole(modelv1.UserRole_value[f.Role]), Grants: f.grants(),
 		Managers: list, ListedAt: f.Managers.ListedAt, Last: f.Last, key: key}, nil
+}
+
+func (f *file) grants() (all []*modelv1.Grant) {
+	for _, g := range f.Teams {
+		all = append(all, &modelv1.Grant{Team: g.Team, Role: modelv1.UserRole(modelv1.UserRole_value[g.Role])})
+	}
+	return all
 }
 
 func (f *file) credential() (*ca.UserCredential, *ecdsa.PrivateKey, error) {

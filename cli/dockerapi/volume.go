@@ -78,7 +78,8 @@ func (s *Server) getVolume(r *http.Request) (response, error) {
 // anonymousLabel marks a volume that a client has created without a name, as in Docker.
 const anonymousLabel = "com.docker.volume.anonymous"
 
-// createVolume creates a volume on the node of the manager that answers.
+// createVolume creates a volume on the node of the manager that answers. For a team that may not use this node, the leader
+// chooses another one.
 func (s *Server) createVolume(r *http.Request) (response, error) {
 	var in volume.CreateRequest
 	if _, err := readBody(r, &in); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -80,7 +81,18 @@ func unused(ctx context.Context, api *conn.Conn, selected filter.Prune) ([]*mode
 		return n.GetRemoving() || spec.GetName() == clusterspec.IsolatedNetwork || used[string(n.GetId())] || !selected.Matches(spec.GetLabels(), n.GetMeta().GetCreatedAt())
 	})
 	slices.SortFunc(networks, compare)
+	if api.InTeams() {
+		return withoutShared(ctx, api, networks)
+	}
 	return networks, nil
+}
+
+// withoutShared returns the networks that belong to the teams of the user.
+func withoutShared(ctx context.Context, api *conn.Conn, networks []*modelv1.Network) ([]*modelv1.Network, error) {
+	teams, err := conn.ListTeams(ctx, api)
+	return slices.DeleteFunc(networks, func(n *modelv1.Network) bool {
+		return !slices.ContainsFunc(teams, func(v *controlv1.TeamView) bool { return teamspec.Owns(v.GetTeam().GetSpec(), n.GetSpec().GetName()) })
+	}), err
 }
 
 // errNotConfirmed is returned if the user did not answer yes.

@@ -41,7 +41,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 				found = append(found, inspected{GetNodeResponse: resp})
 				return nil
 			})
-			if showsNetwork(c) {
+			if showsNetwork(c) && !api.InTeams() {
 				addNetworks(ctx, api, found)
 			}
 			if err := print(s, c, found); err != nil {

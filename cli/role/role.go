@@ -6,6 +6,8 @@ package role
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -33,11 +35,36 @@ var summaries = map[modelv1.UserRole]string{
 	modelv1.UserRole_USER_ROLE_OPERATOR:  "read, and manage services",
 	modelv1.UserRole_USER_ROLE_ROTATOR:   "replace join tokens, the unlock key and the root CA, for jobs",
 	modelv1.UserRole_USER_ROLE_ADMIN:     "everything",
+
+	modelv1.UserRole_USER_ROLE_TEAM_VIEWER:   "a viewer with --team: read the objects of the team",
+	modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: "an operator with --team: read, and manage the services of the team",
+}
+
+// inTeams has, for each role of the users of teams, the role that it gives in a team.
+var inTeams = map[modelv1.UserRole]modelv1.UserRole{
+	modelv1.UserRole_USER_ROLE_TEAM_VIEWER:   modelv1.UserRole_USER_ROLE_VIEWER,
+	modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: modelv1.UserRole_USER_ROLE_OPERATOR,
+}
+
+func roles() []modelv1.UserRole { return append(rpc.Roles(), slices.Sorted(maps.Keys(inTeams))...) }
+
+// teamRoleName returns the name that a role has with --team, or "" if teams do not have it.
+func teamRoleName(r modelv1.UserRole) string {
+	for teamRole, gives := range inTeams {
+		if gives == r {
+			return rpc.RoleName(teamRole)
+		}
+	}
+	return ""
+}
+
+func permits(r modelv1.UserRole, a rpc.Action) bool {
+	return a.AllowedFor(r) || a.Teams && a.AllowedFor(inTeams[r])
 }
 
 var table = formatter.Table{
-	Columns: []formatter.Column{{Field: "Name", Header: "NAME"}, {Field: "Deeds", Header: "PERMISSIONS"}, {Field: "Summary", Header: "DESCRIPTION"}},
-	Default: []formatter.Cell{{Text: "{{.Name}}"}, {Text: "{{.Deeds}}"}, {Text: "{{.Summary}}", MinWidth: 20}},
+	Columns: []formatter.Column{{Field: "Name", Header: "NAME"}, {Field: "Deeds", Header: "PERMISSIONS"}, {Field: "TeamRole", Header: "IN A TEAM"}, {Field: "Summary", Header: "DESCRIPTION"}},
+	Default: []formatter.Cell{{Text: "{{.Name}}"}, {Text: "{{.Deeds}}"}, {Text: "{{.TeamRole}}"}, {Text: "{{.Summary}}", MinWidth: 20}},
 	Quiet:   "Name",
 }
 
@@ -54,7 +81,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				if err != nil {
 					return err
 				}
-				rows = append(rows, formatter.Row{"Name": o.Name, "Deeds": len(o.Deeds), "Summary": o.Summary})
+				rows = append(rows, formatter.Row{"Name": o.Name, "Deeds": len(o.Deeds), "TeamRole": teamRoleName(r), "Summary": o.Summary})
 			}
 			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		},
@@ -84,7 +111,7 @@ func newObject(r modelv1.UserRole) (object, error) {
 		return o, err
 	}
 	for _, a := range all {
-		if !a.AllowedFor(r) {
+		if !permits(r, a) {
 			continue
 		}
 		limit := a.Limit
@@ -124,7 +151,7 @@ func inspect(s *iostreams.Streams) *cli.Command {
 
 func find(name string) (object, error) {
 	var names []string
-	for _, r := range rpc.Roles() {
+	for _, r := range roles() {
 		if rpc.RoleName(r) == name {
 			return newObject(r)
 		}

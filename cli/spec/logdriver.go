@@ -62,7 +62,7 @@ func (p *parser) logOption(d *modelv1.LogDriver, text string) {
 	p.check(d.GetName() != "none", "--log-opt "+quote(text)+": the log driver none has no options")
 	switch key {
 	case "max-size":
-		size, err := parseBytes(value)
+		size, err := ParseBytes(value)
 		p.check(value == "" || err == nil && size > 0, "--log-opt "+quote(text)+`: want a size such as "max-size=10m"`)
 		d.MaxSize = size
 	case "max-file":

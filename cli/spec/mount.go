@@ -87,7 +87,7 @@ func setMount(m *modelv1.Mount, key, value string, given bool) (err error) {
 	case "bind-create-src":
 		m.CreateSource, err = mountBool(key, value, given)
 	case "tmpfs-size":
-		m.TmpfsSize, err = parseBytes(value)
+		m.TmpfsSize, err = ParseBytes(value)
 	case "tmpfs-mode":
 		m.TmpfsMode, err = tmpfsMode(value)
 	case "volume-nocopy":

@@ -80,12 +80,13 @@ func (p *parser) cpus(to *int64, name string) {
 		return
 	}
 	text := p.f.String(name)
-	n, err := parseCPUs(text)
+	n, err := ParseCPUs(text)
 	p.check(err == nil, fmt.Sprintf("--%s %s: want a number of CPUs such as 0.5", name, quote(text)))
 	*to = n
 }
 
-func parseCPUs(text string) (int64, error) {
+// ParseCPUs parses "1.5", and returns billionths of a CPU.
+func ParseCPUs(text string) (int64, error) {
 	if len(text) > 32 || strings.ContainsAny(text, "/eExXpP_") {
 		return 0, fmt.Errorf("not a number") // reject exponents, which could make the number huge
 	}
@@ -104,12 +105,13 @@ func (p *parser) bytes(to *int64, name string) {
 	if !p.f.IsSet(name) {
 		return
 	}
-	n, err := parseBytes(p.f.String(name))
+	n, err := ParseBytes(p.f.String(name))
 	p.check(err == nil, fmt.Sprintf(`--%s %s: want a size such as "512m" or "2g"`, name, quote(p.f.String(name))))
 	*to = n
 }
 
-func parseBytes(text string) (int64, error) {
+// ParseBytes parses a size such as "512m" or "1.5GiB".
+func ParseBytes(text string) (int64, error) {
 	n, err := units.RAMInBytes(text)
 	if err != nil || n < 0 {
 		return 0, fmt.Errorf("size %s", quote(text))

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/cli/resolver"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -176,6 +177,10 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	}
 	before, after := networks.with(templateSettings(completeTemplate)), wantedNetworks.with(templateSettings(template))
 	ignoreNoNewPrivileges(before, after, wasTemplate.GetDefaults())
+	if d.have.team != nil && !maps.Equal(before, after) { // as the leader does
+		teamspec.LimitTasks(template)
+		after = wantedNetworks.with(templateSettings(template))
+	}
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))
 	if len(differences) == 0 {
 		request.Spec = was

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/stack/stackspec"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -24,6 +25,8 @@ type state struct {
 	networks map[string]*modelv1.Network
 	secrets  map[string]*modelv1.File
 	configs  map[string]*modelv1.File
+	// team owns the stack. It is nil for a stack of no team.
+	team *modelv1.TeamSpec
 }
 
 // files returns the secrets or configs.
@@ -38,6 +41,9 @@ func (s state) files(kind modelv1.FileKind) map[string]*modelv1.File {
 // the stack.
 func readState(ctx context.Context, api *conn.Conn, stack *stackspec.Stack) (s state, err error) {
 	api.Waiting("the managers to list the objects of stack %s", stack.Name)
+	if s.team, err = readTeam(ctx, api, stack.Name); err != nil {
+		return s, err
+	}
 	services, err := listServices(ctx, api, inStack(stack.Name))
 	if err != nil {
 		return s, err
@@ -176,6 +182,7 @@ func (d *deployment) checkNetwork(n stackspec.Network) {
 	have := d.have.networks[name]
 	switch {
 	case n.External && (name == clusterspec.HostNetwork || name == clusterspec.IsolatedNetwork): // always there
+	case n.External && d.have.team != nil && !teamspec.MayJoin(d.have.team, name): // the trial names it with the other broken rules
 	case n.External && have == nil:
 		d.fault(n.Path, fmt.Errorf("network %s does not exist; create it with: ctl network create %s", name, name))
 	case !n.External && have != nil && !d.owns(have.GetSpec().GetLabels()):
@@ -206,6 +213,8 @@ func (d *deployment) checkFile(ctx context.Context, f stackspec.File) error {
 	}
 	have := d.have.files(f.Kind)[name]
 	switch {
+	case f.External && have == nil && d.have.team != nil && !teamspec.Owns(d.have.team, name):
+		d.fault(f.Path, fmt.Errorf("team %s may use only its own %ss; create one, and add: name: %s_%s", d.have.team.GetName(), kind, d.Name, name))
 	case f.External && have == nil:
 		d.fault(f.Path, fmt.Errorf("%s %s does not exist; create it with: ctl %s create %s FILE", kind, name, kind, name))
 	case f.External || have == nil:

@@ -18,17 +18,18 @@ func create(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "NAME",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), rotator (only replace keys) or admin (everything)"},
+			&cli.StringSliceFlag{Name: "team", Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
 			ttlFlag("8h"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
 		},
 		Before: func(c *cli.Context) error {
 			if c.Args().Len() != 1 {
 				return iostreams.WithHint(iostreams.UsageError("user create: want one user name"), objects.Usage(c))
 			}
-			_, err := parseRole(c)
+			_, _, err := parseRole(c)
 			return err
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			role, err := parseRole(c)
+			role, grants, err := parseRole(c)
 			if err != nil {
 				return err
 			}
@@ -42,7 +43,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			}
 			defer out.close()
 			resp, err := conn.Change(ctx, api, controlv1.ControlClient.CreateUser, &controlv1.CreateUserRequest{
-				RequestId: conn.RequestID(), Name: c.Args().First(), Role: role, Ttl: int64(c.Duration("ttl")), Csr: csr,
+				RequestId: conn.RequestID(), Name: c.Args().First(), Role: role, Grants: grants, Ttl: int64(c.Duration("ttl")), Csr: csr,
 			})
 			if err != nil {
 				return err

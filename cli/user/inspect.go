@@ -3,6 +3,8 @@ package user
 import (
 	"context"
 	"encoding/hex"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -25,6 +27,7 @@ type object struct {
 	CreatedBy   string
 	Name        string
 	Role        string
+	Teams       map[string]string `json:",omitempty"` // the role in each team
 	TTL         time.Duration
 	Certificate certificate
 }
@@ -44,7 +47,7 @@ func newObject(u *modelv1.User) object {
 	return object{
 		ID: formatter.ID(u.GetId()), Version: version{u.GetMeta().GetVersion()},
 		CreatedAt: formatter.Time(u.GetMeta().GetCreatedAt()), UpdatedAt: formatter.Time(u.GetMeta().GetUpdatedAt()),
-		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), TTL: time.Duration(u.GetTtl()),
+		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()), TTL: time.Duration(u.GetTtl()),
 		Certificate: certificate{Generation: c.GetGeneration(), Serial: hex.EncodeToString(c.GetSerial()), KeySHA256: hex.EncodeToString(c.GetKeySha256()),
 			NotBefore: formatter.Time(c.GetNotBefore()), NotAfter: formatter.Time(c.GetNotAfter())},
 	}
@@ -65,6 +68,11 @@ func pretty(o object) *formatter.Details {
 	d.Field("ID", o.ID)
 	d.Field("Name", o.Name)
 	d.Field("Role", o.Role)
+	d.Block("Teams", func(det *formatter.Details) {
+		for _, team := range slices.Sorted(maps.Keys(o.Teams)) {
+			det.Field(team, o.Teams[team])
+		}
+	})
 	d.Field("Created by", o.CreatedBy)
 	d.Block("Certificate", func(det *formatter.Details) {
 		det.Field("Lifetime", o.TTL.String())

@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
-	"github.com/skep-project/skep/internal/rpc"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -22,7 +21,7 @@ var table = formatter.Table{
 	Default: []formatter.Cell{
 		{Text: "{{.ID}}", Short: "{{truncate .ID 12}}"},
 		{Text: "{{.Name}}", MinWidth: 12},
-		{Text: "{{.Role}}"},
+		{Text: "{{.Role}}", MinWidth: 20},
 		{Text: "{{.Created}}", DropOrder: 1},
 		{Text: "{{.Expires}}"},
 	},
@@ -51,7 +50,7 @@ func rows(users []*modelv1.User, now time.Time) []formatter.Row {
 	out := make([]formatter.Row, 0, len(users))
 	for _, u := range users {
 		out = append(out, formatter.Row{
-			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": rpc.RoleName(u.GetRole()),
+			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants()),
 			"Created": formatter.FormatDuration(max(0, now.Sub(time.Unix(0, u.GetMeta().GetCreatedAt())))) + " ago",
 			"Expires": expires(u.GetCurrent().GetNotAfter(), now),
 		})

@@ -11,12 +11,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/contextstore"
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/durable"
@@ -37,12 +40,39 @@ func Command(s *iostreams.Streams) *cli.Command {
 // needUsers refuses a command line without a user.
 var needUsers = objects.Required("user", `"ctl user ls" lists them`)
 
-func parseRole(c *cli.Context) (modelv1.UserRole, error) {
+// parseRole returns the role of a new user, and the user's roles in teams.
+func parseRole(c *cli.Context) (modelv1.UserRole, []*modelv1.Grant, error) {
 	role, ok := rpc.RoleNamed(c.String("role"))
 	if !ok {
-		return 0, iostreams.UsageError("--role %q: want discovery, viewer, operator, rotator or admin", c.String("role"))
+		return 0, nil, iostreams.UsageError("--role %q: want discovery, viewer, operator, rotator or admin", c.String("role"))
 	}
-	return role, nil
+	if c.IsSet("team") {
+		return parseTeams(c.StringSlice("team"), role)
+	}
+	return role, nil, nil
+}
+
+// parseTeams parses "TEAM=ROLE" and "TEAM", which gets the role usual.
+func parseTeams(teams []string, usual modelv1.UserRole) (role modelv1.UserRole, grants []*modelv1.Grant, err error) {
+	inTeams := []modelv1.UserRole{modelv1.UserRole_USER_ROLE_VIEWER, modelv1.UserRole_USER_ROLE_OPERATOR}
+	if !slices.Contains(inTeams, usual) {
+		return 0, nil, iostreams.UsageError("--role %q: with --team, want viewer or operator", rpc.RoleName(usual))
+	}
+	role = modelv1.UserRole_USER_ROLE_TEAM_VIEWER
+	for _, text := range teams {
+		team, name, hasRole := strings.Cut(text, "=")
+		g := &modelv1.Grant{Team: team, Role: usual}
+		if hasRole {
+			g.Role, _ = rpc.RoleNamed(name) // checked below
+		}
+		if team == "" || !slices.Contains(inTeams, g.GetRole()) {
+			return 0, nil, iostreams.UsageError("--team %q: want TEAM, TEAM=viewer or TEAM=operator", text)
+		}
+		if grants = append(grants, g); g.GetRole() == modelv1.UserRole_USER_ROLE_OPERATOR {
+			role = modelv1.UserRole_USER_ROLE_TEAM_OPERATOR
+		}
+	}
+	return role, grants, nil
 }
 
 func ttlFlag(unset string) cli.Flag {
@@ -119,6 +149,6 @@ func (o *output) write(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey) erro
 		return err
 	}
 	o.written = true
-	o.s.Info("user %s (%s) has access until %s; %s grants access as %s to everyone who can read it; import it with: ctl context create NAME --from %s", who.Name(), rpc.RoleName(who.Role), until, o.path, who.Name(), o.path)
+	o.s.Info("user %s (%s) has access until %s; %s grants access as %s to everyone who can read it; import it with: ctl context create NAME --from %s", who.Name(), formatter.UserRole(who.Role, who.Grants), until, o.path, who.Name(), o.path)
 	return nil
 }
