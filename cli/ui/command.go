@@ -107,7 +107,7 @@ func check(ctx context.Context, c *cli.Context, api *conn.Conn, limit time.Durat
 		return v, err
 	}
 	if who, name := api.Context(); who != nil {
-		v = view.Viewer{Name: who.Credential.Identity.Name, Role: who.Role, Context: name}
+		v = view.Viewer{Name: who.Credential.Identity.Name, Role: who.HighestRole(), Grants: who.Grants, Context: name}
 	}
 	if !v.May(rpcv1.Need_NEED_VIEW) {
 		return v, iostreams.WithHint(rpc.Errorf(errdefs.ErrPermissionDenied, "ui: user %s has the role %s, which may not see the swarm", v.Name, rpc.RoleName(v.Role)),

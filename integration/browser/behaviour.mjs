@@ -139,6 +139,14 @@ await check('/ is the search of the logs', async () => {
   await shows('h1', '9 of 12 matches come from shop_checkout.');
 });
 
+await check('the page of teams follows their use', async () => {
+  await tab.go('member', '/');
+  await page.getByRole('link', {name: 'Teams'}).click();
+  await shows('h1', 'Team shop has reached its limit for memory.');
+  await control('member/edit/team-shrinks');
+  await shows('#team-shop', '15GiB of 30GiB');
+});
+
 await check('10,000 tasks make a small page', async () => {
   await tab.go('large', '/');
   const elements = await page.locator('*').count();

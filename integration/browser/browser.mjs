@@ -50,7 +50,7 @@ export const pages = [
   ['service', 'failing', '/services/shop_web'], ['node', 'failing', '/nodes/w06'],
   ['overview-down', 'down', '/'], ['node-down', 'down', '/nodes/m1'], ['events', 'down', '/events'],
   ['overview-no-leader', 'no-leader', '/'], ['overview-no-answer', 'no-answer', '/'], ['overview-empty', 'empty', '/'],
-  ['overview-large', 'large', '/'],
+  ['overview-large', 'large', '/'], ['teams', 'member', '/teams'], ['nodes-member', 'member', '/nodes'],
 ];
 
 // extremes are further pages that must fit their window.

@@ -20,7 +20,6 @@ import (
 	"github.com/skep-project/skep/cli/ui/uitest"
 	"github.com/skep-project/skep/cli/ui/view"
 	"github.com/skep-project/skep/internal/taskstate"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestBehaviour(t *testing.T) { run(t, "behaviour.mjs") }
@@ -39,6 +38,7 @@ var edits = map[string]func(*uitest.Swarm){
 	"quorum-ends":     func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 2*time.Second, true },
 	"quorum-returns":  func(s *uitest.Swarm) { s.Managers[1].Silence, s.Managers[2].Off = 0, false },
 	"service-changes": func(s *uitest.Swarm) { s.Event(uitest.Ago(0), "service", "update", "shop_api", "") },
+	"team-shrinks":    func(s *uitest.Swarm) { *s.Teams[0].Use.MemoryBytes /= 2 },
 	"1000-lines": func(s *uitest.Swarm) {
 		for range 1000 {
 			s.Log(s.Task("shop_api", 1), uitest.Ago(0)+int64(len(s.Lines)), fmt.Sprint("<b>line</b> ", len(s.Lines)))
@@ -82,7 +82,7 @@ func serve(t *testing.T, swarm *uitest.Swarm) (newLink func() string) {
 	}
 	watcher := state.NewWatcher(swarm.List)
 	pages := server.New(server.Config{
-		Watcher: watcher, Control: swarm.Managers[len(swarm.Managers)/2], Viewer: view.Viewer{Name: "ops", Role: modelv1.UserRole_USER_ROLE_ADMIN},
+		Watcher: watcher, Control: swarm.Managers[len(swarm.Managers)/2], Viewer: view.Viewer{Name: "ops", Role: swarm.Role(), Grants: swarm.Grants},
 	})
 	gate := access.NewGate(pages, l.AddrPort().Port(), func(string) {})
 	srv := &http.Server{Handler: gate}

@@ -45,7 +45,7 @@ func (s *Server) action(find finder, next func(http.ResponseWriter, *http.Reques
 		switch a := action.Named(target, path.Base(r.URL.Path)); {
 		case !found || a == nil:
 			write(w, r, view.NotFound(req, "such service, node or action"))
-		case !s.Viewer.May(a.Need):
+		case !req.Permits(a, target):
 			p := view.Outcome(req, "Your role does not permit this.", "An admin can create a user with another role: ctl user create", view.TargetPath(target))
 			p.Status = http.StatusForbidden
 			write(w, r, p)

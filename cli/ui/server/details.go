@@ -44,7 +44,7 @@ func isFirstFinding(s *state.Slot) bool {
 
 func nodeDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
 	n := req.Swarm.Node(req.Ref)
-	if n == nil {
+	if n == nil || req.Swarm.InTeams {
 		return d
 	}
 	id := formatter.ID(n.GetNode().GetId())
@@ -64,9 +64,14 @@ func explain(ctx context.Context, api controlv1.ControlClient, ref string) []*co
 
 func networkDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
 	from, to := req.Swarm.Service(req.Query.Get("from")), req.Swarm.Service(req.Query.Get("to"))
-	if from != nil && to != nil {
+	if from != nil && to != nil && !req.Swarm.InTeams {
 		d.Network, d.Err = api.CheckNodeNetwork(ctx, &controlv1.CheckNodeNetworkRequest{From: from.Name, To: to.Name})
 	}
+	return d
+}
+
+func teamDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {
+	d.Teams, _ = state.ListTeams(ctx, api)
 	return d
 }
 

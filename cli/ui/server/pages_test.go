@@ -36,6 +36,8 @@ var goldenPages = map[string]map[string]string{
 	"down":      {"overview": "/", "node": "/nodes/m1", "events": "/events"},
 	"no-leader": {"overview": "/"},
 	"no-answer": {"overview": "/"},
+	"teams":     {"teams": "/teams"},
+	"member":    {"teams": "/teams", "node": "/nodes/w06"},
 	"large":     {"overview": "/"},
 }
 
@@ -82,7 +84,7 @@ func TestThePageBeginsWithTheLinesOfExplain(t *testing.T) {
 func views(stack, service, node string) []string {
 	return []string{
 		"/", "/services", "/services/" + service, "/stacks/" + stack, "/nodes", "/nodes/" + node, "/network", "/logs", "/logs?in=" + stack, "/logs?q=e&in=" + stack,
-		"/events", "/find?q=e", "/services/" + service + "/scale", "/nodes/" + node + "/drain", "/balance",
+		"/teams", "/events", "/find?q=e", "/services/" + service + "/scale", "/nodes/" + node + "/drain", "/balance",
 	}
 }
 

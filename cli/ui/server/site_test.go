@@ -17,7 +17,6 @@ import (
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/uitest"
 	"github.com/skep-project/skep/cli/ui/view"
-	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // A site is the server of an invented swarm, in virtual time.
@@ -27,7 +26,7 @@ type site struct {
 	swarm *uitest.Swarm
 }
 
-// serve calls test when the server knows everything about the swarm. Its viewer is an admin.
+// serve calls test when the server knows everything about the swarm. Its viewer is an admin, unless the swarm has Grants.
 func serve(t *testing.T, build func() *uitest.Swarm, test func(*site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -38,7 +37,7 @@ func serve(t *testing.T, build func() *uitest.Swarm, test func(*site)) {
 		running.Go(func() { watcher.Run(t.Context()) })
 		t.Cleanup(running.Wait)
 		time.Sleep(4500 * time.Millisecond)
-		test(&site{t, New(Config{Watcher: watcher, Control: swarm.Managers[0], Viewer: view.Viewer{Name: "ops", Role: modelv1.UserRole_USER_ROLE_ADMIN}}), swarm})
+		test(&site{t, New(Config{Watcher: watcher, Control: swarm.Managers[0], Viewer: view.Viewer{Name: "ops", Role: swarm.Role(), Grants: swarm.Grants}}), swarm})
 	})
 }
 

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/containerd/errdefs"
+
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -17,6 +19,7 @@ type lists struct {
 	services []*controlv1.ServiceView
 	tasks    []*controlv1.TaskView
 	networks []*modelv1.Network
+	teams    []*controlv1.TeamView
 	// logTimeAhead is the difference between log time and the clock of the manager.
 	logTimeAhead int64
 }
@@ -82,6 +85,9 @@ func readLists(ctx context.Context, api controlv1.ControlClient) (l lists, err e
 	if l.tasks, err = listTasks(ctx, api, nil, false); err != nil {
 		return l, err
 	}
+	if l.teams, err = ListTeams(ctx, api); err != nil {
+		return l, err
+	}
 	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListNetworksResponse, error) {
 		return api.ListNetworks(ctx, &controlv1.ListNetworksRequest{Page: page})
 	}, func(resp *controlv1.ListNetworksResponse) { l.networks = append(l.networks, resp.GetNetworks()...) })
@@ -100,4 +106,18 @@ func listTasks(ctx context.Context, api controlv1.ControlClient, filter *control
 		return api.ListTasks(ctx, &controlv1.ListTasksRequest{Filter: filter, Page: page, Pulls: pulls})
 	}, func(resp *controlv1.ListTasksResponse) { tasks = append(tasks, resp.GetTasks()...) })
 	return tasks, err
+}
+
+// ListTeams returns the teams that the user may see, sorted by name. Older managers have none.
+func ListTeams(ctx context.Context, api controlv1.ControlClient) (teams []*controlv1.TeamView, err error) {
+	_, err = conn.Pages(func(page *controlv1.Page) (*controlv1.ListTeamsResponse, error) {
+		return api.ListTeams(ctx, &controlv1.ListTeamsRequest{After: page.GetAfter()})
+	}, func(resp *controlv1.ListTeamsResponse) { teams = append(teams, resp.GetTeams()...) })
+	if err != nil && !errdefs.IsNotImplemented(err) {
+		return nil, err
+	}
+	slices.SortFunc(teams, func(a, b *controlv1.TeamView) int {
+		return formatter.CompareNatural(a.GetTeam().GetSpec().GetName(), b.GetTeam().GetSpec().GetName())
+	})
+	return teams, nil
 }

@@ -48,8 +48,10 @@ func Read(ctx context.Context, managers Managers) (*Swarm, error) {
 	if err := readEvents(ctx, api, req, func(events []Event, _ bool) { f.addEvents(events) }); err != nil {
 		return nil, err
 	}
-	stored, _ := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}) // without them, the events must do
-	f.nodeFailures = stored.GetFailures()
+	if f.inTeams = best.from.InTeams; !f.inTeams {
+		stored, _ := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}) // without them, the events must do
+		f.nodeFailures = stored.GetFailures()
+	}
 	f.findings = readFindings(ctx, api, newSwarm(&f))
 	return newSwarm(&f), nil
 }

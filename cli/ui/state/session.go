@@ -123,7 +123,7 @@ func (s *session) search(ctx context.Context, preferred string) (*answer, []Fail
 func (s *session) follow(ctx context.Context, m conn.Manager) (leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	s.update(func(f *facts) {
-		s.source, s.outdated.all = &source{Manager: m, left: ctx}, true
+		s.source, s.outdated.all, f.inTeams = &source{Manager: m, left: ctx}, true, m.InTeams
 		if s.events == nil {
 			f.eventsSince = f.now() - int64(EventAge)
 			s.events = &controlv1.WatchEventsRequest{Since: f.eventsSince, Filter: &controlv1.EventFilter{All: true}}
@@ -224,7 +224,7 @@ func (s *session) markOutdated(e Event) {
 	case "node":
 		wait.Notify(s.nodesChanged)
 		s.outdated.all = s.outdated.all || e.Is("node", "down", "update", "remove") // global services lose tasks without an event
-	case "network", "swarm":
+	case "network", "swarm", "team":
 		s.outdated.all = true
 	case "service":
 		s.outdated.addService(e.GetId())
@@ -263,8 +263,9 @@ func (s *session) keepPulls(ctx context.Context, api controlv1.ControlClient) {
 	}
 }
 
+// keepFailures makes no call for the user of teams, because the managers would refuse and record each one.
 func (s *session) keepFailures(ctx context.Context, api controlv1.ControlClient) {
-	for ok := true; ok; ok = wait.Sleep(ctx, failuresPause) {
+	for ok := !s.snapshot().inTeams; ok; ok = wait.Sleep(ctx, failuresPause) {
 		if resp, err := api.ListNodeFailures(ctx, &controlv1.ListNodeFailuresRequest{}); err == nil { // otherwise the events must do
 			s.update(func(f *facts) { f.nodeFailures = resp.GetFailures() })
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/teamspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -56,6 +57,10 @@ type Swarm struct {
 	Services []*Service
 	Stacks   []*Stack
 	Networks []*modelv1.Network
+	// Teams are sorted by name. Their use can be as old as listsPause.
+	Teams []*controlv1.TeamView
+	// InTeams is true for the user of teams. The Swarm then has only their objects, and no faults or events of nodes.
+	InTeams bool
 	// Events are those of the last day, oldest first. Events before EventsSince can be missing.
 	Events      []Event
 	EventsSince int64
@@ -90,6 +95,7 @@ type facts struct {
 	silence  time.Duration // since the answering manager had contact with the quorum
 	clock    int64         // of the answering manager
 	nodes    []*controlv1.NodeView
+	inTeams  bool
 	lists
 	events       []Event
 	eventsSince  int64
@@ -108,7 +114,7 @@ func newSwarm(f *facts) *Swarm {
 	s := &Swarm{
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
 		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
-		nodes: map[string]*Node{}, services: map[string]*Service{},
+		Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
 	}
 	s.addNodes(f)
 	s.addServices(f)
@@ -134,6 +140,11 @@ func (s *Swarm) Service(name string) *Service { return s.services[name] }
 // Stack returns the stack with a name, or nil.
 func (s *Swarm) Stack(name string) *Stack {
 	return first(s.Stacks, func(stack *Stack) bool { return stack.Name == name })
+}
+
+// TeamOf returns the name of the team that owns the objects with a name, or "".
+func (s *Swarm) TeamOf(name string) string {
+	return first(s.Teams, func(v *controlv1.TeamView) bool { return teamspec.Owns(v.GetTeam().GetSpec(), name) }).GetTeam().GetSpec().GetName()
 }
 
 // Node returns the node with a Node.Ref, or nil.

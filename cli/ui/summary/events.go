@@ -221,6 +221,9 @@ func Events(s *state.Swarm, entries []Entry) Lines {
 	edits := state.Where(entries, func(e Entry) bool { return e.Kind == Edit })
 	if len(failures) == 0 {
 		l := Lines{First: "No node has failed " + eventsSince(s) + ".", Second: "Nothing was changed."}
+		if s.InTeams { // they get no failures of nodes
+			l.First = "The events of your teams " + eventsSince(s) + "."
+		}
 		if len(edits) > 0 {
 			l.Second = fmt.Sprintf("%s, the last one at %s: %s", Count(len(edits), "change"), Minute(edits[0].At), period(edits[0].Who+" "+edits[0].Text))
 		}

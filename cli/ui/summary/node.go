@@ -101,6 +101,9 @@ func Node(s *state.Swarm, n *state.Node) string {
 		return "It has not joined yet."
 	}
 	text := "It works."
+	if s.InTeams { // they do not see its faults
+		text = "It answers."
+	}
 	if faults := Faults(s, n); len(faults) > 0 {
 		text = "It answers, but has " + Verb(len(faults), "a fault", "faults") + ": " + strings.Join(Names(faults, func(f Fault) string { return f.Short }), ", ") + "."
 	}
@@ -112,6 +115,8 @@ func Node(s *state.Swarm, n *state.Node) string {
 	}
 	all, up := len(n.Slots), TasksUp(n)
 	switch {
+	case s.InTeams:
+		return text + " It runs " + Count(up, "task") + " of your teams."
 	case all == 0 && n.Drained():
 		return text
 	case all == 0:
@@ -141,6 +146,9 @@ func Nodes(s *state.Swarm) Lines {
 	}
 	if drained := Names(state.Where(s.Nodes, (*state.Node).Drained), NodeName); len(drained) > 0 {
 		l.Second = sentences(l.Second, List(drained)+Verb(len(drained), " is", " are")+" drained.")
+	}
+	if s.InTeams {
+		l.Second = sentences(l.Second, "Tasks, CPU and memory are those of your teams.")
 	}
 	if l.Second == "" {
 		l.Second = "None has a fault, and none is drained."

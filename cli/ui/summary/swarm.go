@@ -57,13 +57,19 @@ func Swarm(s *state.Swarm) Lines {
 	case len(troubled) > 0:
 		return troubledServices(s, troubled)
 	case len(s.Services) == 0:
-		return Lines{First: "No services yet.", Second: sentences(nodeFaults(s), "Create one: "+FirstCommand)}
+		return Lines{First: "No services yet.", Second: sentences(nodeFaults(s), "Create one: "+FirstCommand(s))}
 	}
 	return running(s)
 }
 
-// FirstCommand creates a first service.
-const FirstCommand = "ctl service create --name web nginx"
+// FirstCommand returns the command that creates a first service.
+func FirstCommand(s *state.Swarm) string {
+	name := "web"
+	if s.InTeams && len(s.Teams) > 0 {
+		name = s.Teams[0].GetTeam().GetSpec().GetName() + "_web"
+	}
+	return "ctl service create --name " + name + " nginx"
+}
 
 // missedNodes returns the nodes that are absent against the will of their operators, the one that was lost last first.
 func missedNodes(s *state.Swarm) []*state.Node {

@@ -40,6 +40,9 @@ type Swarm struct {
 	Secrets  []*modelv1.File
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
+	Teams    []*controlv1.TeamView
+	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.
+	Grants []*modelv1.Grant
 	// Events has one message for each log entry.
 	Events       []*controlv1.WatchEventsResponse
 	NodeFailures []*modelv1.NodeFailure
@@ -77,7 +80,7 @@ func (s *Swarm) Edit(change func(*Swarm)) {
 // List is a state.Managers.
 func (s *Swarm) List() (all []conn.Manager, _ error) {
 	for _, m := range s.Managers {
-		all = append(all, conn.Manager{Host: "tcp://" + m.Name + ":2377", API: m})
+		all = append(all, conn.Manager{Host: "tcp://" + m.Name + ":2377", API: m, InTeams: len(s.Grants) > 0})
 	}
 	return all, nil
 }

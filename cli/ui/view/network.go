@@ -47,6 +47,9 @@ func Network(r Request) *Page {
 	}
 	body.Reach = newReach(s, services)
 	body.Networks = networkItems(s, body.Reach, body.Stacks == nil)
+	if s.InTeams { // they may not use the check
+		return r.page("network", "/network", "Network", portsHead(s), body)
+	}
 	from, to := s.Service(r.Query.Get("from")), s.Service(r.Query.Get("to"))
 	for i, s := range atMost(services, pageRows) {
 		body.From = append(body.From, option{s.Name, s.Name, s == from})
@@ -77,6 +80,9 @@ func portsHead(s *state.Swarm) head {
 	}
 	if onHost := state.Where(s.Services, usesHostNetwork); len(onHost) > 0 {
 		h.Second += summary.List(summary.Names(onHost, summary.ServiceName)) + " can open any port of " + summary.Verb(len(onHost), "its", "their") + " hosts. "
+	}
+	if s.InTeams {
+		h.Second += "Only the ports of your teams count here. "
 	}
 	h.Second += "The swarm does not know your firewall."
 	return h

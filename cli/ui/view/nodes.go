@@ -111,24 +111,26 @@ func Nodes(r Request) *Page {
 	h := headOf(lines)
 	h.Actions = r.actions(action.Target{})
 	return r.page("nodes", "/nodes", "Nodes", h, struct {
-		Rows    []nodeRow
-		More    *link
-		Command string
-	}{rows, next, r.command("ctl node ls")})
+		Rows            []nodeRow
+		More            *link
+		Command         string
+		HasCertificates bool
+	}{rows, next, r.command("ctl node ls"), !r.Swarm.InTeams})
 }
 
 type nodePage struct {
 	nodeRow
-	Why         *why
-	Faults      []summary.Fault
-	Slots       []slotRow
-	MoreSlots   string
-	Events      []eventRow
-	Machine     []setting
-	Gauges      []gauge
-	Certificate *certificate
-	Links       []nodeLinkRow
-	Command     string
+	Why          *why
+	Faults       []summary.Fault
+	HasCondition bool
+	Slots        []slotRow
+	MoreSlots    string
+	Events       []eventRow
+	Machine      []setting
+	Gauges       []gauge
+	Certificate  *certificate
+	Links        []nodeLinkRow
+	Command      string
 }
 
 // A gauge shows how much of a resource is used.
@@ -177,6 +179,7 @@ func Node(r Request) *Page {
 		nodeRow: newNodeRow(s, n), Why: newWhy(r, n.Missed()), Faults: summary.Faults(s, n), Events: recentRows(s, atMost(entries, maxNodeEvents)),
 		Gauges: gauges(n), Machine: machine(s, n), Certificate: newCertificate(s, n), Links: nodeLinks(s, r.Details.Network), Command: r.command("ctl node inspect --pretty " + n.Ref),
 	}
+	body.HasCondition = !n.Absent() && !s.InTeams
 	body.Slots, body.MoreSlots = slotRows(s, worstSlots(n.Slots))
 	h := head{Path: []link{{Text: "Nodes", Path: "/nodes"}}, Hex: body.Hex, First: n.Name, Second: summary.Node(s, n), Actions: r.actions(action.Target{Node: n})}
 	p := r.page("node", "/nodes", n.Name, h, body)

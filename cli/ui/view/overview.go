@@ -48,7 +48,7 @@ func Overview(r Request) *Page {
 	}
 	body.Comb, body.Nodes = overviewNodes(s)
 	if len(s.Services) == 0 && s.Contact == state.Live {
-		body.Command = r.command(summary.FirstCommand)
+		body.Command = r.command(summary.FirstCommand(s))
 	}
 	h := headOf(lines)
 	if n := lines.Node; n != nil {
@@ -157,7 +157,11 @@ func usageFact(s *state.Swarm) fact {
 		return fact{Name: "Used by tasks", Value: "No values", Note: "None has arrived yet"}
 	}
 	cpu, memory := shares(used, capacity)
-	return fact{Name: "Used by tasks", Value: fmt.Sprintf("%d %% CPU", cpu), Note: fmt.Sprintf("%d %% of the memory", memory)}
+	name := "Used by tasks"
+	if s.InTeams {
+		name = "Used by your tasks"
+	}
+	return fact{Name: name, Value: fmt.Sprintf("%d %% CPU", cpu), Note: fmt.Sprintf("%d %% of the memory", memory)}
 }
 
 func shares(used, capacity state.Usage) (cpu, memory percent) {

@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/action"
 	"github.com/skep-project/skep/cli/ui/logs"
 	"github.com/skep-project/skep/cli/ui/state"
@@ -32,6 +33,8 @@ type Viewer struct {
 	// Name and Role are those of the certificate. Both are zero at the socket of a node, where all is permitted.
 	Name string
 	Role modelv1.UserRole
+	// Grants are the roles in teams, of which Role is the highest. The context of an older version has none.
+	Grants []*modelv1.Grant
 	// Context is the name of the user's context, or "".
 	Context string
 	// Flags select the swarm in the commands on the page: "--context prod". They are empty if ctl needs none.
@@ -63,6 +66,7 @@ type Details struct {
 	Volumes []*controlv1.VolumeView
 	Files   []*modelv1.File
 	Users   []*controlv1.FileUser
+	Teams   []*controlv1.TeamView
 	// Err is the error of the call that the user has asked for.
 	Err error
 }
@@ -93,6 +97,7 @@ type Page struct {
 type frame struct {
 	Swarm, Nav, Services, Nodes string
 	User, UserNote, Source      string
+	Teams                       int
 	// Alert is the first line about the swarm if a node or the quorum is lost. Stale says how old the state is.
 	Alert, Stale string
 	// Notice is true if the head of the view does not show Alert.
@@ -120,10 +125,10 @@ func (r Request) page(layout, nav, title string, h head, body any) *Page {
 	s := r.Swarm
 	f := frame{
 		Swarm: cmp.Or(r.Viewer.Context, strings.TrimPrefix(s.Name, "default"), "Skep"), Nav: nav, Stale: stale(s), Notice: !h.Alert,
-		User: r.Viewer.Name,
+		User: r.Viewer.Name, Teams: len(s.Teams),
 	}
 	if r.Viewer.Role != 0 {
-		f.UserNote = rpc.RoleName(r.Viewer.Role)
+		f.UserNote = formatter.UserRole(r.Viewer.Role, r.Viewer.Grants)
 	}
 	if n := s.Source(); n != nil {
 		f.Source, f.Services, f.Nodes = n.Name, summary.Number(len(s.Services)), summary.Number(len(s.Nodes))
@@ -167,10 +172,24 @@ func (r Request) command(line string) string {
 	return line
 }
 
+// Permits reports whether the viewer may use an action. The user of teams may change only services, with the role in their team.
+func (r Request) Permits(a *action.Action, t action.Target) bool {
+	if r.Swarm.InTeams && t.Service == nil {
+		return false
+	}
+	team := r.Swarm.TeamOf(t.Name())
+	for _, g := range r.Viewer.Grants {
+		if g.GetTeam() == team {
+			return rpc.Grants(g.GetRole(), a.Need)
+		}
+	}
+	return r.Viewer.May(a.Need)
+}
+
 // actions returns the buttons for a target. Without a leader there are none.
 func (r Request) actions(t action.Target) (links []link) {
 	for _, a := range action.Offered(t) {
-		if r.Viewer.May(a.Need) && r.Swarm.Contact == state.Live {
+		if r.Permits(a, t) && r.Swarm.Contact == state.Live {
 			links = append(links, link{Text: a.Label, Path: actionPath(t, a), Dialog: true})
 		}
 	}
