@@ -91,6 +91,14 @@ func (n *Node) hostRoutes() ([]string, error) {
 	return router.HostRoutes()
 }
 
+// hostAddresses returns the IP addresses of this host. The hosts of tests have none.
+func (n *Node) hostAddresses() ([]string, error) {
+	if n.cfg.Environment != nil {
+		return nil, nil
+	}
+	return router.HostAddresses()
+}
+
 // removeNetwork removes the router and the DNS server after the containers were removed.
 func (n *Node) removeNetwork(ctx context.Context) error {
 	c, err := n.newContainerNetwork(nil, sealed.Secret{})

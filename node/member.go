@@ -116,7 +116,8 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 			Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel,
 			Address: endpoint{advertise: me.Settings.Advertise}.host(), DataAddressChosen: me.Settings.DataPath != "", Fips: n.cfg.FIPS,
 		},
-		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(),
+		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
+		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(),
 		OnNetworks: mem.network.SetState, OnNetworksCopy: mem.network.Restore, OnDesiredState: mem.onDesiredState, OnRevoked: mem.onRevoked, OnManagers: mem.onManagers, Log: n.cfg.Log,
 	})
 	if err != nil {

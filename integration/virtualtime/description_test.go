@@ -32,7 +32,7 @@ func oldDescription() *modelv1.NodeDescription {
 		EngineLabels: map[string]string{"disk": "SSD"}, Devices: []string{"/dev/fuse"}, Volumes: map[string][]byte{"db": slices.Repeat([]byte{9}, 16)},
 		Trusts: slices.Repeat([]byte{4}, 32), WireguardKey: slices.Repeat([]byte{5}, 32), WireguardNextKey: slices.Repeat([]byte{6}, 32), History: slices.Repeat([]byte{7}, 16),
 		FeatureLevel: 1, Routes: []string{"10.8.0.0/16"}, NetworkFault: "no nftables", Fips: true, VolumesUnknown: true,
-		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed",
+		DataAddress: "10.0.0.98", DataAddressChosen: true, PromotionFault: "port 2377 is closed", Addresses: []string{"10.0.0.97"},
 	}
 }
 

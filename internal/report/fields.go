@@ -15,7 +15,7 @@ var (
 	NameFields = strings.Fields(`GetClusterResponse.manager_addresses GetClusterResponse.witness ClusterSpec.name NetworkSettings.address_pools
 		BackupStatus.saved_by NodeFeatureLevel.hostname NodeFeatureLevel.version NodeSpec.name Node.joined_from NodeStatus.observed_address NodeStatus.twin_address
 		NodeDescription.hostname NodeDescription.os NodeDescription.architecture NodeDescription.version NodeDescription.address NodeDescription.runtime
-		NodeDescription.devices NodeDescription.routes NodeDescription.data_address ManagerStatus.address
+		NodeDescription.devices NodeDescription.routes NodeDescription.addresses NodeDescription.data_address ManagerStatus.address
 		ServiceSpec.name Schedule.cron Schedule.timezone ContainerSpec.image ContainerSpec.user ContainerSpec.groups ContainerSpec.stop_signal
 		ContainerSpec.cap_add ContainerSpec.cap_drop DNSConfig.nameservers Ulimit.name Mount.target Mount.propagation Mount.volume_driver
 		Device.source Device.target LogDriver.name Placement.spread Placement.platforms NetworkMembership.aliases FileReference.name NetworkSummary.name
