@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -35,14 +36,43 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 			return nil, context.Cause(ctx)
 		case err == nil:
 			t.snap, t.fileBytes = after, t.fileBytes+int(change.GetCreateFile().GetSize())
+			continue
 		case objectMissing && errdefs.IsNotFound(err): // it follows from an earlier refusal
 		default:
-			part, _ := errors.AsType[settingError](err)
-			resp.Refusals = append(resp.Refusals, &controlv1.TrialRefusal{Change: uint32(i), Error: strings.ToValidUTF8(err.Error(), "?"), Hint: rpc.HintOf(err), Setting: part.setting})
+			resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
 			objectMissing = objectMissing || change.GetCreateNetwork() != nil || change.GetCreateFile() != nil
+		}
+		if settingOf(err) != volumesSetting { // the volumes come last, so another refusal can hide theirs
+			if _, err := t.try(ctx, withoutClaims(change)); settingOf(err) == volumesSetting {
+				resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
+			}
 		}
 	}
 	return resp, nil
+}
+
+func trialRefusal(change int, err error) *controlv1.TrialRefusal {
+	return &controlv1.TrialRefusal{Change: uint32(change), Error: strings.ToValidUTF8(err.Error(), "?"), Hint: rpc.HintOf(err), Setting: settingOf(err)}
+}
+
+func settingOf(err error) string {
+	part, _ := errors.AsType[settingError](err)
+	return part.setting
+}
+
+// withoutClaims returns a copy of a change in which a service has no ports, secrets, configs or new networks.
+func withoutClaims(change *controlv1.TrialChange) *controlv1.TrialChange {
+	change = proto.CloneOf(change)
+	if r := change.GetCreateService(); r.GetSpec() != nil {
+		r.Spec.Ports, r.Networks = nil, nil
+	}
+	if r := change.GetUpdateService(); r.GetSpec() != nil {
+		r.Spec.Ports, r.NetworksAdd, r.NetworksRm = nil, nil, nil
+	}
+	if t := cmp.Or(change.GetCreateService().GetTemplate(), change.GetUpdateService().GetTemplate()); t != nil {
+		t.HostPorts, t.Secrets, t.Configs = nil, nil, nil
+	}
+	return change
 }
 
 // A trial is the state that the accepted changes would leave.
