@@ -2,6 +2,7 @@ package cli_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -73,6 +74,20 @@ func TestAStackIsComparedWithoutATrialOnlyIfItCannotHaveOne(t *testing.T) {
 		s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, kind }
 		if r := s.run("diff", "shop"); r.Code != code || strings.Contains(r.Err, "warning: subnets and volumes are not checked") != (code == 0) {
 			t.Errorf("%v: exit code %d, want %d; stderr:\n%s", kind, r.Code, code, r.Err)
+		}
+	}
+}
+
+func TestAFaultThatCtlFindsNeedsNoRegistryAndSurvivesAFailedTrial(t *testing.T) {
+	t.Parallel()
+	for _, result := range []error{nil, errdefs.ErrNotImplemented, errdefs.ErrInternal} {
+		s := newStackTest(t)
+		s.write("shop.yml", "services: {web: {image: nginx, networks: [out]}}\nnetworks: {out: {external: true}}\n")
+		s.swarm.Trial = func([]*controlv1.TrialChange) ([]*controlv1.TrialRefusal, error) { return nil, result }
+		check(t, s.run("deploy", "shop"), 1, "", "line 2: networks.out: network out does not exist")
+		s.wantNoChange()
+		if slices.Contains(s.swarm.Calls, "ResolveImage") {
+			t.Errorf("trial with the result %v: calls %q, want none for an image", result, s.swarm.Calls)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package stack
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -63,22 +64,28 @@ type action struct {
 }
 
 // plan returns the actions in their order: objects come before those that refer to them, and services that are removed
-// or give up a port before those that may take it over. Each service comes after its dependencies. It returns an error if the
-// leader would refuse one.
+// or give up a port before those that may take it over. Each service comes after its dependencies. It returns one error for
+// each known fault and for each refusal of the leader.
+//
+// A missing external object is a fault. Its action only serves the trial, which would otherwise refuse each service that uses it.
 func (d *deployment) plan(ctx context.Context) ([]action, error) {
 	actions := slices.Concat(d.newNetworks(), d.newFiles(), d.existingFiles())
 	if d.c.Bool("prune") {
 		actions = append(actions, d.prunedServices()...)
 	}
 	for _, s := range d.orderedServices() {
+		if hasFault(d.Faults, s.Path) { // such as a taken name: the leader would get no further
+			continue
+		}
 		a, err := d.service(ctx, s)
 		if err != nil {
-			return nil, err
+			return nil, errors.Join(d.err(), err)
 		}
 		a.service, a.dependsOn, a.path = s.Spec.GetName(), s.DependsOn, s.Path
 		actions = append(actions, a)
 	}
-	return actions, d.try(ctx, actions)
+	err := d.try(ctx, actions)
+	return actions, errors.Join(d.err(), err)
 }
 
 // prunedServices removes the services that the files no longer have.
@@ -101,7 +108,9 @@ func (d *deployment) prunedServices() (actions []action) {
 // missingNetworks returns the networks that the deployment creates. Those with subnets of their own come first, so that the
 // managers do not choose these subnets for the others.
 func (d *deployment) missingNetworks() []stackspec.Network {
-	missing := slices.DeleteFunc(slices.Clone(d.Networks), func(n stackspec.Network) bool { return n.External || d.have.networks[n.Spec.GetName()] != nil })
+	missing := slices.DeleteFunc(slices.Clone(d.Networks), func(n stackspec.Network) bool {
+		return n.External && !hasFault(d.Faults, n.Path) || d.have.networks[n.Spec.GetName()] != nil
+	})
 	slices.SortStableFunc(missing, func(a, b stackspec.Network) int {
 		return cmp.Compare(min(1, len(b.Spec.GetSubnets())), min(1, len(a.Spec.GetSubnets())))
 	})
@@ -120,7 +129,7 @@ func (d *deployment) newNetworks() (actions []action) {
 func (d *deployment) newFiles() (actions []action) {
 	for _, f := range d.Files {
 		name := f.Spec.GetName()
-		if f.External || d.have.files(f.Kind)[name] != nil {
+		if d.have.files(f.Kind)[name] != nil {
 			continue
 		}
 		object, do := "config "+name, call(d.api, controlv1.ControlClient.CreateConfig, &controlv1.CreateConfigRequest{RequestId: conn.RequestID(), Spec: f.Spec, Data: f.Data})

@@ -68,7 +68,7 @@ func (d *deployment) service(ctx context.Context, s stackspec.Service) (action, 
 func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *controlv1.ServiceView) (auth *modelv1.RegistryAuth, err error) {
 	typed, stored := s.Spec.GetLabels()[stackspec.ImageLabel], old.GetTemplate().GetContainer().GetImage()
 	same := tagOf(stored) == tagOf(typed) // the label with the typed image stays after a rollback and "service update --image"
-	if d.c.Bool("with-registry-auth") {
+	if d.c.Bool("with-registry-auth") && len(d.Faults) == 0 {
 		if auth, err = d.images.Credentials(ctx, typed, "so nodes pull its images without credentials"); err != nil {
 			return nil, err
 		}
@@ -78,6 +78,9 @@ func (d *deployment) pinImage(ctx context.Context, s stackspec.Service, old *con
 		service = old.GetService().GetSpec().GetName()
 	}
 	mode := d.c.String("resolve-image")
+	if len(d.Faults) > 0 { // only the trial follows, so the report need not wait for a registry
+		mode = resolveNever
+	}
 	if mode == resolveAlways || mode == resolveChanged && !same {
 		if image, err = d.images.Pin(ctx, typed, service, auth); err != nil {
 			return nil, err

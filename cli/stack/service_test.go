@@ -120,7 +120,7 @@ func TestAnImageWithoutAnAnswerFromItsRegistry(t *testing.T) {
 	flags := flag.NewFlagSet("deploy", flag.ContinueOnError)
 	flags.String("resolve-image", resolveNever, "")
 	flags.Bool("with-registry-auth", false, "")
-	d := &deployment{c: cli.NewContext(nil, flags, nil)}
+	d := &deployment{source: source{Stack: &stackspec.Stack{}}, c: cli.NewContext(nil, flags, nil)}
 	for image, want := range map[string]string{
 		"docker.io/library/nginx:latest" + digest: "docker.io/library/nginx:latest" + digest, // it keeps its digest
 		"docker.io/library/nginx:1" + digest:      "nginx",                                   // by hand, or after a rollback

@@ -3,6 +3,7 @@ package stack
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -94,7 +95,7 @@ func byName[T any](all []T, name func(T) string) map[string]T {
 	return out
 }
 
-// checkState returns one error for each fault that depends on the swarm.
+// checkState adds the faults that depend on the swarm. plan reports them together with the refusals of the leader.
 func (d *deployment) checkState(ctx context.Context) error {
 	for _, n := range d.Networks {
 		d.checkNetwork(n)
@@ -122,10 +123,7 @@ func (d *deployment) checkState(ctx context.Context) error {
 	if err := d.checkLevel(ctx); err != nil {
 		return err
 	}
-	if err := d.checkPortsInUse(ctx); err != nil {
-		return err
-	}
-	return d.err()
+	return d.checkPortsInUse(ctx)
 }
 
 // warnOfOtherVersions warns if a service uses another version of a secret or config than the one that has the name, as after a
@@ -175,6 +173,11 @@ func (d *deployment) fault(at stackspec.Path, err error) {
 	if err != nil {
 		d.Faults = append(d.Faults, stackspec.Fault{Path: at, Text: err.Error()})
 	}
+}
+
+// hasFault reports whether one of the faults has exactly this path.
+func hasFault(faults []stackspec.Fault, at stackspec.Path) bool {
+	return slices.ContainsFunc(faults, func(f stackspec.Fault) bool { return slices.Equal(f.Path, at) })
 }
 
 func (d *deployment) checkNetwork(n stackspec.Network) {
@@ -238,12 +241,12 @@ func otherData(kind, name string) error {
 	return fmt.Errorf("the data of %s %s has changed; give the %s another name, or replace the data in all services with: ctl %s rotate %s FILE", kind, name, kind, kind, name)
 }
 
-// checkSecrets returns one error for each existing secret whose data is not that of the stack. The managers return
+// checkSecrets adds a fault for each existing secret whose data is not that of the stack. The managers return
 // the data to no one, but compare it when the labels of a secret change. Here they stay the same.
 func (d *deployment) checkSecrets(ctx context.Context) error {
 	for _, f := range d.Files {
 		have := d.have.secrets[f.Spec.GetName()]
-		if f.External || f.Kind != modelv1.FileKind_FILE_KIND_SECRET || have == nil {
+		if f.External || f.Kind != modelv1.FileKind_FILE_KIND_SECRET || have == nil || hasFault(d.Faults, f.Path) {
 			continue
 		}
 		_, err := send(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),
@@ -252,8 +255,8 @@ func (d *deployment) checkSecrets(ctx context.Context) error {
 		case errdefs.IsInvalidArgument(err):
 			d.fault(f.Path, otherData("secret", f.Spec.GetName()))
 		case err != nil:
-			return err
+			return errors.Join(d.err(), err)
 		}
 	}
-	return d.err()
+	return nil
 }

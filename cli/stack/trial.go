@@ -13,7 +13,7 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
-// try lets the leader try all actions, and returns one error for each that it would refuse. There is no trial with older
+// try lets the leader try all actions, and adds a fault for each that it would refuse. There is no trial with older
 // managers, or if the stack is too large for one request. The managers still check each request.
 func (d *deployment) try(ctx context.Context, actions []action) error {
 	tried := slices.DeleteFunc(slices.Clone(actions), func(a action) bool { return a.change == nil })
@@ -31,13 +31,17 @@ func (d *deployment) try(ctx context.Context, actions []action) error {
 	} else if err != nil {
 		return err
 	}
+	known := d.Faults
 	for _, r := range resp.GetRefusals() {
 		if int(r.GetChange()) >= len(tried) {
 			return fmt.Errorf("try stack %s: %s", d.Name, r.GetError())
 		}
-		d.Faults = append(d.Faults, tried[r.GetChange()].faultOf(r))
+		// The leader repeats the checks of ctl, except for that of volumes.
+		if f := tried[r.GetChange()].faultOf(r); !hasFault(known, f.Path) || r.GetSetting() == "volumes" {
+			d.Faults = append(d.Faults, f)
+		}
 	}
-	return d.err()
+	return nil
 }
 
 // faultOf returns the refusal of the action as a fault in the stack files. Its path replaces the name of the object.
