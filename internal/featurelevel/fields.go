@@ -1,6 +1,8 @@
 package featurelevel
 
 import (
+	"sync"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -11,10 +13,8 @@ import (
 // such field, for example "update.no_prepare". The path is empty for the first level.
 func OfFields(m proto.Message) (level uint32, path string) {
 	level, message := First, m.ProtoReflect()
-	fields := message.Descriptor().Fields()
-	for i := range fields.Len() { // Range has no fixed order
-		f := fields.Get(i)
-		if !message.Has(f) || proto.GetExtension(f.Options(), modelv1.E_Ignorable).(bool) {
+	for _, f := range relevantFields(message.Descriptor()) {
+		if !message.Has(f) {
 			continue
 		}
 		if own := Declared(f); own > level {
@@ -27,6 +27,24 @@ func OfFields(m proto.Message) (level uint32, path string) {
 		}
 	}
 	return level, path
+}
+
+// relevant has the results of relevantFields by their argument, because options are slow to read.
+var relevant sync.Map
+
+// relevantFields returns the fields that can raise the level of a message, in the order of their declaration.
+func relevantFields(m protoreflect.MessageDescriptor) (all []protoreflect.FieldDescriptor) {
+	if known, ok := relevant.Load(m); ok {
+		return known.([]protoreflect.FieldDescriptor)
+	}
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		if (Declared(f) > First || f.Message() != nil && !f.IsMap()) && !proto.GetExtension(f.Options(), modelv1.E_Ignorable).(bool) {
+			all = append(all, f)
+		}
+	}
+	relevant.Store(m, all)
+	return all
 }
 
 // Declared returns the option "level" of a field, or 0.
