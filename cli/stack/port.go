@@ -45,6 +45,12 @@ func publishedPorts(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate, do func(por
 	}
 }
 
+// hasPorts reports whether a service publishes a port whose number is known.
+func hasPorts(s stackspec.Service) (has bool) {
+	publishedPorts(s.Spec, s.Template, func(port, publisher) { has = true })
+	return has
+}
+
 // checkPorts adds a fault for each port that another service publishes: one of the stack, or one of those in taken.
 func (s source) checkPorts(taken map[port][]publisher) {
 	for _, svc := range s.Services {
@@ -60,19 +66,11 @@ func (s source) checkPorts(taken map[port][]publisher) {
 
 // checkPortsInUse adds a fault for each port that a service outside of the stack publishes, or that the swarm itself uses.
 func (d *deployment) checkPortsInUse(ctx context.Context) error {
-	count := 0
-	for _, s := range d.Services {
-		publishedPorts(s.Spec, s.Template, func(port, publisher) { count++ })
-	}
-	if count == 0 {
+	if !slices.ContainsFunc(d.Services, hasPorts) {
 		return nil
 	}
-	all, err := listServices(ctx, d.api, &controlv1.Filter{})
-	if err != nil {
-		return err
-	}
 	taken := make(map[port][]publisher)
-	for _, v := range all {
+	for _, v := range d.have.listed {
 		if !d.replaces(v) {
 			publishedPorts(v.GetService().GetSpec(), v.GetTemplate(), func(p port, by publisher) { taken[p] = append(taken[p], by) })
 		}

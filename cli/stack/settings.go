@@ -253,17 +253,18 @@ func (s settings) with(others ...settings) settings {
 
 // compare returns the settings that differ, by name.
 func compare(before, after settings) (all []difference) {
-	for _, name := range slices.SortedFunc(maps.Keys(before.with(after)), formatter.CompareNatural) {
-		was, had := before[name]
-		is, has := after[name]
-		switch {
-		case !had:
-			all = append(all, difference{"+", name, was, is})
-		case !has:
-			all = append(all, difference{"-", name, was, is})
-		case was != is:
+	for name, is := range after {
+		if was, had := before[name]; !had {
+			all = append(all, difference{"+", name, "", is})
+		} else if was != is {
 			all = append(all, difference{"~", name, was, is})
 		}
 	}
+	for name, was := range before {
+		if _, has := after[name]; !has {
+			all = append(all, difference{"-", name, was, ""})
+		}
+	}
+	slices.SortFunc(all, func(a, b difference) int { return formatter.CompareNatural(a.name, b.name) })
 	return all
 }

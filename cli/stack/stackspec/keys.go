@@ -39,12 +39,15 @@ func (t *translator) checkKeys(at Path, part any, served string, ignored map[str
 	}
 	known := strings.Fields(served)
 	for i := range v.NumField() {
+		if !isSet(v.Field(i)) {
+			continue
+		}
 		if v.Type().Field(i).Anonymous { // its keys belong to the same level
 			t.checkKeys(at, v.Field(i).Interface(), served, ignored)
 			continue
 		}
 		key, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("yaml"), ",")
-		if key == "" || key == "-" || strings.HasPrefix(key, "#") || !isSet(v.Field(i)) || slices.Contains(known, key) {
+		if key == "" || key == "-" || strings.HasPrefix(key, "#") || slices.Contains(known, key) {
 			continue
 		}
 		if reason := ignored[key]; reason != "" {
