@@ -37,6 +37,8 @@ func (c *Check) labels(labels map[string]string) {
 		switch key, value := strings.ToLower(typed), labels[typed]; { // Traefik ignores the case
 		case key == stackLabel:
 			c.require(Owns(c.team, value), "the label of the stack %s", shown(value))
+		case key == "com.docker.compose.service" || key == "com.docker.compose.project": // they name Traefik's default router
+			c.require(false, "the label %s", key)
 		case strings.HasPrefix(key, "traefik") && !isListed(freeTraefikLabels, key):
 			c.traefikLabel(key, value)
 		}
@@ -53,6 +55,10 @@ func (c *Check) traefikLabel(key, value string) {
 	}
 	c.traefikName(name)
 	switch setting {
+	case "loadbalancer.server.port": // Traefik joins port and scheme into a URL as they are
+		c.require(strings.Trim(value, "0123456789") == "", "the Traefik port %s", shown(value))
+	case "loadbalancer.server.scheme":
+		c.require(isListed("http https h2c", value), "the Traefik scheme %s", shown(value))
 	case "rule":
 		c.traefikRule(value)
 	case "service":

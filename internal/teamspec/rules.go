@@ -43,7 +43,7 @@ func with[M proto.Message](check func(*Check, M)) func(*Check, proto.Message) {
 	return func(c *Check, m proto.Message) { check(c, m.(M)) }
 }
 
-// fieldRules decides what a team may ask for. docs/reference/teams.md has the same for users.
+// fieldRules decides what a team may ask for. docs/dev/teams.md has the same for users.
 var fieldRules = map[protoreflect.Name]fieldRule{
 	"ServiceSpec": {
 		free:    "name replicated global replicated_job global_job update rollback restart endpoint_mode ports schedule exclusive",

@@ -140,6 +140,8 @@ func TestLabelsTakeNoRouteOfOthers(t *testing.T) {
 		router + "rule=HostRegexp(`.*`)": never, router + "rule=Host(`*.shop.test`)": never, router + "rule=": never, router + "rule=" + own + " /* */": never,
 		router + "service=shop@swarm": free, router + "service=bank": never, router + "service=shop-a@internal": never,
 		router + "middlewares=shop-auth, sso@file": free, router + "middlewares=shop-auth,bank": never, router + "middlewares=bank@swarm@file": never, router + "tls.domains[0].main=a": never,
+		"traefik.http.services.shop.loadbalancer.server.port=80@bank_web:80": never, "traefik.http.services.shop.loadbalancer.server.scheme=http://bank_web/#": never,
+		"com.docker.compose.service=bank":       never,
 		"Traefik.HTTP.Routers.bank.rule=" + own: never, "traefik.tcp.routers.shop.rule=HostSNI(`*`)": never, "traefik.http.services.shop.loadbalancer.server.url=a": never,
 		"traefik.http.middlewares.shop.basicauth.usersfile=/a": never, "traefik.http.services.shop.loadbalancer.server.port=80": free, "traefik.enable=true": free,
 	} {

@@ -103,7 +103,7 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
 	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
 	const hint = "choose another port"
-	if tx.IsForTeams() && countPortClaims(tx.Whole(), p, everyNode) > countPortClaims(tx.Snapshot, p, everyNode) {
+	if _, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, x)); tx.IsForTeams() && (everyNode || !kept) && countPortClaims(tx.Whole(), p) > countPortClaims(tx.Snapshot, p) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is not available", name, port), hint)
 	}
 	if owner, held := tx.Holder(store.ClaimPort, store.PortKey(p)); held && owner != x {
@@ -135,11 +135,10 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 	return nil
 }
 
-// countPortClaims counts the claims that can exclude a port.
-func countPortClaims(snap *store.Snapshot, p *modelv1.PublishedPort, everyNode bool) (n int) {
-	if everyNode {
-		n = len(slices.Collect(snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")))
-	}
+// countPortClaims counts the claims on a port in both modes. A team does not share a port of single nodes either: its task
+// would take the port while that of the other service restarts.
+func countPortClaims(snap *store.Snapshot, p *modelv1.PublishedPort) int {
+	n := len(slices.Collect(snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")))
 	if snap.Claim(store.ClaimPort, store.PortKey(p)) != nil {
 		n++
 	}

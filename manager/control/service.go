@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
@@ -188,7 +189,10 @@ func randomServiceName(snap *store.Snapshot) string {
 		if n >= 3 {
 			name = fmt.Sprintf("%s%d", name, rand.IntN(n))
 		}
-		if _, held := snap.Holder(store.ClaimServiceName, name); !held {
+		if !snap.IsForTeams() && snap.TeamOf(name) != nil {
+			name = strings.ReplaceAll(name, "_", "") // teams can own each first word
+		}
+		if _, held := snap.Holder(store.ClaimServiceName, name); !held && (snap.IsForTeams() || snap.TeamOf(name) == nil) {
 			return name
 		}
 	}

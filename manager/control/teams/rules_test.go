@@ -66,7 +66,7 @@ func TestATeamSharesPortsAndSubnetsWithoutLearningNames(t *testing.T) {
 	w := newWorld(t)
 	w.must(w.team("shop", ""))
 	const everyNode, ownNode = "spec {ports {published: %d target: 80}}", "template {host_ports {published: %d target: 80}}"
-	for i, modes := range [][2]string{{everyNode, everyNode}, {everyNode, ownNode}, {ownNode, everyNode}} {
+	for i, modes := range [][2]string{{everyNode, everyNode}, {everyNode, ownNode}, {ownNode, everyNode}, {ownNode, ownNode}} {
 		w.must(w.service(w.Server, fmt.Sprint("bank", i), fmt.Sprintf(modes[0], 30000+i)))
 		_, err := w.service(w.as("shop"), "shop_web", fmt.Sprintf(modes[1], 30000+i))
 		w.WantRefusal(err, errdefs.IsAlreadyExists, " is not available", "choose another port")
@@ -216,4 +216,16 @@ func TestTasksOfATeamLeaveAPromotedNodeAndAvoidOlderAgents(t *testing.T) {
 		}
 		want(1, 1, 1)
 	})
+}
+
+func TestARandomNameGivesNoServiceOfAnAdminToATeam(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("fleet", `stacks: ["able", "bold", "calm", "fair", "keen", "swift", "wise"]`))
+	for range 100 {
+		w.must(w.service(w.Server, "", replicas(0)))
+	}
+	for svc := range w.Snapshot().ForTeams([]string{"fleet"}).Services() {
+		t.Errorf("the team owns %s", svc.GetSpec().GetName())
+	}
 }
