@@ -51,6 +51,7 @@ var scenarios = []scenario{
 		"RSS an agent": atMost(60), "heap and stacks an agent": none, "goroutines an agent": none}},
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
+	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},
 	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
 	{name: "page", managers: 1, agents: 240, replicas: 10_000, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
 	{name: "failover", managers: 3, agents: 100, kind: lightAgents, setup: managers, measure: failover, rows: map[string]target{

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/cli"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/id"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+const (
+	// teamServices is the number of services of a team, and teamReplicas that of their tasks.
+	teamServices, teamReplicas = 10, 10
+	// teamRounds is how often the two users take turns, so that both meet the same load.
+	teamRounds = 4
+)
+
+var teamRows = map[string]target{
+	"manager CPU, service ls of an admin": none, "manager CPU, service ls of a team": none, "service ls, team against admin": atMost(1),
+	"manager CPU, stack deploy of an admin": none, "manager CPU, stack deploy of a team": none, "stack deploy, team against admin": atMost(1),
+}
+
+// teamCost measures what the same commands cost a manager if the user of a team or an admin runs them. Each deployment changes a label
+// of all services of one stack, and no task.
+func teamCost(ctx context.Context, env *environment) error {
+	if err := env.createTeams(ctx, max(1, env.replicas/(teamServices*teamReplicas))); err != nil {
+		return err
+	}
+	for name, args := range map[string]string{"service ls": "service ls", "stack deploy": env.teamDeploy("t0")} {
+		used, calls := map[string]time.Duration{}, map[string]int{}
+		for _, user := range slices.Repeat([]string{"admin", "team"}, teamRounds) {
+			before, err := env.swarm.mark()
+			if err != nil {
+				return err
+			}
+			n, _, err := during(ctx, 1, env.pace.ask/2, func(ctx context.Context, _, _ int) error { return env.runCtl(ctx, "--context "+user+" "+args) })
+			u, usageErr := env.since(before)
+			if err := errors.Join(err, usageErr); err != nil {
+				return err
+			}
+			used[user], calls[user] = used[user]+u.cpu, calls[user]+n
+		}
+		each := func(user string) float64 {
+			return max(used[user], time.Millisecond).Seconds() * 1000 / float64(max(1, calls[user]))
+		}
+		env.record("manager CPU, "+name+" of an admin", "ms", cpu, each("admin"))
+		env.record("manager CPU, "+name+" of a team", "ms", cpu, each("team"))
+		env.record(name+", team against admin", "×", plain, each("team")/each("admin"))
+	}
+	return nil
+}
+
+// createTeams deploys a stack for each team, and makes the contexts admin and team.
+func (env *environment) createTeams(ctx context.Context, count int) error {
+	stack := []byte("services:\n")
+	for i := range teamServices {
+		stack = fmt.Appendf(stack, "  s%d: {image: alpine, deploy: {replicas: %d, labels: [run=$RUN]}}\n", i, teamReplicas)
+	}
+	if err := os.WriteFile(filepath.Join(env.dir, "team.yml"), stack, 0o600); err != nil {
+		return err
+	}
+	var commands []string
+	for i := range count {
+		commands = append(commands, fmt.Sprintf("team create --limit-memory 50GiB --limit-rate 100000 t%d", i), env.teamDeploy(fmt.Sprint("t", i)))
+	}
+	for user, role := range map[string]string{"admin": "--role admin", "team": "--team t0 --role operator"} {
+		file := filepath.Join(env.dir, user+".ctx")
+		commands = append(commands, "user create "+role+" -o "+file+" "+user, "context create --from "+file+" "+user)
+	}
+	for _, args := range commands {
+		if err := env.runCtl(ctx, "--run-dir "+filepath.Join(env.swarm.managers[0].dir, "run")+" "+args); err != nil {
+			return err
+		}
+	}
+	for i := range count * teamServices {
+		name := fmt.Sprintf("t%d_s%d", i/teamServices, i%teamServices)
+		if _, err := env.until(ctx, name, time.Now(), func(v *controlv1.ServiceView) bool { return v.GetRunning() == teamReplicas }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (env *environment) teamDeploy(stack string) string {
+	return "stack deploy --detach --resolve-image never -c " + filepath.Join(env.dir, "team.yml") + " " + stack
+}
+
+// runCtl runs a command of ctl in this process. The variable RUN has a new value each time.
+func (env *environment) runCtl(ctx context.Context, args string) error {
+	var messages strings.Builder
+	vars := map[string]string{"HOME": env.dir, "RUN": id.New().String()}
+	streams := iostreams.Streams{Out: io.Discard, Err: &messages, Environ: func() []string { return []string{"RUN=" + vars["RUN"]} }}
+	streams.LookupEnv = func(name string) (string, bool) { return vars[name], vars[name] != "" }
+	if code := cli.Main(ctx, strings.Fields("ctl "+args), streams); code != 0 {
+		return fmt.Errorf("ctl %s: exit code %d: %s", args, code, messages.String())
+	}
+	return nil
+}
