@@ -48,23 +48,13 @@ var inTeams = map[modelv1.UserRole]modelv1.UserRole{
 
 func roles() []modelv1.UserRole { return append(rpc.Roles(), slices.Sorted(maps.Keys(inTeams))...) }
 
-// teamRoleName returns the name that a role has with --team, or "" if teams do not have it.
-func teamRoleName(r modelv1.UserRole) string {
-	for teamRole, gives := range inTeams {
-		if gives == r {
-			return rpc.RoleName(teamRole)
-		}
-	}
-	return ""
-}
-
 func permits(r modelv1.UserRole, a rpc.Action) bool {
 	return a.AllowedFor(r) || a.Teams && a.AllowedFor(inTeams[r])
 }
 
 var table = formatter.Table{
-	Columns: []formatter.Column{{Field: "Name", Header: "NAME"}, {Field: "Deeds", Header: "PERMISSIONS"}, {Field: "TeamRole", Header: "IN A TEAM"}, {Field: "Summary", Header: "DESCRIPTION"}},
-	Default: []formatter.Cell{{Text: "{{.Name}}"}, {Text: "{{.Deeds}}"}, {Text: "{{.TeamRole}}"}, {Text: "{{.Summary}}", MinWidth: 20}},
+	Columns: []formatter.Column{{Field: "Name", Header: "NAME"}, {Field: "Deeds", Header: "PERMISSIONS"}, {Field: "Summary", Header: "DESCRIPTION"}},
+	Default: []formatter.Cell{{Text: "{{.Name}}"}, {Text: "{{.Deeds}}"}, {Text: "{{.Summary}}", MinWidth: 20}},
 	Quiet:   "Name",
 }
 
@@ -81,7 +71,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 				if err != nil {
 					return err
 				}
-				rows = append(rows, formatter.Row{"Name": o.Name, "Deeds": len(o.Deeds), "TeamRole": teamRoleName(r), "Summary": o.Summary})
+				rows = append(rows, formatter.Row{"Name": o.Name, "Deeds": len(o.Deeds), "Summary": o.Summary})
 			}
 			return table.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		},

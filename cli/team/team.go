@@ -18,10 +18,15 @@ import (
 
 // Command returns "ctl team".
 func Command(s *iostreams.Streams) *cli.Command {
+	commands := []*cli.Command{create(s), inspect(s), ls(s), rm(s), update(s)}
+	for _, c := range commands {
+		c.Hidden = true
+	}
 	return &cli.Command{
 		Name:        "team",
 		Usage:       "manage teams, whose users see and change only their own stacks",
-		Subcommands: []*cli.Command{create(s), inspect(s), ls(s), rm(s), update(s)},
+		Hidden:      true, // docs/dev/teams.md lists what it lacks
+		Subcommands: commands,
 	}
 }
 

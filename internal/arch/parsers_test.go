@@ -47,6 +47,7 @@ var unfuzzed = map[string]string{
 	"agent/detached":                  "reads process ids from the kernel and from its own files",
 	"agent/exec/exectest":             "used only by tests",
 	"agent/guard":                     "reads process ids from the kernel",
+	"manager/dispatch/netstate":       "reads addresses that package dispatch has validated, with net/netip",
 	"agent/network/nftables":          "reads the output of nft and iptables, which only root can change",
 	"agent/network/plan":              "reads the names of chains that it has made itself",
 	"agent/network/router":            "reads sockets and its own index from the kernel",
