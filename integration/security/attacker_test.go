@@ -104,10 +104,10 @@ func (s *swarm) token(t *testing.T, req *controlv1.CreateTokenRequest) (text str
 }
 
 // user creates a user and returns the key and the contents of the context.
-func (s *swarm) user(t *testing.T, name string, role modelv1.UserRole) (attacker, *contextstore.Context) {
+func (s *swarm) user(t *testing.T, name string, role modelv1.UserRole, grants ...*modelv1.Grant) (attacker, *contextstore.Context) {
 	t.Helper()
 	key := newKey(t)
-	resp, err := s.managers[0].control().CreateUser(within(t, soon), &controlv1.CreateUserRequest{RequestId: requestID(), Name: name, Role: role, Csr: csrOf(t, key)})
+	resp, err := s.managers[0].control().CreateUser(within(t, soon), &controlv1.CreateUserRequest{RequestId: requestID(), Name: name, Role: role, Grants: grants, Csr: csrOf(t, key)})
 	if err != nil {
 		t.Fatal(err)
 	}

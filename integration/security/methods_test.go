@@ -152,13 +152,23 @@ func TestNoCertificateOnEveryMethod(t *testing.T) {
 // policy permits it.
 func TestUsersOnEveryMethod(t *testing.T) {
 	s := sharedSwarm(t)
+	if _, err := s.managers[0].control().CreateTeam(within(t, soon), &controlv1.CreateTeamRequest{RequestId: requestID(), Spec: &modelv1.TeamSpec{Name: "greedy"}}); err != nil {
+		t.Fatal(err)
+	}
+	grants := map[modelv1.UserRole][]*modelv1.Grant{
+		modelv1.UserRole_USER_ROLE_TEAM_VIEWER:   {{Team: "greedy", Role: modelv1.UserRole_USER_ROLE_VIEWER}},
+		modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: {{Team: "greedy", Role: modelv1.UserRole_USER_ROLE_OPERATOR}},
+	}
 	for n := range modelv1.UserRole_name {
 		role := modelv1.UserRole(n)
 		if role == modelv1.UserRole_USER_ROLE_UNSPECIFIED {
 			continue
 		}
-		user, _ := s.user(t, "greedy-"+rpc.RoleName(role), role)
+		user, _ := s.user(t, "greedy-"+rpc.RoleName(role), role, grants[role]...)
 		may := func(m method) bool {
+			if inTeam := grants[role]; inTeam != nil {
+				return m.policy.GetTeams() && rpc.Grants(inTeam[0].GetRole(), m.policy.GetNeeds())
+			}
 			return m.allows(rpcv1.Who_WHO_USER) && !m.policy.GetLocal() && rpc.Grants(role, m.policy.GetNeeds())
 		}
 		for _, m := range s.managers {
