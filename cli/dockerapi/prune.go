@@ -39,11 +39,9 @@ func (s *Server) pruneNetworks(r *http.Request) (response, error) {
 	return response{body: out}, nil
 }
 
-// mayStay reports whether "prune" continues after the error of a removal: a service uses the object, another user
-// has removed it, or the user of a team may only see it.
-func mayStay(err error) bool {
-	return filter.IsInUse(err) || errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err)
-}
+// mayStay reports whether "prune" continues after the error of a removal: a service uses the object, or another user
+// has removed it.
+func mayStay(err error) bool { return filter.IsInUse(err) || errdefs.IsNotFound(err) }
 
 // pruneVolumes removes the listed volumes that no service uses. Without the filter all, it removes only
 // anonymous ones. It keeps volumes that are or were pinned, like "ctl volume prune".

@@ -121,7 +121,7 @@ func (s *Server) RemoveNetwork(ctx context.Context, msg *controlv1.RemoveNetwork
 			return nil // already removed
 		}
 		if name := n.GetSpec().GetName(); !tx.InScope(name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "network %s is shared, and no team may remove it", name), "ask an admin of the swarm")
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "network %s is shared, and no team may remove it", name), "ask an admin of the swarm")
 		}
 		if err := refuseInUse(tx, n); err != nil {
 			return err

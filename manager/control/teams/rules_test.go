@@ -88,7 +88,7 @@ func TestOnlyNetworksOfNoTeamAreShared(t *testing.T) {
 	_, err = w.service(w.Server, "shop_web", `template {secrets {name: "key"}}`)
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "the secret key, which it does not own", "")
 	_, err = w.as("shop").RemoveNetwork(w.Ctx(), parse(t, &controlv1.RemoveNetworkRequest{}, `ref: "front"`))
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "network front is shared", "")
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "network front is shared", "")
 	for name, spec := range map[string]string{"bank": `allow: "network=shop_back"`, "front": "", "shop-eu": "", "blog": `stacks: "SHOP"`} {
 		_, err = w.team(name, spec)
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "team shop", "")
