@@ -162,11 +162,36 @@ func (v *attachedVolume) openSubpath() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, err := root.OpenFile(v.subpath, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	f, err := openPath(root, v.subpath)
 	if err = errors.Join(err, root.Close()); err != nil {
 		return nil, taskstate.Reject(fmt.Errorf("volume %s: volume-subpath %s must exist in the volume: %w", v.Name, v.subpath, err))
 	}
 	return f, nil
+}
+
+// openPath returns an O_PATH descriptor for a file below root. A container can put a device file into a volume, and a real
+// open would reach its driver as root.
+func openPath(root *os.Root, name string) (*os.File, error) {
+	const maxLinks = 8 // as in os.Root
+	for range maxLinks + 1 {
+		f, err := root.OpenFile(name, unix.O_PATH, 0) // for a link at the end of name, it returns the link itself
+		if err != nil {
+			return nil, err
+		}
+		info, err := f.Stat()
+		if err == nil && info.Mode().Type() != fs.ModeSymlink {
+			return f, nil
+		}
+		target, linkErr := root.Readlink(name)
+		if err := errors.Join(err, linkErr, f.Close()); err != nil {
+			return nil, err
+		}
+		dir, _ := filepath.Split(name)
+		if name = target; !filepath.IsAbs(target) { // root refuses an absolute one
+			name = dir + target
+		}
+	}
+	return nil, unix.ELOOP
 }
 
 // prepareSubpath creates the file or directory at which mountSubpath mounts.
