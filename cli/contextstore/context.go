@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/rpc"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -67,15 +68,7 @@ func New(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*C
 func (c *Context) Name() string { return c.Credential.Identity.Name }
 
 // HighestRole returns the role, or for the user of teams the highest role in one of them.
-func (c *Context) HighestRole() modelv1.UserRole {
-	switch c.Role {
-	case modelv1.UserRole_USER_ROLE_TEAM_VIEWER:
-		return modelv1.UserRole_USER_ROLE_VIEWER
-	case modelv1.UserRole_USER_ROLE_TEAM_OPERATOR:
-		return modelv1.UserRole_USER_ROLE_OPERATOR
-	}
-	return c.Role
-}
+func (c *Context) HighestRole() modelv1.UserRole { return rpc.RoleInTeam(c.Role) }
 
 // Renewed returns a copy of c with the next certificate of the same user.
 func (c *Context) Renewed(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*Context, error) {

@@ -6,8 +6,6 @@ package role
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -40,16 +38,12 @@ var summaries = map[modelv1.UserRole]string{
 	modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: "an operator with --team: read, and manage the services of the team",
 }
 
-// inTeams has, for each role of the users of teams, the role that it gives in a team.
-var inTeams = map[modelv1.UserRole]modelv1.UserRole{
-	modelv1.UserRole_USER_ROLE_TEAM_VIEWER:   modelv1.UserRole_USER_ROLE_VIEWER,
-	modelv1.UserRole_USER_ROLE_TEAM_OPERATOR: modelv1.UserRole_USER_ROLE_OPERATOR,
+func roles() []modelv1.UserRole {
+	return append(rpc.Roles(), modelv1.UserRole_USER_ROLE_TEAM_VIEWER, modelv1.UserRole_USER_ROLE_TEAM_OPERATOR)
 }
 
-func roles() []modelv1.UserRole { return append(rpc.Roles(), slices.Sorted(maps.Keys(inTeams))...) }
-
 func permits(r modelv1.UserRole, a rpc.Action) bool {
-	return a.AllowedFor(r) || a.Teams && a.AllowedFor(inTeams[r])
+	return a.AllowedFor(r) || a.Teams && a.AllowedFor(rpc.RoleInTeam(r))
 }
 
 var table = formatter.Table{

@@ -16,8 +16,17 @@ import (
 )
 
 // IsTeamRole reports whether a user with the role has permissions only in teams. Such a role has none in roleNeeds.
-func IsTeamRole(role modelv1.UserRole) bool {
-	return role == modelv1.UserRole_USER_ROLE_TEAM_VIEWER || role == modelv1.UserRole_USER_ROLE_TEAM_OPERATOR
+func IsTeamRole(role modelv1.UserRole) bool { return RoleInTeam(role) != role }
+
+// RoleInTeam maps the two team roles to viewer and operator. It returns other roles unchanged.
+func RoleInTeam(role modelv1.UserRole) modelv1.UserRole {
+	switch role {
+	case modelv1.UserRole_USER_ROLE_TEAM_VIEWER:
+		return modelv1.UserRole_USER_ROLE_VIEWER
+	case modelv1.UserRole_USER_ROLE_TEAM_OPERATOR:
+		return modelv1.UserRole_USER_ROLE_OPERATOR
+	}
+	return role
 }
 
 // A TeamRole is the role of a user in one team: viewer or operator.
