@@ -81,7 +81,7 @@ func addProduct(sum int64, n uint64, amount int64) int64 {
 	if float64(sum)+float64(n)*float64(amount) >= math.MaxInt64/2 {
 		return math.MaxInt64
 	}
-	return sum + int64(n)*amount //nolint:gosec // checked above
+	return sum + int64(n)*amount //nolint:gosec // the product is below 2⁶², so n fits unless amount is 0
 }
 
 // A task of a team has these limits unless its service sets others.

@@ -18,7 +18,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// findTeam settles the name of the service, and with it the team. The rules of a team bind the service, whoever changes it.
+// findTeam sets the service's name and looks up the team that owns it. The team's rules apply to all callers, admins included.
 func (a *admission) findTeam() error {
 	if a.name = cmp.Or(a.old.GetSpec().GetName(), a.spec.GetName()); a.name == "" {
 		a.name = randomServiceName(a.tx.Snapshot)

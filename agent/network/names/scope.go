@@ -18,7 +18,7 @@ func (l List) withScopes() List {
 	return l
 }
 
-// localTeams returns the teams of the tasks of this node by their addresses, or nil if there is none.
+// localTeams maps each local task address to the task's team. It returns nil if no local task has a team.
 func localTeams(s *state.State) map[netip.Addr]id.ID {
 	if len(s.Teams) == 0 {
 		return nil
