@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/internal/teamspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -35,6 +36,9 @@ func ReadFiles(ctx context.Context, s Spec) (contents []sealed.Secret, size int,
 			return nil, 0, err
 		}
 		contents, size = append(contents, sealed.NewSecret(data)), size+len(data)
+		if size > teamspec.MaxTaskFileBytes && s.Team != nil && s.Team() != nil {
+			return nil, 0, taskstate.Reject(fmt.Errorf("secret or config %s: a task of a team has at most %d MiB of secrets and configs", r.GetName(), teamspec.MaxTaskFileBytes>>20))
+		}
 	}
 	return contents, size, nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -48,32 +49,54 @@ func formatBytes(n int64) string {
 
 // Growth checks a change of the team's use. It refuses only what grows, so a team above a limit can still update and shrink.
 // It calls before only if after is above a limit.
-func (c *Check) Growth(before func() *modelv1.TeamAmounts, after *modelv1.TeamAmounts) {
-	for _, l := range Limits {
-		if wanted, limit := l.Of(after), l.Of(c.team.GetLimits()); wanted > limit && wanted > l.Of(before()) {
-			c.add(fmt.Sprintf("more %s than %s (it would have %s)", l.Noun, l.Format(limit), l.Format(wanted)), "--"+l.Flag+" "+l.Format(wanted))
+func (c *Check) Growth(before func() Use, after Use) {
+	for _, l := range after.Above(c.team.GetLimits()) {
+		if wanted := l.Of(after.Amounts()); wanted > l.Of(before().Amounts()) {
+			c.add(fmt.Sprintf("more %s than %s (it would have %s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(wanted)), "--"+l.Flag+" "+l.Format(wanted))
 		}
+	}
+	c.require(after.UnlimitedTasks == 0 || after.UnlimitedTasks <= before().UnlimitedTasks,
+		`more tasks without limits for memory and processes (finish "ctl service update --limit-memory SIZE %s" first)`, c.object)
+}
+
+// NextVersion checks the secrets and configs that a team has with the next version of one. They may take twice the limits, so that
+// a team at its limit can replace a leaked secret.
+func (c *Check) NextVersion(after Use) {
+	half := Use{Objects: after.Objects - after.Objects/2, FileBytes: after.FileBytes - after.FileBytes/2}
+	for _, l := range half.Above(c.team.GetLimits()) {
+		c.add(fmt.Sprintf("more %s than twice %s (with the versions that rollbacks need, it would have %s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(l.Of(after.Amounts()))),
+			"--"+l.Flag+" "+l.Format(l.Of(half.Amounts())))
 	}
 }
 
 // Use adds up what a team has, see TeamAmounts.
-type Use struct{ Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64 }
+type Use struct {
+	Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64
+	// UnlimitedTasks counts the tasks of adopted services that have no limit for memory or processes. They must not become more.
+	UnlimitedTasks int64
+}
+
+// Above returns the limits that u exceeds.
+func (u Use) Above(limits *modelv1.TeamAmounts) []Limit {
+	return slices.DeleteFunc(slices.Clone(Limits), func(l Limit) bool { return l.Of(u.Amounts()) <= l.Of(limits) })
+}
 
 // Amounts returns u as a message.
 func (u Use) Amounts() *modelv1.TeamAmounts {
 	return &modelv1.TeamAmounts{Tasks: &u.Tasks, MemoryBytes: &u.MemoryBytes, NanoCpus: &u.NanoCPUs, Objects: &u.Objects, FileBytes: &u.FileBytes, Ports: &u.Ports}
 }
 
-// AddService adds a service with a number of tasks. Each task counts with the largest of the templates that it may have.
-func (u *Use) AddService(spec *modelv1.ServiceSpec, tasks uint64, templates []*modelv1.TaskTemplate) {
-	var memory, cpus, hostPorts int64
+// AddTasks adds a number of tasks. Each counts with the largest of the templates that it may have.
+func (u *Use) AddTasks(tasks uint64, templates ...*modelv1.TaskTemplate) {
+	var memory, cpus, unlimited int64
 	for _, t := range templates {
-		memory = max(memory, memoryLimit(t), t.GetReservations().GetMemoryBytes())
-		cpus, hostPorts = max(cpus, t.GetReservations().GetNanoCpus()), max(hostPorts, int64(len(t.GetHostPorts())))
+		memory, cpus = max(memory, memoryLimit(t), t.GetReservations().GetMemoryBytes()), max(cpus, t.GetReservations().GetNanoCpus())
+		if !HasLimits(t) {
+			unlimited = 1
+		}
 	}
-	u.Tasks, u.MemoryBytes, u.NanoCPUs = addProduct(u.Tasks, tasks, 1), addProduct(u.MemoryBytes, tasks, memory), addProduct(u.NanoCPUs, tasks, cpus)
-	u.Ports += hostPorts + int64(len(spec.GetPorts()))
-	u.Objects++
+	u.Tasks, u.UnlimitedTasks = addProduct(u.Tasks, tasks, 1), addProduct(u.UnlimitedTasks, tasks, unlimited)
+	u.MemoryBytes, u.NanoCPUs = addProduct(u.MemoryBytes, tasks, memory), addProduct(u.NanoCPUs, tasks, cpus)
 }
 
 // addProduct returns sum + n × amount, or the largest number after an overflow.
@@ -90,8 +113,17 @@ const (
 	defaultProcesses = 4096
 )
 
+// MaxTaskFileBytes limits the secrets and configs of one task of a team. Its node rejects a task with more, because these copies
+// do not count against the task's memory limit.
+const MaxTaskFileBytes = 16 << 20
+
 func memoryLimit(t *modelv1.TaskTemplate) int64 {
 	return cmp.Or(t.GetLimits().GetMemoryBytes(), max(defaultMemory, t.GetReservations().GetMemoryBytes()))
+}
+
+// HasLimits reports whether a template limits memory and processes. Only that of an adopted service does not.
+func HasLimits(t *modelv1.TaskTemplate) bool {
+	return t.GetLimits().GetMemoryBytes() > 0 && t.GetLimits().GetPids() > 0
 }
 
 // LimitTasks gives a template of a team the limits for memory and processes that it lacks. The caller owns t.

@@ -43,14 +43,14 @@ func with[M proto.Message](check func(*Check, M)) func(*Check, proto.Message) {
 	return func(c *Check, m proto.Message) { check(c, m.(M)) }
 }
 
-// fieldRules decides what a team may ask for. docs/dev/teams.md has the same for users.
+// fieldRules decides what a team may ask for. docs/reference/teams.md has the same for users.
 var fieldRules = map[protoreflect.Name]fieldRule{
 	"ServiceSpec": {
 		free:    "name replicated global replicated_job global_job update rollback restart endpoint_mode ports schedule exclusive",
 		checked: "labels", check: with((*Check).labelsOf),
 	},
 	"Replicated":    {free: "replicas"},
-	"ReplicatedJob": {free: "completions max_concurrent"},
+	"ReplicatedJob": {free: "max_concurrent", checked: "completions", check: with((*Check).job)},
 	"UpdateConfig":  {free: "parallelism delay failure_action monitor max_failure_ratio order wait no_prepare"},
 	"RestartPolicy": {free: "condition max_attempts window max_delay", checked: "delay", check: with((*Check).restart)},
 	"Schedule":      {free: "cron timezone overlap deadline", checked: "keep", check: with((*Check).schedule)},
@@ -66,8 +66,8 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"FileReference":     {free: "file name target uid gid mode template"},
 	"LogDriver":         {free: "tag labels", checked: "name max_size max_files", check: with((*Check).logs)},
 	"ContainerSpec": {
-		free:    "image command args env dir user groups hostname mounts stop_signal read_only cap_drop tty init ulimits hosts dns health devices no_new_privileges",
-		checked: "labels stop_grace_period cap_add sysctls oom_score_adj", check: with((*Check).container),
+		free:    "image command args env dir user groups hostname stop_signal read_only cap_drop tty init ulimits hosts dns health devices no_new_privileges",
+		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj", check: with((*Check).container),
 	},
 	"Mount": {
 		free:    "target read_only tmpfs_size tmpfs_mode volume_nocopy volume_subpath volume_driver check_options wait_for_pin",
@@ -84,12 +84,14 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 
 // The settings of a team must stay within these bounds.
 const (
-	minInterval  = time.Second
-	maxStopGrace = 10 * time.Minute
-	maxKeptRuns  = 100
-	maxProcesses = 16384
-	maxLogBytes  = 1 << 30
-	maxLogFiles  = 100
+	minInterval    = time.Second
+	maxStopGrace   = 10 * time.Minute
+	maxKeptRuns    = 100
+	maxCompletions = 10_000
+	maxMounts      = 100
+	maxProcesses   = 16384
+	maxLogBytes    = 1 << 30
+	maxLogFiles    = 100
 )
 
 // A team needs no allowance for these values. The capabilities are those that each container has.
@@ -118,6 +120,10 @@ func shown(text string) string {
 
 func (c *Check) restart(r *modelv1.RestartPolicy) {
 	c.require(r.GetDelay() >= int64(minInterval) || r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_NONE, "a restart delay below %v", minInterval)
+}
+
+func (c *Check) job(j *modelv1.ReplicatedJob) {
+	c.require(j.GetCompletions() <= maxCompletions, "more than %d completions of a job", maxCompletions)
 }
 
 func (c *Check) schedule(s *modelv1.Schedule) {
@@ -180,6 +186,7 @@ func (c *Check) container(s *modelv1.ContainerSpec) {
 	for _, name := range slices.Sorted(maps.Keys(s.GetSysctls())) {
 		c.named(AllowSysctl, "sysctl", name, freeSysctls)
 	}
+	c.require(len(s.GetMounts()) <= maxMounts, "more than %d mounts", maxMounts)
 	c.require(s.GetOomScoreAdj() >= 0, "an OOM score below 0")
 	c.require(s.GetStopGracePeriod() <= int64(maxStopGrace), "a stop grace period above %v", maxStopGrace)
 }

@@ -166,7 +166,7 @@ func TestAnInvalidTeamIsRefusedWithAllFaults(t *testing.T) {
 func TestHugeLimitsDoNotAddUpToLittle(t *testing.T) {
 	t.Parallel()
 	var u Use
-	if u.AddService(nil, 4, []*modelv1.TaskTemplate{{Limits: &modelv1.Limits{MemoryBytes: 1 << 62}}}); u.MemoryBytes != math.MaxInt64 {
+	if u.AddTasks(4, &modelv1.TaskTemplate{Limits: &modelv1.Limits{MemoryBytes: 1 << 62}}); u.MemoryBytes != math.MaxInt64 {
 		t.Errorf("got %d, want the largest number", u.MemoryBytes)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -84,6 +85,7 @@ var admissionSteps = []struct {
 	{(*admission).publishPorts, anyRequest},
 	{(*admission).keepClientData, anyRequest},
 	{(*admission).store, anyOrigin},
+	{(*admission).checkTeamLimits, anyRequest},
 	{(*admission).warn, anyRequest},
 }
 
@@ -94,17 +96,14 @@ func newAdmission(tx *store.Tx, x id.ID, o origin) *admission {
 	return &admission{tx: tx, origin: o, old: old, svc: svc, running: tx.Revision(x, old.GetTarget()).GetTemplate()}
 }
 
-// admit runs the steps until one refuses the change.
-func (a *admission) admit() error {
+// admit runs the steps until one refuses the change. The broken rules of a team end no step, so that one refusal names them all.
+func (a *admission) admit() (err error) {
 	for _, step := range admissionSteps {
-		if step.origins&a.origin == 0 {
-			continue
-		}
-		if err := step.run(a); err != nil {
-			return err
+		if err == nil && step.origins&a.origin != 0 {
+			err = step.run(a)
 		}
 	}
-	return nil
+	return faults.Join(teams.Refusal("service", a.name, a.teamCheck), err)
 }
 
 func (a *admission) templateOf(revision uint64) *modelv1.TaskTemplate {

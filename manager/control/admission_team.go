@@ -12,7 +12,6 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/teams"
-	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -47,7 +46,7 @@ func (a *admission) refuseUnsharedNetworks() {
 	})
 }
 
-// limitTasksOfTeam leaves an unchanged template as it is, so that an adopted service scales without a restart.
+// limitTasksOfTeam leaves an unchanged template as it is, so that a label or a lower number of replicas does not restart an adopted service.
 func (a *admission) limitTasksOfTeam() error {
 	if a.team != nil && a.template != nil && !proto.Equal(a.template, a.running) {
 		teamspec.LimitTasks(a.template)
@@ -65,16 +64,17 @@ func (a *admission) checkTeamRules() error {
 		}
 		return nil
 	}
-	if proto.Equal(a.svc, a.old) { // as the second deployment of a stack requests it
-		return teams.Refusal("service", a.name, a.teamCheck)
+	if !proto.Equal(a.svc, a.old) { // the second deployment of a stack changes nothing
+		a.teamCheck.Settings(a.svc.GetSpec(), target)
 	}
-	a.teamCheck.Settings(a.svc.GetSpec(), target)
-	use := teams.UseOf(a.tx.Snapshot, a.team, a.svc)
-	use.Objects += volumes.CountNewPins(a.tx.Snapshot, a.svc, target)
-	if err := teams.CheckGrowth(a.tx, a.team, a.teamCheck, use); err != nil {
-		return err
+	return nil
+}
+
+func (a *admission) checkTeamLimits() error {
+	if a.team == nil || proto.Equal(a.svc, a.old) {
+		return nil
 	}
-	return teams.Refusal("service", a.name, a.teamCheck)
+	return teams.CheckGrowth(a.tx, a.team, a.teamCheck)
 }
 
 // borrowedObject returns a secret, config or network in the template that a team owns. A service without a team can be root

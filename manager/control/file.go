@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"errors"
@@ -16,7 +17,6 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
@@ -144,14 +144,14 @@ func (ft fileType) create(tx *store.Tx, f *modelv1.File, size int) error {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "%s %s already exists", ft.name, name),
 			fmt.Sprintf("replace its data with: ctl %s rotate %s FILE", ft.name, name))
 	}
-	if err := teams.Admit(tx, ft.name, name, teamspec.Use{Objects: 1, FileBytes: int64(size)}, f.GetSpec()); err != nil {
-		return err
-	}
-	if err := checkTotal(tx.Snapshot, size); err != nil {
+	if err := cmp.Or(teams.CheckName(tx.Snapshot, ft.name, name), checkTotal(tx.Snapshot, size)); err != nil {
 		return err
 	}
 	f.Kind = ft.kind
-	return errors.Join(tx.Claim(ft.claim, name, idOf(f.GetId())), tx.PutFile(f))
+	if err := errors.Join(tx.Claim(ft.claim, name, idOf(f.GetId())), tx.PutFile(f)); err != nil {
+		return err
+	}
+	return teams.AdmitFile(tx, ft.name, f.GetSpec(), size-len(f.GetData()))
 }
 
 // checkTotal returns an error if the managers cannot store another secret or config of this size.
@@ -199,7 +199,7 @@ func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Messag
 		next := store.WithoutData(f)
 		next.Spec = proto.CloneOf(f.GetSpec())
 		next.Spec.Labels = spec.GetLabels()
-		if err := teams.Admit(tx, ft.name, next.GetSpec().GetName(), teamspec.Use{}, next.GetSpec()); err != nil {
+		if err := teams.Admit(tx, ft.name, next.GetSpec().GetName(), next.GetSpec()); err != nil {
 			return err
 		}
 		return tx.PutFile(next)

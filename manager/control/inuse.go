@@ -4,11 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
-	"github.com/skep-project/skep/internal/servicemode"
-	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -20,38 +17,6 @@ type users struct {
 	now        []string // sorted
 	previously []string // only a revision before the last update uses the object, which a rollback restores
 	oldTasks   []string // only tasks of an even older revision use the object
-}
-
-// usedRevisions returns the revisions that a service may run: those of its record and those of its
-// tasks. While an update is paused, a new task has the revision of the task that it replaces. After
-// several failed updates, this can be a revision that is not in the record any more.
-func usedRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
-	return append(taskRevisions(snap, svc), svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget())
-}
-
-// taskRevisions returns the revisions of the tasks that should run. During an update, it includes
-// those of tasks that are stopping and that of each slot, because the update can pause before they are replaced. The run
-// of a job in progress still creates tasks of its revision.
-func taskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
-	if run := servicemode.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
-		out = append(out, run.GetRevision())
-	}
-	// The rollback of an update that was not completed has the current revision as its target.
-	state := svc.GetUpdate().GetState()
-	updating := svc.GetCurrent() != svc.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
-	ofSlots, hasRoles := make(map[display.Slot]uint64), snap.FeatureLevel() >= featurelevel.Fourth
-	for t := range snap.TasksByService(idOf(svc.GetId())) { // oldest first
-		if updating && hasRoles && t.Run == 0 && t.Desired != taskstate.Remove && !display.IsSuccessor(t) {
-			ofSlots[display.SlotOf(t)] = t.Revision
-		}
-		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
-		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
-			out = append(out, t.Revision)
-		}
-	}
-	out = slices.AppendSeq(out, maps.Values(ofSlots))
-	slices.Sort(out)
-	return slices.Compact(out)
 }
 
 // servicesUsing returns the services that have a claim on an object of this kind. uses reports
@@ -68,7 +33,7 @@ func servicesUsing(tx *store.Tx, kind logv1.Kind, x id.ID, uses func(*modelv1.Ta
 			u.now = append(u.now, svc.GetSpec().GetName())
 		case usedBy(svc.GetCurrent()), usedBy(svc.GetPrevious()):
 			u.previously = append(u.previously, svc.GetSpec().GetName())
-		case slices.ContainsFunc(taskRevisions(tx.Snapshot, svc), usedBy):
+		case slices.ContainsFunc(lookup.TaskRevisions(tx.Snapshot, svc), usedBy):
 			u.oldTasks = append(u.oldTasks, svc.GetSpec().GetName())
 		default: // an update failed and was rolled back
 			tx.Expect(store.KindService, owner.Bytes(), svc.GetMeta().GetVersion())

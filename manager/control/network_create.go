@@ -20,7 +20,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -60,10 +59,16 @@ func admitNetwork(tx *store.Tx, x id.ID, requested *modelv1.NetworkSpec) error {
 	if _, has := spec.GetOptions()[clusterspec.TeamsOption]; has && tx.FeatureLevel() < featurelevel.Fourth {
 		return request.RefuseLevel("the option "+clusterspec.TeamsOption+" needs", featurelevel.Fourth, tx.FeatureLevel())
 	}
-	if err := teams.Admit(tx, "network", spec.GetName(), teamspec.Use{Objects: 1}, spec); err != nil {
+	if err := teams.CheckName(tx.Snapshot, "network", spec.GetName()); err != nil {
 		return err
 	}
-	return createNetwork(tx, &modelv1.Network{Id: x.Bytes(), Spec: spec}, subnets)
+	if tx.TeamOf(spec.GetName()) != nil {
+		subnets = nil // Admit refuses them, and a conflict would name the network of another team
+	}
+	if err := createNetwork(tx, &modelv1.Network{Id: x.Bytes(), Spec: proto.CloneOf(spec)}, subnets); err != nil {
+		return err
+	}
+	return teams.Admit(tx, "network", spec.GetName(), spec)
 }
 
 func keepOption(spec *modelv1.NetworkSpec, key, value string) {

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -72,7 +73,7 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 			}
 		}
 	}
-	for _, number := range usedRevisions(tx.Snapshot, svc) {
+	for _, number := range lookup.UsedRevisions(tx.Snapshot, svc) {
 		for _, p := range tx.Revision(x, number).GetTemplate().GetHostPorts() {
 			switch err := refuseTakenPort(tx, svc, p, false); {
 			case err == nil:
@@ -110,7 +111,7 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s", name, port, tx.Service(owner).GetSpec().GetName()), hint)
 	}
 	if !everyNode {
-		return nil
+		return refuseHostPortOfOthers(tx, svc, p)
 	}
 	for _, c := range slices.Collect(tx.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")) {
 		owner := idOf(c.GetOwner())
@@ -122,7 +123,7 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 		case usesHostPort(tx.Snapshot, other, port, other.GetCurrent(), other.GetPrevious()):
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is published by the previous revision of service %s, which a rollback restores", name, port, other.GetSpec().GetName()),
 				"another update replaces that revision: ctl service update --force "+other.GetSpec().GetName())
-		case usesHostPort(tx.Snapshot, other, port, taskRevisions(tx.Snapshot, other)...):
+		case usesHostPort(tx.Snapshot, other, port, lookup.TaskRevisions(tx.Snapshot, other)...):
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is published by tasks of service %s that have an older revision", name, port, other.GetSpec().GetName()),
 				"an update replaces them: ctl service update --force "+other.GetSpec().GetName())
 		default: // an update failed and was rolled back
@@ -135,8 +136,23 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 	return nil
 }
 
-// countPortClaims counts the claims on a port in both modes. A team does not share a port of single nodes either: its task
-// would take the port while that of the other service restarts.
+// refuseHostPortOfOthers returns an error if svc would begin to share a port of single nodes with a service that has another team, or
+// none. The task of one would take the port while that of the other restarts.
+func refuseHostPortOfOthers(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort) error {
+	name := svc.GetSpec().GetName()
+	if _, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, idOf(svc.GetId()))); kept {
+		return nil
+	}
+	for c := range tx.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/") {
+		if other := tx.Service(idOf(c.GetOwner())).GetSpec().GetName(); tx.TeamOf(other) != tx.TeamOf(name) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s in mode host, and a team shares its ports with no other service", name, portspec.Of(p), other),
+				"choose another port")
+		}
+	}
+	return nil
+}
+
+// countPortClaims counts the claims on a port in both modes.
 func countPortClaims(snap *store.Snapshot, p *modelv1.PublishedPort) int {
 	n := len(slices.Collect(snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")))
 	if snap.Claim(store.ClaimPort, store.PortKey(p)) != nil {

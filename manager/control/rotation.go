@@ -14,7 +14,6 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -40,10 +39,6 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Messag
 		if err := ft.checkRotation(tx.Snapshot, f, ref); err != nil {
 			return err
 		}
-		// Only a larger version counts, so that a team at its limit can replace a leaked secret.
-		if err := teams.Admit(tx, ft.name, f.GetSpec().GetName(), teamspec.Use{FileBytes: int64(len(data) - len(f.GetData()))}); err != nil {
-			return err
-		}
 		if err := checkTotal(tx.Snapshot, len(data)); err != nil {
 			return err
 		}
@@ -51,9 +46,13 @@ func (s *Server) rotateFile(ctx context.Context, ft fileType, msg request.Messag
 		spec := proto.CloneOf(f.GetSpec())
 		spec.Labels = nil // it gets them with the name, and the entry stays small
 		f.Rotation = &modelv1.FileRotation{Next: next.Bytes(), State: modelv1.FileRotationState_FILE_ROTATION_STATE_UPDATING, StartedAt: now(tx.Snapshot), By: callerName(ctx)}
-		return errors.Join(tx.Claim(store.ClaimRotation, x.String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
+		err := errors.Join(tx.Claim(store.ClaimRotation, x.String(), next), tx.PutFile(f), tx.PutFile(&modelv1.File{
 			Id: next.Bytes(), Kind: ft.kind, Spec: spec, Data: data, Number: fileNumber(f) + 1, First: firstVersion(f).Bytes(), Replaces: x.Bytes(),
 		}))
+		if err != nil {
+			return err
+		}
+		return teams.AdmitVersion(tx, ft.name, spec.GetName())
 	})
 	if err != nil {
 		return nil, nil, err

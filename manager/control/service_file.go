@@ -9,6 +9,7 @@ import (
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -49,7 +50,7 @@ func (ft fileType) resolve(tx *store.Tx, r *modelv1.FileReference, before []*mod
 // claimFiles makes the claims of a service equal to the secrets and configs of the revisions that
 // it may run. While such a claim exists, the store keeps their data.
 func claimFiles(tx *store.Tx, svc *modelv1.Service) error {
-	x, revisions := idOf(svc.GetId()), usedRevisions(tx.Snapshot, svc)
+	x, revisions := idOf(svc.GetId()), lookup.UsedRevisions(tx.Snapshot, svc)
 	for _, ft := range []fileType{secrets, configs} {
 		var used []id.ID
 		for _, number := range revisions {

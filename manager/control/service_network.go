@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/servicespec"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -165,7 +166,7 @@ func connectedTo(all []*modelv1.NetworkMembership, x id.ID) bool {
 func claimNetworks(tx *store.Tx, svc *modelv1.Service) error {
 	x := idOf(svc.GetId())
 	var used []id.ID
-	for _, number := range usedRevisions(tx.Snapshot, svc) {
+	for _, number := range lookup.UsedRevisions(tx.Snapshot, svc) {
 		for _, m := range tx.Revision(x, number).GetTemplate().GetNetworks() {
 			used = append(used, idOf(m.GetNetwork()))
 		}

@@ -68,7 +68,7 @@ func TestTheRevisionOfASlotIsInUseUntilASuccessorTakesOver(t *testing.T) {
 	if err := w.Update("web", func(req *controlv1.UpdateServiceRequest) { req.Template.Force++ }); err != nil {
 		t.Fatal(err)
 	}
-	used := func() []uint64 { return taskRevisions(w.snapshot(), w.snapshot().Service(x)) }
+	used := func() []uint64 { return lookup.TaskRevisions(w.snapshot(), w.snapshot().Service(x)) }
 	w.TaskWithRole(11, x, 1, 1, heldRole, taskstate.Ready)
 	w.stopTask(10, taskstate.Shutdown)
 	if got := used(); !slices.Equal(got, []uint64{1, 2}) {

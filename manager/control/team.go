@@ -34,7 +34,7 @@ func findTeam(snap *store.Snapshot, ref string) (*modelv1.Team, error) {
 }
 
 func teamView(snap *store.Snapshot, t *modelv1.Team) *controlv1.TeamView {
-	return &controlv1.TeamView{Team: t, Use: teams.UseOf(snap, t, nil).Amounts()}
+	return &controlv1.TeamView{Team: t, Use: teams.UseOf(snap, t).Amounts()}
 }
 
 // ListTeams returns the teams with their use, by id.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -75,9 +76,11 @@ func (c *teamChange) checkService(svc *modelv1.Service) error {
 	}
 	var numbers []uint64
 	if !svc.GetRemoving() {
-		numbers = append(taskRevisions(c.tx.Snapshot, svc), svc.GetTarget(), svc.GetCurrent())
+		numbers = append(lookup.TaskRevisions(c.tx.Snapshot, svc), svc.GetTarget(), svc.GetCurrent())
 		c.checkOwned("service", name, func(check *teamspec.Check) { check.Settings(svc.GetSpec()) })
 	}
+	c.warnIf(c.adopts(name) && !svc.GetRemoving() && !teamspec.HasLimits(c.tx.Revision(x, svc.GetTarget()).GetTemplate()),
+		"service %s lacks a limit for memory or processes, so it gets no more tasks; its next update sets the team's defaults: ctl service update --limit-memory SIZE %[1]s", name)
 	for t := range c.tx.TasksByService(x) {
 		if !t.Terminal() && c.tx.Node(t.Node) != nil { // the team can run programs also in a task that stops
 			numbers = append(numbers, t.Revision)

@@ -174,7 +174,7 @@ func (c *teamChange) warn() {
 			c.warnIf(teamspec.CanGiveRoot(entry), "with %s, team %s may be able to become root on its nodes", entry, name)
 		}
 	}
-	use := teams.UseOf(c.tx.Snapshot, c.team, nil).Amounts()
+	use := teams.UseOf(c.tx.Snapshot, c.team).Amounts()
 	for _, l := range teamspec.Limits {
 		has, limit := l.Of(use), l.Of(spec.GetLimits())
 		c.warnIf(has > limit, "team %s is above its limit for %s (%s of %s): it keeps what it has, and gets no more", name, l.Noun, l.Format(has), l.Format(limit))

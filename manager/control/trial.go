@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -34,6 +35,9 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
+		case teams.OnlyBreaksRules(err): // the later changes then name their own broken rules, and the limits that all need together
+			t.breaksRules, resp.Refusals = true, append(resp.Refusals, trialRefusal(i, err))
+			fallthrough
 		case err == nil:
 			t.snap, t.fileBytes = after, t.fileBytes+int(change.GetCreateFile().GetSize())
 			continue
@@ -81,6 +85,8 @@ type trial struct {
 	volumes *volumes.Trial
 	// fileBytes is the size of the new secrets and configs, which snap has without their data.
 	fileBytes int
+	// breaksRules is true if snap has an object that its team may not have. Its size can then be beyond all limits.
+	breaksRules bool
 }
 
 // try returns the state after one more change.
@@ -129,7 +135,7 @@ func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceR
 // changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
 func (t *trial) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
 	return t.snap.Try(func(tx *store.Tx) error {
-		if err := change(tx); err != nil {
+		if err := change(tx); err != nil || t.breaksRules {
 			return err
 		}
 		return inSetting(volumesSetting, t.volumes.CheckAndPin(ctx, tx, svc, next))

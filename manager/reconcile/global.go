@@ -23,7 +23,7 @@ func (sp *servicePlanner) refusal(number uint64, node id.ID, ownRoom bool, o *ou
 	switch {
 	case ownRoom:
 		if reason, lacksResources = sp.scheduler().Refusal(g, node); reason == "" {
-			_, reason = sp.attachable(sp.templateNetworks(number), 1, o)
+			_, reason = sp.startable(number, 1, o)
 		}
 	case !g.NeedsRoom(), servicemode.IsJob(sp.service.GetSpec()), // a run waits for room
 		slices.ContainsFunc(sp.inSlot(slot), func(t *store.Task) bool { return t.Revision == number }):

@@ -10,7 +10,6 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/taskstate"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/orchestrate"
 	"github.com/skep-project/skep/manager/reap"
 	"github.com/skep-project/skep/manager/schedule"
@@ -32,6 +31,8 @@ type round struct {
 	// prospects and leavingNodes contain the results of prospect and leaving.
 	prospects    map[refusalKey]orchestrate.Prospect
 	leavingNodes map[id.ID]orchestrate.Prospect
+	// stoppingExcesses contains the results of stoppingExcess, by team.
+	stoppingExcesses map[string]string
 	// hasOldAgents is true if a node that is not Down is below feature level 4.
 	hasOldAgents bool
 	// networks contains the free addresses of the networks that the round has used.
@@ -68,7 +69,7 @@ type outcome struct {
 func newRound(cfg Config, snap *store.Snapshot, w *watcher) *round {
 	r := &round{Config: cfg, snap: snap, now: w.now, clock: w.clock, nodes: w.nodes, groups: make(map[revision]*schedule.Group),
 		networks: make(map[id.ID]*networkAddresses), newVolumes: make(map[string]schedule.Volume), lastAddresses: w.lastAddresses, maxUnits: maxRoundUnits,
-		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect)}
+		prospects: make(map[refusalKey]orchestrate.Prospect), leavingNodes: make(map[id.ID]orchestrate.Prospect), stoppingExcesses: make(map[string]string)}
 	if len(w.dirty) == 0 {
 		return r
 	}
@@ -170,20 +171,6 @@ func (r *round) group(rev revision) *schedule.Group {
 	g.Encrypted = r.snap.Cluster().GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF
 	r.groups[rev] = &g
 	return &g
-}
-
-// brokenRules returns why a revision may not run under the present rules of its team, or "". Package control checks the revisions
-// in use. But during a paused update, a slot can return to an older one that only an ended task has.
-func (r *round) brokenRules(rev revision, team *modelv1.Team) string {
-	svc := r.snap.Service(rev.service)
-	if team == nil || rev.number == svc.GetTarget() {
-		return ""
-	}
-	check := teamspec.NewCheck(team.GetSpec(), svc.GetSpec().GetName(), func(x []byte) string { return r.snap.Network(idOf(x)).GetSpec().GetName() })
-	if check.Settings(r.snap.Revision(rev.service, rev.number).GetTemplate()); check.Failed() {
-		return check.Text()
-	}
-	return ""
 }
 
 // failedItself reports whether t has failed before a manager asked it to stop.

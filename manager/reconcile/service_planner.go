@@ -277,7 +277,7 @@ func (sp *servicePlanner) placeGroup(g *schedule.Group, number uint64, requests 
 // have an address in each network of the revision.
 func (sp *servicePlanner) placeTogether(g *schedule.Group, number uint64, requests []placementRequest, o *outcome) []placement {
 	networks := sp.templateNetworks(number)
-	left, shortage := sp.attachable(networks, len(requests), o)
+	left, shortage := sp.startable(number, len(requests), o)
 	out := sp.scheduler().Place(g, left)
 	places := make([]placement, len(requests))
 	for i, r := range requests {
@@ -318,7 +318,7 @@ func (o *outcome) wakeAt(t time.Time) {
 // placeOn places a new task of a revision on a node, in the room of old unless that is nil. The caller has vacated old.
 func (sp *servicePlanner) placeOn(number uint64, node id.ID, old *schedule.Predecessor, o *outcome) placement {
 	g, networks := sp.group(revision{sp.id, number}), sp.templateNetworks(number)
-	if n, shortage := sp.attachable(networks, 1, o); n == 0 {
+	if n, shortage := sp.startable(number, 1, o); n == 0 {
 		return placement{reason: shortage}
 	}
 	var p placement

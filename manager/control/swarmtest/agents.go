@@ -36,7 +36,7 @@ func (w *World) Settle(outcome func(*store.Task) *modelv1.TaskStatus) {
 				continue
 			}
 			status := &modelv1.TaskStatus{State: taskstate.Running}
-			if t.Desired > taskstate.Running {
+			if t.Desired > taskstate.Running && (!w.IgnoresStops || t.Observed != taskstate.Running) {
 				status.State = taskstate.Shutdown
 			} else if outcome != nil {
 				status = outcome(t)

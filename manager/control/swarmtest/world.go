@@ -36,6 +36,8 @@ type World struct {
 	// Raft applies the proposals of DB.
 	Raft  *storetest.Log
 	Group *Group
+	// IgnoresStops keeps the tasks running in Settle, as containers that ignore their stop signal do.
+	IgnoresStops bool
 }
 
 // New returns a manager without state.

@@ -74,6 +74,37 @@ func TestATeamSharesPortsAndSubnetsWithoutLearningNames(t *testing.T) {
 	w.must(w.as("shop").CreateNetwork(w.Ctx(), parse(t, &controlv1.CreateNetworkRequest{}, `spec {name: "shop_back"}`)))
 }
 
+func TestNotEvenAnAdminSharesAHostPortOfATeam(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("shop", ""))
+	w.must(w.team("bank", ""))
+	const port = "template {host_ports {published: 30000 target: 80}}"
+	w.must(w.service(w.Server, "shop_a", port))
+	w.must(w.service(w.Server, "shop_b", port))
+	for _, name := range []string{"bank_a", "proxy"} {
+		_, err := w.service(w.Server, name, port)
+		w.WantRefusal(err, errdefs.IsAlreadyExists, "a team shares its ports with no other service", "choose another port")
+	}
+	_, err := w.service(w.as("bank"), "bank_a", `template {host_ports {published: 30000 target: 80} container {cap_add: "NET_ADMIN"}}`)
+	w.WantRefusal(err, errdefs.IsPermissionDenied, "the capability NET_ADMIN; service bank_a: port 30000 is not available", "--allow cap=NET_ADMIN")
+}
+
+func TestATeamCannotDeleteAVolumeThatAServiceWithoutATeamNeeds(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("shop", ""))
+	w.must(w.as("shop").CreateVolume(w.Ctx(), parse(t, &controlv1.CreateVolumeRequest{}, `name: "shop_data" node: "dev02" options {key: "pin" value: "true"}`)))
+	w.must(w.service(w.Server, "backup", `template {container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`))
+	remove := func() (any, error) {
+		return w.as("shop").RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`))
+	}
+	_, err := remove()
+	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume shop_data is in use by a service without a team", "ctl volume inspect dev02/shop_data")
+	w.must(w.RemoveService(w.Ctx(), parse(t, &controlv1.RemoveServiceRequest{}, `ref: "backup"`)))
+	w.must(remove())
+}
+
 func TestOnlyNetworksOfNoTeamAreShared(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -93,59 +124,6 @@ func TestOnlyNetworksOfNoTeamAreShared(t *testing.T) {
 		_, err = w.team(name, spec)
 		w.WantRefusal(err, errdefs.IsInvalidArgument, "team shop", "")
 	}
-}
-
-func TestConcurrentChangesCannotPassALimitTogether(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.must(w.team("shop", "limits {tasks: 10}"))
-	w.must(w.service(w.Server, "shop_first", replicas(0))) // it creates the network, on which the others would conflict
-	w.beforeNextCommit(func() { w.must(w.service(w.Server, "shop_a", replicas(6))) })
-	_, err := w.service(w.as("shop"), "shop_b", replicas(6))
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "more tasks than 10 (it would have 12)", "--limit-tasks 12")
-}
-
-func TestEachLimitRefusesOnlyGrowth(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct{ limit, settings, want string }{
-		{"tasks: 1", "spec {global {}}", "more tasks than 1 (it would have 4)"},
-		{"tasks: 1", "spec {replicated_job {completions: 3}}", "(it would have 6)"},
-		{"memory_bytes: 1", "", "more memory than 1B (it would have 1GiB)"},
-		{"nano_cpus: 0", "template {reservations {nano_cpus: 500000000}}", "more reserved CPUs than 0 (it would have 1)"},
-		{"objects: 0", "", "more objects than 0"},
-		{"ports: 0", "template {host_ports {target: 80}}", "more published ports than 0"},
-	} {
-		w := newWorld(t)
-		w.must(w.team("shop", ""))
-		w.must(w.service(w.as("shop"), "shop_a", tt.settings))
-		w.must(w.updateTeam("shop", "limits {"+tt.limit+"}"))
-		_, err := w.service(w.as("shop"), "shop_b", tt.settings)
-		w.WantRefusal(err, errdefs.IsPermissionDenied, tt.want, "--limit-")
-		w.must(nil, w.Update("shop_a", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }))
-	}
-}
-
-func TestATeamAtItsLimitsStillRotatesASecret(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.must(w.team("shop", "limits {file_bytes: 3 objects: 1}"))
-	_, err := w.secret(w.as("shop"), "shop_key", 4)
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "more data of secrets and configs than 3B", "--limit-files 4B")
-	w.must(w.secret(w.as("shop"), "shop_key", 3))
-	_, err = w.as("shop").RotateSecret(w.Ctx(), parse(t, &controlv1.RotateSecretRequest{}, `ref: "shop_key" data: "four"`))
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "more data", "")
-	w.must(w.as("shop").RotateSecret(w.Ctx(), parse(t, &controlv1.RotateSecretRequest{}, `ref: "shop_key" data: "new"`)))
-}
-
-func TestAnUpdateThatCanFailCountsWithTheLimitsOfItsRollback(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.must(w.team("shop", ""))
-	w.must(w.service(w.Server, "shop_web", "template {limits {memory_bytes: 17179869184}}"))
-	err := w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) {
-		r.Spec.GetReplicated().Replicas, r.Template.Limits.MemoryBytes = 16, 1<<30
-	})
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "(it would have 256GiB)", "")
 }
 
 func TestChangesAboveTheRateWaitAndAFloodIsRefused(t *testing.T) {

@@ -51,12 +51,24 @@ func NewCheck(snap *store.Snapshot, team *modelv1.Team, name string) *teamspec.C
 	return teamspec.NewCheck(team.GetSpec(), name, func(x []byte) string { return snap.Network(idOf(x)).GetSpec().GetName() })
 }
 
-// Refusal returns the error for the rules that an object breaks, or nil.
+// brokenRulesError marks the results of Refusal.
+type brokenRulesError struct{ error }
+
+func (e brokenRulesError) Unwrap() error { return e.error }
+
+// Refusal returns the error for the rules that an object breaks, or nil. c may be nil.
 func Refusal(kind, name string, c *teamspec.Check) error {
-	if !c.Failed() {
+	if c == nil || !c.Failed() {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: %s", kind, name, c.Text()), c.Hint())
+	return brokenRulesError{rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: %s", kind, name, c.Text()), c.Hint())}
+}
+
+// OnlyBreaksRules reports whether err is a result of Refusal, and no other error is joined to it. The transaction has then written the
+// object, so a trial can go on with it.
+func OnlyBreaksRules(err error) bool {
+	_, is := err.(brokenRulesError) //nolint:errorlint // a joined error must not match
+	return is
 }
 
 // ViolatedConstraint returns a constraint that keeps the team from the node, or "". team may be nil.

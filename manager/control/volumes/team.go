@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"github.com/containerd/errdefs"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -21,16 +19,31 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// checkTeamRules returns an error if the caller may not create the volume of a mount, or its team may not have it.
-func checkTeamRules(snap *store.Snapshot, m *modelv1.Mount, labels map[string]string) error {
+// checkTeamRules returns an error if the caller may not create the volume of a mount, or its team may not have it. It tries a
+// pin on the node self, because the node does not matter for the limits.
+func checkTeamRules(snap *store.Snapshot, self id.ID, m *modelv1.Mount, labels map[string]string) error {
 	m = proto.CloneOf(m)
 	m.VolumeLabels = labels
-	var more teamspec.Use
-	if volumespec.IsPinned(m) && snap.VolumeByName(m.GetSource()) == nil {
-		more.Objects = 1
-	}
-	_, err := snap.Try(func(tx *store.Tx) error { return teams.Admit(tx, "volume", m.GetSource(), more, m) })
+	_, err := snap.Try(func(tx *store.Tx) error {
+		if tx.TeamOf(m.GetSource()) != nil && volumespec.IsPinned(m) && tx.VolumeByName(m.GetSource()) == nil {
+			if err := tx.PutVolume(&modelv1.Volume{Id: id.New().Bytes(), Name: m.GetSource(), Node: self.Bytes()}); err != nil {
+				return err
+			}
+		}
+		return teams.Admit(tx, "volume", m.GetSource(), m)
+	})
 	return err
+}
+
+// checkUnusedByOthers returns an error if a service that the caller does not see needs a volume of the caller's team.
+func checkUnusedByOthers(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
+	whole := snap.Whole()
+	if !snap.IsForTeams() || checkUnused(whole, ref, volumeView(whole, whole.Node(idOf(v.GetNode())), v.GetVolume())) == nil {
+		return nil
+	}
+	name := v.GetVolume().GetName()
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by a service without a team", name),
+		"an admin sees which one: ctl volume inspect "+nodeRef(v)+"/"+name)
 }
 
 // checkTeamNode returns an error if the constraints of its team keep a volume from the node.
@@ -56,23 +69,6 @@ func defaultNode(snap *store.Snapshot, volume string, called *modelv1.Node) *mod
 		}
 	}
 	return called
-}
-
-// CountNewPins returns how many volumes the tasks of a service will pin with the template.
-func CountNewPins(snap *store.Snapshot, svc *modelv1.Service, template *modelv1.TaskTemplate) (count int64) {
-	const enough = 10_000 // a request for more slots must not cost more time
-	if !slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.IsPinned) {
-		return 0
-	}
-	for name, m := range slotMounts(&controlv1.ServiceView{Service: svc, Template: template}, slotsOf(snap, svc)) {
-		if volumespec.IsPinned(m) && snap.VolumeByName(name) == nil {
-			count++
-		}
-		if count == enough {
-			break
-		}
-	}
-	return count
 }
 
 // NodeVolumes asks all nodes for their volumes. silent has the errors of those that have not answered, by node.

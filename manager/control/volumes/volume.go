@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -20,7 +21,6 @@ import (
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
-	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
@@ -61,7 +61,7 @@ func (s *Server) CreateVolume(ctx context.Context, msg *controlv1.CreateVolumeRe
 	if err := volumespec.ValidateMount(mount); err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
-	if err := checkTeamRules(snap, mount, msg.GetLabels()); err != nil {
+	if err := checkTeamRules(snap, s.cfg.Self, mount, msg.GetLabels()); err != nil {
 		return nil, err
 	}
 	n, warnings, err := s.nodeForVolume(ctx, snap, msg, mount)
@@ -118,10 +118,10 @@ func (s *Server) pinVolume(ctx context.Context, msg request.Message, n *modelv1.
 		chosen := &modelv1.Volume{Id: x.Bytes(), Name: found.GetName(), Labels: found.GetLabels(), Node: n.GetId(), Used: true}
 		switch v := tx.VolumeByName(found.GetName()); {
 		case v == nil:
-			if err := teams.Admit(tx, "volume", chosen.GetName(), teamspec.Use{Objects: 1}); err != nil {
+			if err := tx.PutVolume(chosen); err != nil {
 				return err
 			}
-			return tx.PutVolume(chosen)
+			return teams.Admit(tx, "volume", chosen.GetName())
 		case mayChoose(tx.Snapshot, v, n):
 			chosen.Moved = v.GetMoved() || hasOtherCopy(tx.Snapshot, v, n)
 			return errors.Join(tx.Delete(store.KindVolume, v.GetId()), tx.PutVolume(chosen))
@@ -241,7 +241,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetFault() != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
-	if err := checkUnused(snap, msg.GetRef(), v); err != nil {
+	if err := cmp.Or(checkUnused(snap, msg.GetRef(), v), checkUnusedByOthers(snap, msg.GetRef(), v)); err != nil {
 		return nil, err
 	}
 	if v.GetPinned() {

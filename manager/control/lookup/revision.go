@@ -1,0 +1,47 @@
+package lookup
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/taskstate"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// UsedRevisions returns the revisions that a service may run: those of its record and those of its
+// tasks. While an update is paused, a new task has the revision of the task that it replaces. After
+// several failed updates, this can be a revision that is not in the record any more.
+func UsedRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
+	return append(TaskRevisions(snap, svc), svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget())
+}
+
+// TaskRevisions returns the revisions of the tasks that should run. During an update, it includes
+// those of tasks that are stopping and that of each slot, because the update can pause before they are replaced. The run
+// of a job in progress still creates tasks of its revision.
+func TaskRevisions(snap *store.Snapshot, svc *modelv1.Service) (out []uint64) {
+	if run := servicemode.LastRun(svc); run != nil && run.GetEndedAt() == 0 {
+		out = append(out, run.GetRevision())
+	}
+	// The rollback of an update that was not completed has the current revision as its target.
+	state := svc.GetUpdate().GetState()
+	updating := svc.GetCurrent() != svc.GetTarget() || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED || state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_PAUSED
+	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
+	ofSlots, hasRoles := make(map[display.Slot]uint64), snap.FeatureLevel() >= featurelevel.Fourth
+	for t := range snap.TasksByService(x) { // oldest first
+		if updating && hasRoles && t.Run == 0 && t.Desired != taskstate.Remove && !display.IsSuccessor(t) {
+			ofSlots[display.SlotOf(t)] = t.Revision
+		}
+		ended := t.Run != 0 && t.Terminal() // without a successor of the same revision
+		if (t.Desired <= taskstate.Running && !ended || updating && !t.Terminal()) && !slices.Contains(out, t.Revision) {
+			out = append(out, t.Revision)
+		}
+	}
+	out = slices.AppendSeq(out, maps.Values(ofSlots))
+	slices.Sort(out)
+	return slices.Compact(out)
+}
