@@ -43,7 +43,7 @@ var limits = map[string]struct {
 	"limit-tasks":   {"Tasks", "at most `N` tasks", count, func(a *modelv1.TeamAmounts, n *int64) { a.Tasks = n }},
 	"limit-memory":  {"Memory", "at most `SIZE` as the sum of the memory limits of all tasks", size, func(a *modelv1.TeamAmounts, n *int64) { a.MemoryBytes = n }},
 	"limit-cpu":     {"CPUs", "at most `N` reserved CPUs", cpus, func(a *modelv1.TeamAmounts, n *int64) { a.NanoCpus = n }},
-	"limit-objects": {"Objects", "at most `N` services, networks, secrets, configs and pinned volumes", count, func(a *modelv1.TeamAmounts, n *int64) { a.Objects = n }},
+	"limit-objects": {"Objects", "at most `N` services, networks, secrets, configs and volumes", count, func(a *modelv1.TeamAmounts, n *int64) { a.Objects = n }},
 	"limit-files":   {"Files", "at most `SIZE` of data in secrets and configs", size, func(a *modelv1.TeamAmounts, n *int64) { a.FileBytes = n }},
 	"limit-ports":   {"Ports", "at most `N` published ports", count, func(a *modelv1.TeamAmounts, n *int64) { a.Ports = n }},
 }

@@ -18,15 +18,10 @@ import (
 
 // Command returns "ctl team".
 func Command(s *iostreams.Streams) *cli.Command {
-	commands := []*cli.Command{create(s), inspect(s), ls(s), rm(s), update(s)}
-	for _, c := range commands {
-		c.Hidden = true
-	}
 	return &cli.Command{
 		Name:        "team",
 		Usage:       "manage teams, whose users see and change only their own stacks",
-		Hidden:      true, // docs/dev/teams.md lists what it lacks
-		Subcommands: commands,
+		Subcommands: []*cli.Command{create(s), inspect(s), ls(s), rm(s), update(s)},
 	}
 }
 

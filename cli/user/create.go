@@ -18,7 +18,7 @@ func create(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "NAME",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), rotator (only replace keys) or admin (everything)"},
-			&cli.StringSliceFlag{Name: "team", Hidden: true, Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
+			&cli.StringSliceFlag{Name: "team", Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
 			ttlFlag("8h"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
 		},
 		Before: func(c *cli.Context) error {

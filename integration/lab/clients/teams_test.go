@@ -15,7 +15,7 @@ import (
 	"github.com/skep-project/skep/integration/internal/guide"
 )
 
-const teamsGuide = "../../../docs/dev/teams-guide.md"
+const teamsGuide = "../../../docs/how-to/teams.md"
 
 // TestTwoTeamsDeployAsTheirGuideSays runs the commands of the guide with alpine in place of Traefik's image. Traefik's provider
 // then finds the routes, and the container calls their servers.
