@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/id"
@@ -22,6 +24,8 @@ const (
 	teamServices, teamReplicas = 10, 10
 	// teamRounds is how often the two users take turns, so that both meet the same load.
 	teamRounds = 4
+	// teamCreations is the number of teams that are created at once. Each waits seconds for the volumes of light agents, which list none.
+	teamCreations = 10
 )
 
 var teamRows = map[string]target{
@@ -69,15 +73,24 @@ func (env *environment) createTeams(ctx context.Context, count int) error {
 		return err
 	}
 	var commands []string
+	var creations errgroup.Group
+	creations.SetLimit(teamCreations)
+	local := "--run-dir " + filepath.Join(env.swarm.managers[0].dir, "run") + " "
 	for i := range count {
-		commands = append(commands, fmt.Sprintf("team create --limit-memory 50GiB --limit-rate 100000 t%d", i), env.teamDeploy(fmt.Sprint("t", i)))
+		creations.Go(func() error {
+			return env.runCtl(ctx, local+fmt.Sprint("team create --limit-memory 50GiB --limit-rate 100000 t", i))
+		})
+		commands = append(commands, env.teamDeploy(fmt.Sprint("t", i)))
+	}
+	if err := creations.Wait(); err != nil {
+		return err
 	}
 	for user, role := range map[string]string{"admin": "--role admin", "team": "--team t0 --role operator"} {
 		file := filepath.Join(env.dir, user+".ctx")
 		commands = append(commands, "user create "+role+" -o "+file+" "+user, "context create --from "+file+" "+user)
 	}
 	for _, args := range commands {
-		if err := env.runCtl(ctx, "--run-dir "+filepath.Join(env.swarm.managers[0].dir, "run")+" "+args); err != nil {
+		if err := env.runCtl(ctx, local+args); err != nil {
 			return err
 		}
 	}
