@@ -55,8 +55,6 @@ func (c *Check) Growth(before func() Use, after Use) {
 			c.add(fmt.Sprintf("more %s than %s (it would have %s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(wanted)), "--"+l.Flag+" "+l.Format(wanted))
 		}
 	}
-	c.require(after.UnlimitedTasks == 0 || after.UnlimitedTasks <= before().UnlimitedTasks,
-		`more tasks without limits for memory and processes (finish "ctl service update --limit-memory SIZE %s" first)`, c.object)
 }
 
 // NextVersion checks the secrets and configs that a team has with the next version of one. They may take twice the limits, so that
@@ -70,11 +68,7 @@ func (c *Check) NextVersion(after Use) {
 }
 
 // Use adds up what a team has, see TeamAmounts.
-type Use struct {
-	Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64
-	// UnlimitedTasks counts the tasks of adopted services that have no limit for memory or processes. They must not become more.
-	UnlimitedTasks int64
-}
+type Use struct{ Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64 }
 
 // Above returns the limits that u exceeds.
 func (u Use) Above(limits *modelv1.TeamAmounts) []Limit {
@@ -88,15 +82,11 @@ func (u Use) Amounts() *modelv1.TeamAmounts {
 
 // AddTasks adds a number of tasks. Each counts with the largest of the templates that it may have.
 func (u *Use) AddTasks(tasks uint64, templates ...*modelv1.TaskTemplate) {
-	var memory, cpus, unlimited int64
+	var memory, cpus int64
 	for _, t := range templates {
-		memory, cpus = max(memory, memoryLimit(t), t.GetReservations().GetMemoryBytes()), max(cpus, t.GetReservations().GetNanoCpus())
-		if !HasLimits(t) {
-			unlimited = 1
-		}
+		memory, cpus = max(memory, t.GetLimits().GetMemoryBytes()), max(cpus, t.GetReservations().GetNanoCpus())
 	}
-	u.Tasks, u.UnlimitedTasks = addProduct(u.Tasks, tasks, 1), addProduct(u.UnlimitedTasks, tasks, unlimited)
-	u.MemoryBytes, u.NanoCPUs = addProduct(u.MemoryBytes, tasks, memory), addProduct(u.NanoCPUs, tasks, cpus)
+	u.Tasks, u.MemoryBytes, u.NanoCPUs = addProduct(u.Tasks, tasks, 1), addProduct(u.MemoryBytes, tasks, memory), addProduct(u.NanoCPUs, tasks, cpus)
 }
 
 // addProduct returns sum + n × amount, or the largest number after an overflow.
@@ -117,17 +107,9 @@ const (
 // do not count against the task's memory limit.
 const MaxTaskFileBytes = 16 << 20
 
-func memoryLimit(t *modelv1.TaskTemplate) int64 {
-	return cmp.Or(t.GetLimits().GetMemoryBytes(), max(defaultMemory, t.GetReservations().GetMemoryBytes()))
-}
-
-// HasLimits reports whether a template limits memory and processes. Only that of an adopted service does not.
-func HasLimits(t *modelv1.TaskTemplate) bool {
-	return t.GetLimits().GetMemoryBytes() > 0 && t.GetLimits().GetPids() > 0
-}
-
 // LimitTasks gives a template of a team the limits for memory and processes that it lacks. The caller owns t.
 func LimitTasks(t *modelv1.TaskTemplate) {
 	t.Limits = cmp.Or(t.GetLimits(), &modelv1.Limits{})
-	t.Limits.MemoryBytes, t.Limits.Pids = memoryLimit(t), cmp.Or(max(0, t.GetLimits().GetPids()), defaultProcesses)
+	t.Limits.MemoryBytes = cmp.Or(t.GetLimits().GetMemoryBytes(), max(defaultMemory, t.GetReservations().GetMemoryBytes()))
+	t.Limits.Pids = cmp.Or(max(0, t.GetLimits().GetPids()), defaultProcesses)
 }

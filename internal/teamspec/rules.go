@@ -56,8 +56,8 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"Schedule":      {free: "cron timezone overlap deadline", checked: "keep", check: with((*Check).schedule)},
 	"PublishedPort": {free: "target protocol", checked: "published", check: with((*Check).port)},
 	"TaskTemplate": {
-		free:    "container reservations limits placement force host_ports log_driver",
-		checked: "defaults networks secrets configs", check: with((*Check).template),
+		free:    "container reservations placement force host_ports log_driver",
+		checked: "limits defaults networks secrets configs", check: with((*Check).template),
 	},
 	"Resources":         {free: "nano_cpus memory_bytes", checked: "generic", check: with((*Check).reservations)},
 	"Limits":            {free: "nano_cpus memory_bytes swappiness", checked: "pids", refused: "swap_bytes", check: with((*Check).processes)},
@@ -138,15 +138,24 @@ func (c *Check) port(p *modelv1.PublishedPort) {
 	}
 }
 
+// NoMemoryLimit is the violation of a template that LimitTasks has not completed, so only an adoption meets it.
+const NoMemoryLimit = "memory without a limit"
+
 func (c *Check) template(t *modelv1.TaskTemplate) {
 	c.require(len(t.GetNetworks()) > 0, "the network of the host")
+	c.require(t.GetLimits().GetMemoryBytes() > 0, NoMemoryLimit)
 	c.require(t.GetDefaults() > 0, "version 0 of the container defaults")
 	for _, r := range t.GetSecrets() {
-		c.require(Owns(c.team, r.GetName()), "the secret %s, which it does not own", r.GetName())
+		c.File("secret", r.GetName())
 	}
 	for _, r := range t.GetConfigs() {
-		c.require(Owns(c.team, r.GetName()), "the config %s, which it does not own", r.GetName())
+		c.File("config", r.GetName())
 	}
+}
+
+// File checks that a service may use the secret or config with a name.
+func (c *Check) File(kind, name string) {
+	c.require(Owns(c.team, name), "the %s %s, which it does not own", kind, shown(name))
 }
 
 func (c *Check) reservations(r *modelv1.Resources) {

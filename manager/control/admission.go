@@ -36,6 +36,8 @@ type admission struct {
 	name      string
 	team      *modelv1.Team
 	teamCheck *teamspec.Check
+	// portFault is the refusal of the ports of a team's service.
+	portFault error
 	wanted
 	warnings []string
 }
@@ -103,7 +105,7 @@ func (a *admission) admit() (err error) {
 			err = step.run(a)
 		}
 	}
-	return faults.Join(teams.Refusal("service", a.name, a.teamCheck), err)
+	return faults.Join(teams.Refusal("service", a.name, a.teamCheck), a.portFault, err)
 }
 
 func (a *admission) templateOf(revision uint64) *modelv1.TaskTemplate {
@@ -205,7 +207,11 @@ func (a *admission) publishPorts() error {
 	} else if a.origin == rollback {
 		hint = "remove the port before the rollback: ctl service update --publish-rm TARGET-PORT " + a.svc.GetSpec().GetName()
 	}
-	return inSetting(portsSetting, checkAndClaimPorts(a.tx, a.old, a.svc, hint))
+	err := inSetting(portsSetting, checkAndClaimPorts(a.tx, a.old, a.svc, hint))
+	if a.team != nil { // the limits of the team are checked later, and one refusal names all
+		a.portFault, err = err, nil
+	}
+	return err
 }
 
 // keepClientData adds the registry credentials, and the spelling of a client of Docker's API.

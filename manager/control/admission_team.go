@@ -28,6 +28,9 @@ func (a *admission) findTeam() error {
 	}
 	a.teamCheck = teams.NewCheck(a.tx.Snapshot, a.team, a.name)
 	a.refuseUnsharedNetworks()
+	if t := a.template; t != nil {
+		t.Secrets, t.Configs = a.refuseForeignFiles(secrets, t.GetSecrets()), a.refuseForeignFiles(configs, t.GetConfigs())
+	}
 	return nil
 }
 
@@ -46,7 +49,21 @@ func (a *admission) refuseUnsharedNetworks() {
 	})
 }
 
-// limitTasksOfTeam leaves an unchanged template as it is, so that a label or a lower number of replicas does not restart an adopted service.
+// refuseForeignFiles does the same for secrets or configs, and returns the other references.
+func (a *admission) refuseForeignFiles(ft fileType, refs []*modelv1.FileReference) []*modelv1.FileReference {
+	return slices.DeleteFunc(refs, func(r *modelv1.FileReference) bool {
+		if len(r.GetFile()) > 0 || teamspec.Owns(a.team.GetSpec(), r.GetName()) {
+			return false
+		}
+		_, err := ft.find(a.tx.Snapshot, r.GetName())
+		if errdefs.IsNotFound(err) {
+			a.teamCheck.File(ft.name, r.GetName())
+		}
+		return errdefs.IsNotFound(err)
+	})
+}
+
+// limitTasksOfTeam leaves an unchanged template as it is, so that an adopted service without a limit for processes scales without a restart.
 func (a *admission) limitTasksOfTeam() error {
 	if a.team != nil && a.template != nil && !proto.Equal(a.template, a.running) {
 		teamspec.LimitTasks(a.template)

@@ -104,14 +104,18 @@ func claimPorts(tx *store.Tx, svc *modelv1.Service) error {
 func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort, everyNode bool) error {
 	x, name, port := idOf(svc.GetId()), svc.GetSpec().GetName(), portspec.Of(p)
 	const hint = "choose another port"
-	if _, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, x)); tx.IsForTeams() && (everyNode || !kept) && countPortClaims(tx.Whole(), p) > countPortClaims(tx.Snapshot, p) {
+	_, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, x))
+	if tx.IsForTeams() && (everyNode || !kept) && countPortClaims(tx.Whole(), p) > countPortClaims(tx.Snapshot, p) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is not available", name, port), hint)
 	}
 	if owner, held := tx.Holder(store.ClaimPort, store.PortKey(p)); held && owner != x {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s", name, port, tx.Service(owner).GetSpec().GetName()), hint)
 	}
 	if !everyNode {
-		return refuseHostPortOfOthers(tx, svc, p)
+		if other := foreignPublisher(tx.Snapshot, name, p); other != "" && !kept {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s in mode host, and a team shares its ports with no other service", name, port, other), hint)
+		}
+		return nil
 	}
 	for _, c := range slices.Collect(tx.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/")) {
 		owner := idOf(c.GetOwner())
@@ -136,20 +140,15 @@ func refuseTakenPort(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPor
 	return nil
 }
 
-// refuseHostPortOfOthers returns an error if svc would begin to share a port of single nodes with a service that has another team, or
-// none. The task of one would take the port while that of the other restarts.
-func refuseHostPortOfOthers(tx *store.Tx, svc *modelv1.Service, p *modelv1.PublishedPort) error {
-	name := svc.GetSpec().GetName()
-	if _, kept := tx.Holder(store.ClaimPort, store.HostPortKey(p, idOf(svc.GetId()))); kept {
-		return nil
-	}
-	for c := range tx.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/") {
-		if other := tx.Service(idOf(c.GetOwner())).GetSpec().GetName(); tx.TeamOf(other) != tx.TeamOf(name) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrAlreadyExists, "service %s: port %s is already published by service %s in mode host, and a team shares its ports with no other service", name, portspec.Of(p), other),
-				"choose another port")
+// foreignPublisher returns a service that publishes p in mode host and has another team than the named service, or "". A team shares no
+// such port: its task would take the port while that of the other service restarts.
+func foreignPublisher(snap *store.Snapshot, service string, p *modelv1.PublishedPort) string {
+	for c := range snap.ClaimsOn(store.ClaimPort, store.PortKey(p)+"/") {
+		if other := snap.Service(idOf(c.GetOwner())).GetSpec().GetName(); snap.TeamOf(other) != snap.TeamOf(service) {
+			return other
 		}
 	}
-	return nil
+	return ""
 }
 
 // countPortClaims counts the claims on a port in both modes.

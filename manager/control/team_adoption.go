@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/manager/control/display"
@@ -74,13 +75,12 @@ func (c *teamChange) checkService(svc *modelv1.Service) error {
 	if owner := c.tx.TeamOf(name); owner != nil && !bytes.Equal(owner.GetId(), c.team.GetId()) {
 		return nil
 	}
+	c.checkHostPorts(svc)
 	var numbers []uint64
 	if !svc.GetRemoving() {
 		numbers = append(lookup.TaskRevisions(c.tx.Snapshot, svc), svc.GetTarget(), svc.GetCurrent())
 		c.checkOwned("service", name, func(check *teamspec.Check) { check.Settings(svc.GetSpec()) })
 	}
-	c.warnIf(c.adopts(name) && !svc.GetRemoving() && !teamspec.HasLimits(c.tx.Revision(x, svc.GetTarget()).GetTemplate()),
-		"service %s lacks a limit for memory or processes, so it gets no more tasks; its next update sets the team's defaults: ctl service update --limit-memory SIZE %[1]s", name)
 	for t := range c.tx.TasksByService(x) {
 		if !t.Terminal() && c.tx.Node(t.Node) != nil { // the team can run programs also in a task that stops
 			numbers = append(numbers, t.Revision)
@@ -117,6 +117,21 @@ func (c *teamChange) checkRevision(svc *modelv1.Service, number uint64) {
 	}
 }
 
+// checkHostPorts records the ports in mode host that a service would share with one of another team, or of none.
+func (c *teamChange) checkHostPorts(svc *modelv1.Service) {
+	name := svc.GetSpec().GetName()
+	if teamspec.Owns(c.old.GetSpec(), name) == teamspec.Owns(c.team.GetSpec(), name) {
+		return
+	}
+	for _, number := range lookup.UsedRevisions(c.tx.Snapshot, svc) {
+		for _, p := range c.tx.Revision(idOf(svc.GetId()), number).GetTemplate().GetHostPorts() {
+			if other := foreignPublisher(c.tx.Snapshot, name, p); other != "" {
+				c.obstacles = append(c.obstacles, fmt.Sprintf("service %s shares port %s in mode host with service %s", name, portspec.Of(p), other))
+			}
+		}
+	}
+}
+
 // checkTask records a task that the team cannot adopt where it runs, because the adoption restarts nothing.
 func (c *teamChange) checkTask(service string, t *store.Task) {
 	if !c.adopts(service) {
@@ -146,6 +161,9 @@ func (c *teamChange) refusal() error {
 		listed = append(listed[:maxObstacles], fmt.Sprintf("and %d more", more))
 	}
 	hint := "change or remove these objects, and repeat the command when their updates have ended"
+	if slices.ContainsFunc(listed, func(text string) bool { return strings.Contains(text, teamspec.NoMemoryLimit) }) {
+		hint += " (for memory: ctl service update --limit-memory SIZE SERVICE)"
+	}
 	if slices.Sort(c.flags); len(c.flags) > 0 && !slices.Equal(c.old.GetSpec().GetStacks(), c.team.GetSpec().GetStacks()) {
 		hint += "; or add: " + strings.Join(slices.Compact(c.flags), " ")
 	}

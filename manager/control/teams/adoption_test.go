@@ -46,7 +46,7 @@ func TestATeamAdoptsItsObjectsWithoutARestart(t *testing.T) {
 
 func TestAnAdoptionIsRefusedWhileAnObjectBreaksARule(t *testing.T) {
 	t.Parallel()
-	const onNode2 = `networks {ref: "isolated"} template {placement {constraints: "node.hostname==dev02"} container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`
+	const onNode2 = `networks {ref: "isolated"} template {limits {memory_bytes: 536870912} placement {constraints: "node.hostname==dev02"} container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`
 	for want, tt := range map[string]struct {
 		settings string
 		then     func(*world)
@@ -63,6 +63,10 @@ func TestAnAdoptionIsRefusedWhileAnObjectBreaksARule(t *testing.T) {
 		"node dev02, which has not listed its volumes":         {onNode2, func(w *world) { delete(w.volumes, 2) }},
 		"on node dev02, volume shop_data uses the volume options": {onNode2, func(w *world) {
 			w.volumes[2] = []*modelv1.NodeVolume{{Name: "shop_data", Options: map[string]string{"type": "none", "o": "bind", "device": "/"}}}
+		}},
+		"service shop_web uses memory without a limit": {`networks {ref: "isolated"}`, func(*world) {}},
+		"service shop_web shares port 30000 in mode host with service proxy": {strings.Replace(onWorkers, "template {", "template {host_ports {published: 30000 target: 80} ", 1), func(w *world) {
+			w.must(w.service(w.Server, "proxy", "template {host_ports {published: 30000 target: 80}}"))
 		}},
 		"network shop_back uses the setting subnets": {onWorkers, func(w *world) { w.Network("shop_back", "192.168.7.0/24") }},
 		"service proxy has no team and uses network shop_back": {onWorkers, func(w *world) {

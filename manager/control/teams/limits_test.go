@@ -5,13 +5,16 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestConcurrentChangesCannotPassALimitTogether(t *testing.T) {
@@ -144,28 +147,56 @@ func TestVolumesCountFromTheRequestThatNamesThem(t *testing.T) {
 		})
 		w.WantRefusal(err, errdefs.IsPermissionDenied, "(it would have 5)", "")
 		_, err = w.service(w.as("shop"), "shop_job", fmt.Sprintf(pinned, "shop_job")+"spec {replicated_job {completions: 100000 max_concurrent: 1}}")
-		w.WantRefusal(err, errdefs.IsPermissionDenied, "more than 10000 completions of a job; more objects than 4 (it would have 100004)", "")
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "more than 10000 completions of a job; more objects than 4 (it would have 100006)", "")
 	})
 }
 
-func TestAnAdoptedServiceGetsNoMoreTasksWithoutLimits(t *testing.T) {
+func TestVolumesCountWithTheirRealNames(t *testing.T) {
+	t.Parallel()
+	const mount = `mounts {type: MOUNT_TYPE_VOLUME source: %q target: "/%d" volume_options {key: "pin" value: "true"}} `
+	w := newWorld(t)
+	w.must(w.team("shop", "limits {objects: 5}"))
+	const branching = "shop_v{{if lt (len .Task.Slot) 9}}%d_{{.Task.Slot}}{{end}}"
+	_, err := w.service(w.as("shop"), "shop_a", "template {container {"+fmt.Sprintf(mount+mount, fmt.Sprintf(branching, 1), 1, fmt.Sprintf(branching, 2), 2)+"}}"+replicas(3))
+	w.WantRefusal(err, errdefs.IsPermissionDenied, "more objects than 5 (it would have 7)", "")
+	for _, name := range []string{"shop_v1", "shop_v01", "shop_v02"} {
+		w.must(w.as("shop").CreateVolume(w.Ctx(), parse(t, &controlv1.CreateVolumeRequest{}, fmt.Sprintf(`name: %q node: "dev02" options {key: "pin" value: "true"}`, name))))
+	}
+	_, err = w.service(w.as("shop"), "shop_a", "template {container {"+fmt.Sprintf(mount, "shop_v{{.Task.Slot}}", 1)+"}}"+replicas(3))
+	w.WantRefusal(err, errdefs.IsPermissionDenied, "more objects than 5 (it would have 6)", "")
+}
+
+func TestTheHostPortsOfAFailedUpdateCountUntilTheNextChange(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
-		w.must(w.service(w.Server, "shop_web", onWorkers+replicas(2)))
+		w.must(w.team("shop", "limits {ports: 1}"))
+		w.must(w.service(w.as("shop"), "shop_a", "spec {update {parallelism: 1 failure_action: FAILURE_ACTION_ROLLBACK monitor: 5000000000}}"))
 		w.run()
-		change, err := w.team("shop", "")
-		if w.must(change, err); !strings.Contains(strings.Join(change.GetWarnings(), "\n"), "service shop_web lacks a limit") {
-			w.Errorf("got the warnings %q, want one about the limits", change.GetWarnings())
-		}
-		scale := func(n uint64) error {
-			return w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Spec.GetReplicated().Replicas = n })
-		}
-		w.WantRefusal(scale(3), errdefs.IsPermissionDenied, "more tasks without limits", "")
-		w.must(nil, scale(1))
-		w.must(nil, w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Template.Force++ }))
+		w.must(nil, w.Update("shop_a", func(r *controlv1.UpdateServiceRequest) {
+			r.Template.HostPorts = []*modelv1.PublishedPort{{Published: 30000, Target: 80}}
+		}))
+		w.RunFor(time.Minute, func(t *store.Task) string { return map[uint64]string{2: "exit 1"}[t.Revision] })
+		_, err := w.service(w.as("shop"), "shop_b", "spec {ports {target: 80}}")
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "more published ports than 1", "")
+		w.must(nil, w.Update("shop_a", func(*controlv1.UpdateServiceRequest) {}))
+		w.must(w.service(w.as("shop"), "shop_b", "spec {ports {target: 80}}"))
+	})
+}
+
+func TestRemovedObjectsCountUntilTheirTasksHaveEnded(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.must(w.team("shop", "limits {objects: 2}"))
+		s := w.as("shop")
+		w.must(s.CreateNetwork(w.Ctx(), parse(w.T, &controlv1.CreateNetworkRequest{}, `spec {name: "shop_back"}`)))
+		w.must(w.service(s, "shop_a", `networks {ref: "shop_back"}`))
 		w.run()
-		w.must(nil, scale(3))
-		w.WantRefusal(w.Update("shop_web", func(r *controlv1.UpdateServiceRequest) { r.Rollback = true }), errdefs.IsPermissionDenied, "more tasks without limits", "")
+		w.must(s.RemoveService(w.Ctx(), parse(w.T, &controlv1.RemoveServiceRequest{}, `ref: "shop_a"`)))
+		w.must(s.RemoveNetwork(w.Ctx(), parse(w.T, &controlv1.RemoveNetworkRequest{}, `ref: "shop_back"`)))
+		_, err := w.secret(s, "shop_key", 1)
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "more objects than 2 (it would have 3)", "")
+		w.run()
+		w.must(w.secret(s, "shop_key", 1))
 	})
 }
 

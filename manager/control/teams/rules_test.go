@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	bindsRoot = `template {container {mounts {type: MOUNT_TYPE_BIND source: "/" target: "/host"}} placement {constraints: "node.role==worker"}} networks {ref: "isolated"}`
-	onWorkers = `template {placement {constraints: "node.role==worker"}} networks {ref: "isolated"}`
+	bindsRoot = `template {container {mounts {type: MOUNT_TYPE_BIND source: "/" target: "/host"}} placement {constraints: "node.role==worker"} limits {memory_bytes: 536870912}} networks {ref: "isolated"}`
+	onWorkers = `template {placement {constraints: "node.role==worker"} limits {memory_bytes: 536870912}} networks {ref: "isolated"}`
 )
 
 func replicas(n int) string { return fmt.Sprintf("spec {replicated {replicas: %d}}", n) }
@@ -42,6 +42,18 @@ func TestARefusalNamesEveryBrokenRuleWhoeverAsks(t *testing.T) {
 	w.must(w.service(w.Server, "shopping", strings.ReplaceAll(settings, "443", "444")))
 	w.must(w.updateTeam("shop", `allow: ["network=front", "port=443", "cap=sys_admin"] limits {memory_bytes: 21474836480}`))
 	w.must(w.service(w.as("shop"), "SHOP-web", settings))
+}
+
+func TestATakenPortAndAForeignSecretHideNoBrokenRule(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("shop", ""))
+	w.must(w.secret(w.Server, "tls", 1))
+	w.must(w.service(w.Server, "proxy", "spec {ports {published: 80 target: 80}}"))
+	_, err := w.service(w.as("shop"), "shop_a", `spec {ports {published: 80 target: 80} replicated {replicas: 40}} template {secrets {name: "tls"} container {cap_add: "NET_ADMIN"}}`)
+	for _, want := range []string{"the secret tls, which it does not own", "the capability NET_ADMIN", "more memory than 16GiB", "port 80 is not available"} {
+		w.WantRefusal(err, errdefs.IsPermissionDenied, want, "--limit-memory 20GiB")
+	}
 }
 
 func TestAServiceOfATeamGetsANameANetworkAndLimitsByDefault(t *testing.T) {
@@ -86,23 +98,23 @@ func TestNotEvenAnAdminSharesAHostPortOfATeam(t *testing.T) {
 		_, err := w.service(w.Server, name, port)
 		w.WantRefusal(err, errdefs.IsAlreadyExists, "a team shares its ports with no other service", "choose another port")
 	}
-	_, err := w.service(w.as("bank"), "bank_a", `template {host_ports {published: 30000 target: 80} container {cap_add: "NET_ADMIN"}}`)
-	w.WantRefusal(err, errdefs.IsPermissionDenied, "the capability NET_ADMIN; service bank_a: port 30000 is not available", "--allow cap=NET_ADMIN")
 }
 
-func TestATeamCannotDeleteAVolumeThatAServiceWithoutATeamNeeds(t *testing.T) {
+func TestATeamTakesNoVolumeFromAServiceWithoutATeam(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must(w.team("shop", ""))
 	w.must(w.as("shop").CreateVolume(w.Ctx(), parse(t, &controlv1.CreateVolumeRequest{}, `name: "shop_data" node: "dev02" options {key: "pin" value: "true"}`)))
 	w.must(w.service(w.Server, "backup", `template {container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`))
-	remove := func() (any, error) {
-		return w.as("shop").RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`))
+	s := w.as("shop")
+	_, removal := s.RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`))
+	_, unpin := s.UnpinVolume(w.Ctx(), parse(t, &controlv1.UnpinVolumeRequest{}, `ref: "shop_data"`))
+	_, move := s.MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev03"`))
+	for _, err := range []error{removal, unpin, move} {
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume shop_data is in use by a service without a team", "ask an admin")
 	}
-	_, err := remove()
-	w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume shop_data is in use by a service without a team", "ctl volume inspect dev02/shop_data")
 	w.must(w.RemoveService(w.Ctx(), parse(t, &controlv1.RemoveServiceRequest{}, `ref: "backup"`)))
-	w.must(remove())
+	w.must(s.RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`)))
 }
 
 func TestOnlyNetworksOfNoTeamAreShared(t *testing.T) {

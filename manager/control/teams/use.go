@@ -2,12 +2,10 @@ package teams
 
 import (
 	"cmp"
-	"maps"
+	"fmt"
 	"slices"
 
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
-	"github.com/skep-project/skep/internal/portspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -23,31 +21,36 @@ func Part(snap *store.Snapshot, team *modelv1.Team) *store.Snapshot {
 	return snap.ForTeams([]string{team.GetSpec().GetName()})
 }
 
-// UseOf returns what counts against the limits of a team: what its objects hold, and what they can get without a further request.
-// Tasks that are stopping do not count; the reconcile loop limits them.
+// UseOf returns what counts against the limits of a team. Objects, files and ports count while the state has a record of them, also after
+// their removal. Tasks and volumes count from the request for them. Tasks that are stopping do not count; the reconcile loop limits them.
 func UseOf(snap *store.Snapshot, team *modelv1.Team) (use teamspec.Use) {
-	part, named := Part(snap, team), namedVolumes{}
+	part := Part(snap, team)
 	snap = snap.Whole() // the scope would look up the service of each task
+	var mounts []volumeMount
 	for svc := range part.Services() {
-		if svc.GetRemoving() {
-			continue
+		use.Objects++
+		for c := range snap.ClaimsOwnedBy(idOf(svc.GetId())) {
+			if c.GetKind() == store.ClaimPort {
+				use.Ports++
+			}
 		}
-		templates, tasks := possibleTasks(snap, team, svc)
-		use.AddTasks(tasks, templates...)
-		use.Objects, use.Ports = use.Objects+1, use.Ports+heldPorts(snap, svc, templates)
-		named.add(svc, templates)
+		if !svc.GetRemoving() {
+			templates, tasks := possibleTasks(snap, team, svc)
+			use.AddTasks(tasks, templates...)
+			mounts = append(mounts, volumeMounts(svc, templates)...)
+		}
 	}
 	for n := range part.Networks() {
-		if !n.GetRemoving() && part.InScope(n.GetSpec().GetName()) {
+		if part.InScope(n.GetSpec().GetName()) {
 			use.Objects++
 		}
 	}
 	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
-		for f := range part.Files(kind) { // also removed ones that a rollback needs, because the managers have their data
+		for f := range part.Files(kind) {
 			use.Objects, use.FileBytes = use.Objects+1, use.FileBytes+int64(len(f.GetData()))
 		}
 	}
-	use.Objects += named.countWithPins(part)
+	use.Objects += countVolumes(part, mounts, team.GetSpec().GetLimits().GetObjects())
 	return use
 }
 
@@ -81,47 +84,54 @@ func concurrentTasks(snap *store.Snapshot, team *modelv1.Team, spec *modelv1.Ser
 	return max(1, tasks)
 }
 
-// heldPorts counts the ports that others cannot publish because of a service. It also keeps those of its previous revision.
-func heldPorts(snap *store.Snapshot, svc *modelv1.Service, templates []*modelv1.TaskTemplate) int64 {
-	hostPorts := map[portspec.Port]bool{}
-	for _, t := range append(slices.Clip(templates), snap.Revision(idOf(svc.GetId()), svc.GetPrevious()).GetTemplate()) {
-		for _, p := range t.GetHostPorts() {
-			hostPorts[portspec.Of(p)] = true
-		}
-	}
-	return int64(len(hostPorts) + len(svc.GetSpec().GetPorts()))
+// A volumeMount is a mount of a named volume.
+type volumeMount struct {
+	*modelv1.Mount
+	service *modelv1.Service
 }
 
-// namedVolumes has the number of volumes for each name in the mounts of a team. The names are patterns with placeholder.AnySlot, so
-// that a request for many slots costs no more than one for a few.
-type namedVolumes map[string]int64
-
-func (v namedVolumes) add(svc *modelv1.Service, templates []*modelv1.TaskTemplate) {
-	spec := svc.GetSpec()
-	slots := int64(min(max(1, spec.GetReplicated().GetReplicas(), spec.GetReplicatedJob().GetCompletions()), servicespec.MaxReplicas))
+// volumeMounts returns one mount for each source in the templates of a service.
+func volumeMounts(svc *modelv1.Service, templates []*modelv1.TaskTemplate) (mounts []volumeMount) {
+	seen := map[string]bool{}
 	for _, t := range templates {
 		for _, m := range t.GetContainer().GetMounts() {
-			if !volumespec.IsNamedVolume(m) {
-				continue
-			}
-			pattern, err := placeholder.VolumeName(m, svc, placeholder.AnySlot)
-			if err != nil { // the name depends on the node or the task, so it has no pin
-				pattern = spec.GetName() + "/" + m.GetSource()
-			}
-			if v[pattern] = max(v[pattern], 1); servicespec.HasPlaceholders(m.GetSource()) {
-				v[pattern] = max(v[pattern], slots)
+			if volumespec.IsNamedVolume(m) && !seen[m.GetSource()] {
+				seen[m.GetSource()], mounts = true, append(mounts, volumeMount{m, svc})
 			}
 		}
 	}
+	return mounts
 }
 
-// countWithPins returns the number of the named volumes together with the pinned ones in part.
-func (v namedVolumes) countWithPins(part *store.Snapshot) (count int64) {
-	pins := slices.Collect(part.Volumes())
-	for _, pattern := range slices.Sorted(maps.Keys(v)) {
-		before := len(pins)
-		pins = slices.DeleteFunc(pins, func(pin *modelv1.Volume) bool { return placeholder.MatchesVolume(pattern, pin.GetName(), id.ID{}) })
-		count += max(v[pattern], int64(before-len(pins)))
+// countVolumes counts the names of the pinned volumes in part and of those that the mounts have in their slots. If there are far more
+// slots than limit, it counts each without expanding its name, so that a request for many costs no more than one for a few.
+func countVolumes(part *store.Snapshot, mounts []volumeMount, limit int64) int64 {
+	names := map[string]bool{}
+	for v := range part.Volumes() {
+		names[v.GetName()] = true
 	}
-	return count + int64(len(pins))
+	var slots int64
+	for _, m := range mounts {
+		if servicespec.HasPlaceholders(m.GetSource()) {
+			slots += int64(min(max(1, lookup.SlotCount(m.service)), servicespec.MaxReplicas)) //nolint:gosec // at most MaxReplicas
+		} else {
+			names[m.GetSource()] = true
+		}
+	}
+	if slots-int64(len(names)) > limit {
+		return slots + int64(len(names))
+	}
+	for _, m := range mounts {
+		if !servicespec.HasPlaceholders(m.GetSource()) {
+			continue
+		}
+		for slot := range lookup.Slots(part.Whole(), m.service) {
+			name, err := placeholder.VolumeName(m.Mount, m.service, slot)
+			if err != nil { // the name depends on the node or the task, so it has no pin
+				name = fmt.Sprint(m.service.GetSpec().GetName(), "/", slot, "/", m.GetSource())
+			}
+			names[name] = true
+		}
+	}
+	return int64(len(names))
 }

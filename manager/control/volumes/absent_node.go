@@ -23,7 +23,7 @@ import (
 // addUser marks the pins whose volumes a service has without a pin, and returns their names. Whoever asks for the pin, that
 // service follows it and must find its data.
 func (n newPins) addUser(snap *store.Snapshot, v *controlv1.ServiceView) (names []string) {
-	for name, m := range slotMounts(v, slotsOf(snap, v.GetService())) {
+	for name, m := range slotMounts(v, lookup.Slots(snap, v.GetService())) {
 		if p, asked := n[name]; asked && !p.known && !volumespec.IsPinned(m) && !reconcile.IsShared(m) && !v.GetService().GetRemoving() {
 			p.hadData = true
 			n[name], names = p, append(names, name)

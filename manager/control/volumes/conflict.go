@@ -8,6 +8,7 @@ import (
 	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
@@ -39,7 +40,7 @@ func serviceVolumes(snap *store.Snapshot, svc *modelv1.Service) (out []*modelv1.
 	mounts := snap.Revision(idOf(svc.GetId()), svc.GetTarget()).GetTemplate().GetContainer().GetMounts()
 	varies := slices.ContainsFunc(mounts, func(m *modelv1.Mount) bool { return servicespec.HasPlaceholders(m.GetSource()) })
 	follower, checked := reconcile.NewFollower(snap, svc), 0
-	for slot := range slotsOf(snap, svc) {
+	for slot := range lookup.Slots(snap, svc) {
 		for _, v := range slotVolumes(snap, svc, follower, svc.GetTarget(), slot) {
 			if !slices.Contains(out, v) {
 				out = append(out, v)

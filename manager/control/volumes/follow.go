@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/reconcile"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -186,4 +187,17 @@ func slotVolumes(snap *store.Snapshot, svc *modelv1.Service, follower *reconcile
 		}
 	}
 	return append(out, follower.Volumes(number, slot)...)
+}
+
+// followsPin reports whether new tasks in a slot of the service follow the pinned volume with the name, without the
+// option pin.
+func followsPin(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
+	if !mayMount(snap, idOf(svc.GetId()), name) {
+		return false
+	}
+	follower, slots := reconcile.NewFollower(snap, svc), slices.Collect(lookup.Slots(snap, svc))
+	// Needs also counts the gaps, but is much cheaper for a service with other volumes.
+	return follower.Needs(name, slices.Max(slots)) && slices.ContainsFunc(slots, func(slot uint64) bool {
+		return slices.ContainsFunc(follower.Volumes(svc.GetTarget(), slot), func(v *modelv1.Volume) bool { return v.GetName() == name })
+	})
 }

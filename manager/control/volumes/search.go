@@ -154,14 +154,14 @@ func withTemplate(snap *store.Snapshot, svc *modelv1.Service) *controlv1.Service
 
 // pinsOfChange returns the volumes that a change of a service pins, unless they are pinned already.
 func pinsOfChange(snap *store.Snapshot, old, next *controlv1.ServiceView) newPins {
-	pins, had, grows := make(newPins), make(map[string]bool), slotCount(next.GetService()) > slotCount(old.GetService())
+	pins, had, grows := make(newPins), make(map[string]bool), lookup.SlotCount(next.GetService()) > lookup.SlotCount(old.GetService())
 	if !slices.ContainsFunc(next.GetTemplate().GetContainer().GetMounts(), volumespec.IsPinned) {
 		return pins
 	}
-	for name, m := range slotMounts(old, slotsOf(snap, next.GetService())) {
+	for name, m := range slotMounts(old, lookup.Slots(snap, next.GetService())) {
 		had[name] = had[name] || volumespec.IsPinned(m)
 	}
-	for name, m := range slotMounts(next, slotsOf(snap, next.GetService())) {
+	for name, m := range slotMounts(next, lookup.Slots(snap, next.GetService())) {
 		if volumespec.IsPinned(m) && (!had[name] || grows) {
 			pinned, mounted := had[name]
 			pins[name] = newPin{known: pinned, hasDevice: m.GetVolumeOptions()["device"] != "", hadData: mounted && !pinned && !reconcile.IsShared(m), labels: m.GetVolumeLabels()}
@@ -195,8 +195,8 @@ func slotMounts(v *controlv1.ServiceView, slots iter.Seq[uint64]) iter.Seq2[stri
 func countSlots(snap *store.Snapshot, services []*controlv1.ServiceView) map[string]uint64 {
 	all := make(map[string]uint64)
 	for _, v := range services {
-		slots, own := max(1, slotCount(v.GetService())), make(map[string]uint64)
-		for name, m := range slotMounts(v, slotsOf(snap, v.GetService())) {
+		slots, own := max(1, lookup.SlotCount(v.GetService())), make(map[string]uint64)
+		for name, m := range slotMounts(v, lookup.Slots(snap, v.GetService())) {
 			if own[name] = slots; strings.Contains(m.GetSource(), ".Task.Slot") {
 				own[name] = 1
 			}

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/containerd/errdefs"
@@ -35,15 +36,17 @@ func checkTeamRules(snap *store.Snapshot, self id.ID, m *modelv1.Mount, labels m
 	return err
 }
 
-// checkUnusedByOthers returns an error if a service that the caller does not see needs a volume of the caller's team.
-func checkUnusedByOthers(snap *store.Snapshot, ref string, v *controlv1.VolumeView) error {
-	whole := snap.Whole()
-	if !snap.IsForTeams() || checkUnused(whole, ref, volumeView(whole, whole.Node(idOf(v.GetNode())), v.GetVolume())) == nil {
+// checkUnusedByOthers returns an error if the caller is the user of a team, and a service without a team mounts the volume on a node.
+// Such a user may not remove, unpin or move it.
+func checkUnusedByOthers(snap *store.Snapshot, node []byte, name string) error {
+	if !snap.IsForTeams() {
 		return nil
 	}
-	name := v.GetVolume().GetName()
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by a service without a team", name),
-		"an admin sees which one: ctl volume inspect "+nodeRef(v)+"/"+name)
+	v := &controlv1.VolumeView{Node: node, Volume: &modelv1.NodeVolume{Name: name}}
+	if addNamingServices(snap.Whole(), v); !slices.ContainsFunc(v.GetServices(), func(service string) bool { return !snap.InScope(service) }) {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by a service without a team", name), "ask an admin, who sees that service with: ctl volume ls")
 }
 
 // checkTeamNode returns an error if the constraints of its team keep a volume from the node.

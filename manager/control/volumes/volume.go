@@ -241,7 +241,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetFault() != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
-	if err := cmp.Or(checkUnused(snap, msg.GetRef(), v), checkUnusedByOthers(snap, msg.GetRef(), v)); err != nil {
+	if err := cmp.Or(checkUnused(snap, msg.GetRef(), v), checkUnusedByOthers(snap, v.GetNode(), name)); err != nil {
 		return nil, err
 	}
 	if v.GetPinned() {
@@ -325,7 +325,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		if v == nil {
 			return id.ID{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", msg.GetRef()), `"ctl volume ls" lists them`)
 		}
-		return idOf(v.GetId()), nil
+		return idOf(v.GetId()), checkUnusedByOthers(snap, v.GetNode(), v.GetName())
 	}
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		resp.Warnings = nil
@@ -403,7 +403,7 @@ func needsPinned(snap *store.Snapshot, svc *modelv1.Service, name string) bool {
 	if !slices.ContainsFunc(tpl.GetContainer().GetMounts(), volumespec.IsPinned) {
 		return false
 	}
-	for slot := range slotsOf(snap, svc) {
+	for slot := range lookup.Slots(snap, svc) {
 		volumes, err := placeholder.PinnedVolumes(tpl, svc, slot)
 		if err != nil || slices.ContainsFunc(volumes, func(v placeholder.PinnedVolume) bool { return v.Name == name }) {
 			return true // a name that this version cannot read may be this one
