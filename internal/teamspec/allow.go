@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/volumespec"
@@ -42,7 +43,7 @@ var allowKinds = map[AllowKind]struct {
 	normalize func(string) string
 }{
 	AllowBind:       {"an absolute path, or PATH:ro", normalBind},
-	AllowCapability: {"a capability, such as NET_ADMIN", func(v string) string { return matching(`^[A-Z_]+$`)(normalCapability(v)) }},
+	AllowCapability: {"a capability, such as NET_ADMIN", knownCapability},
 	AllowDevice:     {"a path or the name of a CDI device", matching(`^\S+$`)},
 	AllowHost:       {"a host name, or *.DOMAIN", func(v string) string { return matching(`^(\*\.)?` + hostName + `$`)(strings.ToLower(v)) }},
 	AllowLogDriver:  {"journald", matching(`^journald$`)},
@@ -89,6 +90,25 @@ func Allows(team *modelv1.TeamSpec, kind AllowKind, value string) bool {
 	return slices.Contains(team.GetAllow(), string(kind)+"="+value)
 }
 
+// CommonHost returns a host name or wildcard that both teams may use, or "".
+func CommonHost(a, b *modelv1.TeamSpec) string {
+	for _, x := range Allowed(a, AllowHost) {
+		for _, y := range Allowed(b, AllowHost) {
+			if coversHost(x, y) {
+				return y
+			}
+			if coversHost(y, x) {
+				return x
+			}
+		}
+	}
+	return ""
+}
+
+func coversHost(allowed, host string) bool {
+	return allowed == host || allowed[0] == '*' && strings.HasSuffix(host, allowed[1:])
+}
+
 // CanGiveRoot reports whether an entry of TeamSpec.allow can let the team take over a node.
 func CanGiveRoot(entry string) bool {
 	name, value, _ := strings.Cut(entry, "=")
@@ -113,6 +133,13 @@ func normalBind(value string) string {
 }
 
 func normalCapability(name string) string { return strings.TrimPrefix(strings.ToUpper(name), "CAP_") }
+
+func knownCapability(name string) string {
+	if _, known := containerspec.Capability(name); !known {
+		return ""
+	}
+	return normalCapability(name)
+}
 
 func normalNetwork(name string) string {
 	var f faults.List

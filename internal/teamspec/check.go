@@ -21,8 +21,8 @@ type Check struct {
 	networkName func(id []byte) string
 
 	violations []string
-	// flags are those of "ctl team update" that permit violations. forbidden are the violations without one.
-	flags, forbidden []string
+	// flags are those of "ctl team update" that permit violations. Not each violation has one.
+	flags []string
 }
 
 // NewCheck begins the check of the object with a name. networkName returns "" for a network that does not exist; only
@@ -90,9 +90,7 @@ func (c *Check) add(what, flag string) {
 		return
 	}
 	c.violations = append(c.violations, what)
-	if flag == "" {
-		c.forbidden = append(c.forbidden, what)
-	} else {
+	if flag != "" {
 		c.flags = append(c.flags, flag)
 	}
 }
@@ -109,14 +107,14 @@ func (c *Check) Flags() []string { return c.flags }
 // Text names all broken rules.
 func (c *Check) Text() string { return "team " + c.team.GetName() + " may not use " + c.Violations() }
 
-// Hint returns the command by which an admin allows the settings, and names those that no admin can allow.
+// Hint returns the command by which an admin allows the settings.
 func (c *Check) Hint() string {
 	command := "ctl team update " + strings.Join(c.flags, " ") + " " + c.team.GetName()
 	switch {
 	case len(c.flags) == 0:
 		return "change the settings: an admin cannot allow them for a team"
-	case len(c.forbidden) == 0:
+	case len(c.flags) == len(c.violations):
 		return "an admin can allow it: " + command
 	}
-	return "remove " + strings.Join(c.forbidden, "; ") + "; an admin can allow the rest: " + command
+	return "an admin can allow only a part, so change the rest: " + command
 }

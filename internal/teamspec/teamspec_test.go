@@ -85,7 +85,7 @@ func wantDecision(t *testing.T, m proto.Message, want string, allow ...string) {
 	switch {
 	case !c.Failed():
 		got = free
-	case len(c.forbidden) > 0:
+	case len(c.flags) < len(c.violations):
 		got = never
 	case checked(shop(t, append(allow, got)...), m).Failed():
 		t.Errorf("%v: %s does not allow it", m, got)

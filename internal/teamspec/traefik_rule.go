@@ -16,7 +16,7 @@ func (c *Check) traefikRule(rule string) {
 	c.require(ok, "the Traefik rule %s, in which not each alternative requires a Host(`NAME`)", shown(rule))
 	domains := Allowed(c.team, AllowHost)
 	for _, host := range hosts {
-		if !slices.ContainsFunc(domains, func(d string) bool { return d[0] == '*' && strings.HasSuffix(host, d[1:]) }) {
+		if !slices.ContainsFunc(domains, func(d string) bool { return coversHost(d, host) }) {
 			c.named(AllowHost, "host name", host, "")
 		}
 	}

@@ -22,6 +22,18 @@ import (
 // maxObstacles limits the objects that the refusal of a team's settings names. It counts the others.
 const maxObstacles = 20
 
+const (
+	outsideConstraint = "does not satisfy "
+	silentNode        = "does not answer, so its volumes are unknown"
+)
+
+// remedies has hints for the obstacles that most adoptions meet.
+var remedies = []struct{ obstacle, hint string }{
+	{teamspec.NoMemoryLimit, "set a limit with: ctl service update --limit-memory SIZE SERVICE"},
+	{outsideConstraint, "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
+	{silentNode, "wait for a node that is down, or remove it: ctl node rm --force NODE"},
+}
+
 // checkObjects returns an error if existing objects break the new rules. c.tx has the new team.
 func (c *teamChange) checkObjects() error {
 	for svc := range c.tx.Base().Services() {
@@ -140,11 +152,11 @@ func (c *teamChange) checkTask(service string, t *store.Task) {
 	n, fault := c.tx.Node(t.Node), ""
 	switch violated := teams.ViolatedConstraint(c.team, n); {
 	case violated != "":
-		fault = "does not satisfy " + violated
+		fault = outsideConstraint + violated
 	case featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth:
 		fault = "runs an older version"
 	case c.silent[t.Node] != "" && slices.ContainsFunc(c.tx.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), featurelevel.IsVolume):
-		fault = "has not listed its volumes"
+		fault = silentNode
 	default:
 		return
 	}
@@ -161,8 +173,10 @@ func (c *teamChange) refusal() error {
 		listed = append(listed[:maxObstacles], fmt.Sprintf("and %d more", more))
 	}
 	hint := "change or remove these objects, and repeat the command when their updates have ended"
-	if slices.ContainsFunc(listed, func(text string) bool { return strings.Contains(text, teamspec.NoMemoryLimit) }) {
-		hint += " (for memory: ctl service update --limit-memory SIZE SERVICE)"
+	for _, remedy := range remedies {
+		if slices.ContainsFunc(listed, func(text string) bool { return strings.Contains(text, remedy.obstacle) }) {
+			hint += "; " + remedy.hint
+		}
 	}
 	if slices.Sort(c.flags); len(c.flags) > 0 && !slices.Equal(c.old.GetSpec().GetStacks(), c.team.GetSpec().GetStacks()) {
 		hint += "; or add: " + strings.Join(slices.Compact(c.flags), " ")

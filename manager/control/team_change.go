@@ -103,13 +103,15 @@ func (c *teamChange) write() error {
 	return c.setDeadlines()
 }
 
-// checkOverlap returns an error if two teams would own one name, or one could change a network that is shared with others.
+// checkOverlap returns an error if two teams would own one name or host name, or one could change a network that is shared with others.
 func checkOverlap(snap *store.Snapshot, spec *modelv1.TeamSpec) error {
 	var f faults.List
 	for t := range snap.Teams() {
 		if t.GetSpec().GetName() == spec.GetName() {
 			continue
 		}
+		host := teamspec.CommonHost(spec, t.GetSpec())
+		f.Check(host == "", "the host name %s belongs to team %s", host, t.GetSpec().GetName())
 		for _, pair := range [][2]*modelv1.TeamSpec{{spec, t.GetSpec()}, {t.GetSpec(), spec}} {
 			user, owner := pair[0], pair[1]
 			for _, stack := range user.GetStacks() {

@@ -63,7 +63,8 @@ func userResult(u *modelv1.User, status certStatus, p rpc.UserProof) error {
 		return errRootDropped("user "+p.Name, reissue(p.Name))
 	case certUnknown:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "user %s was removed from the swarm", p.Name),
-			fmt.Sprintf("ask an admin to create the user again: ctl user create %s -o FILE", p.Name))
+			// Without a team, a copied command would give the user of one the whole swarm.
+			fmt.Sprintf("ask an admin to create the user again: ctl user create %s --role ROLE [--team TEAM] -o FILE", p.Name))
 	case certNewer:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated,
 			"certificate of user %s has generation %d, but its record has only %d: the swarm was restored from an older state",

@@ -60,7 +60,7 @@ func TestAnAdoptionIsRefusedWhileAnObjectBreaksARule(t *testing.T) {
 		}},
 		"node dev01, which does not satisfy node.role==worker": {strings.ReplaceAll(onWorkers, "worker", "manager"), func(*world) {}},
 		"node dev02, which runs an older version":              {onNode2, func(w *world) { w.describe(2, 3, nil) }},
-		"node dev02, which has not listed its volumes":         {onNode2, func(w *world) { delete(w.volumes, 2) }},
+		"node dev02, which does not answer":                    {onNode2, func(w *world) { delete(w.volumes, 2) }},
 		"on node dev02, volume shop_data uses the volume options": {onNode2, func(w *world) {
 			w.volumes[2] = []*modelv1.NodeVolume{{Name: "shop_data", Options: map[string]string{"type": "none", "o": "bind", "device": "/"}}}
 		}},

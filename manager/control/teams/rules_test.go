@@ -117,6 +117,17 @@ func TestATeamTakesNoVolumeFromAServiceWithoutATeam(t *testing.T) {
 	w.must(s.RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`)))
 }
 
+func TestNoTwoTeamsGetOneHostName(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("bank", `allow: ["host=bank.example.com", "host=*.bank.example.org"]`))
+	w.must(w.team("shop", `allow: ["host=*.bank.example.com", "host=mybank.example.org"]`))
+	for _, host := range []string{"BANK.example.com", "*.example.com", "a.bank.example.org", "*.a.bank.example.org"} {
+		_, err := w.updateTeam("shop", fmt.Sprintf(`allow: "host=%s"`, host))
+		w.WantRefusal(err, errdefs.IsInvalidArgument, "belongs to team bank", "")
+	}
+}
+
 func TestOnlyNetworksOfNoTeamAreShared(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
