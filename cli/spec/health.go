@@ -46,15 +46,9 @@ func (p *parser) health(h *modelv1.HealthCheck) *modelv1.HealthCheck {
 	if p.f.IsSet("health-retries") {
 		next.Retries = uint32(p.between("health-retries", 0, 1<<20)) //nolint:gosec // the range is checked
 	}
-	p.healthTime(&next.Interval, "health-interval")
-	p.healthTime(&next.Timeout, "health-timeout")
-	p.healthTime(&next.StartPeriod, "health-start-period")
-	p.healthTime(&next.StartInterval, "health-start-interval")
+	set(p, &next.Interval, "health-interval", p.duration)
+	set(p, &next.Timeout, "health-timeout", p.duration)
+	set(p, &next.StartPeriod, "health-start-period", p.duration)
+	set(p, &next.StartInterval, "health-start-interval", p.duration)
 	return next
-}
-
-func (p *parser) healthTime(to *int64, name string) {
-	if p.f.IsSet(name) {
-		*to = p.duration(name)
-	}
 }

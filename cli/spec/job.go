@@ -63,16 +63,12 @@ func (p *parser) schedule(svc *modelv1.ServiceSpec) {
 	if p.f.IsSet("schedule-timezone") {
 		s.Timezone = strings.TrimSpace(p.f.String("schedule-timezone"))
 	}
-	if p.f.IsSet("schedule-overlap") {
-		s.Overlap = parseEnum(p, "schedule-overlap", map[string]modelv1.ScheduleOverlap{
-			"skip":    modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_SKIP,
-			"queue":   modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_QUEUE,
-			"replace": modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_REPLACE,
-		}, "skip, queue or replace")
-	}
-	if p.f.IsSet("schedule-deadline") {
-		s.Deadline = p.duration("schedule-deadline")
-	}
+	setEnum(p, &s.Overlap, "schedule-overlap", map[string]modelv1.ScheduleOverlap{
+		"skip":    modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_SKIP,
+		"queue":   modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_QUEUE,
+		"replace": modelv1.ScheduleOverlap_SCHEDULE_OVERLAP_REPLACE,
+	}, "skip, queue or replace")
+	set(p, &s.Deadline, "schedule-deadline", p.duration)
 	if p.f.IsSet("schedule-keep") {
 		s.Keep = uint32(p.between("schedule-keep", 0, servicemode.MaxKeptRuns)) //nolint:gosec // in this range, or an error
 	}

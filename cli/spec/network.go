@@ -73,10 +73,8 @@ func ParseNetwork(text string) (*controlv1.NetworkRef, error) {
 }
 
 func (p *parser) endpointMode(svc *modelv1.ServiceSpec) {
-	if p.f.IsSet("endpoint-mode") {
-		svc.EndpointMode = parseEnum(p, "endpoint-mode", map[string]modelv1.EndpointMode{
-			"vip":   modelv1.EndpointMode_ENDPOINT_MODE_UNSPECIFIED, // the default, which all managers know
-			"dnsrr": modelv1.EndpointMode_ENDPOINT_MODE_DNSRR,
-		}, "vip or dnsrr")
-	}
+	setEnum(p, &svc.EndpointMode, "endpoint-mode", map[string]modelv1.EndpointMode{
+		"vip":   modelv1.EndpointMode_ENDPOINT_MODE_UNSPECIFIED, // the default, which all managers know
+		"dnsrr": modelv1.EndpointMode_ENDPOINT_MODE_DNSRR,
+	}, "vip or dnsrr")
 }

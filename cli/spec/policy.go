@@ -46,25 +46,15 @@ func (p *parser) restart(svc *modelv1.ServiceSpec) {
 		svc.Restart = proto.CloneOf(defaultRestart)
 	}
 	r := svc.Restart
-	if p.f.IsSet("restart-condition") {
-		r.Condition = parseEnum(p, "restart-condition", map[string]modelv1.RestartCondition{
-			"none":       modelv1.RestartCondition_RESTART_CONDITION_NONE,
-			"on-failure": modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE,
-			"any":        modelv1.RestartCondition_RESTART_CONDITION_ANY,
-		}, "none, on-failure or any")
-	}
-	if p.f.IsSet("restart-delay") {
-		r.Delay = p.duration("restart-delay")
-	}
-	if p.f.IsSet("restart-max-delay") {
-		r.MaxDelay = p.duration("restart-max-delay")
-	}
-	if p.f.IsSet("restart-max-attempts") {
-		r.MaxAttempts = p.count("restart-max-attempts")
-	}
-	if p.f.IsSet("restart-window") {
-		r.Window = p.duration("restart-window")
-	}
+	setEnum(p, &r.Condition, "restart-condition", map[string]modelv1.RestartCondition{
+		"none":       modelv1.RestartCondition_RESTART_CONDITION_NONE,
+		"on-failure": modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE,
+		"any":        modelv1.RestartCondition_RESTART_CONDITION_ANY,
+	}, "none, on-failure or any")
+	set(p, &r.Delay, "restart-delay", p.duration)
+	set(p, &r.MaxDelay, "restart-max-delay", p.duration)
+	set(p, &r.MaxAttempts, "restart-max-attempts", p.count)
+	set(p, &r.Window, "restart-window", p.duration)
 }
 
 // updateConfig applies the flags that start with prefix to c.
@@ -77,46 +67,35 @@ func (p *parser) updateConfig(prefix string, c *modelv1.UpdateConfig) *modelv1.U
 	if c == nil {
 		c = proto.CloneOf(defaultUpdate)
 	}
-	if p.f.IsSet(flag("parallelism")) {
-		c.Parallelism = p.count(flag("parallelism"))
-	}
-	if p.f.IsSet(flag("delay")) {
-		c.Delay = p.duration(flag("delay"))
-	}
-	if p.f.IsSet(flag("monitor")) {
-		c.Monitor = p.duration(flag("monitor"))
-	}
-	if p.f.IsSet(flag("max-failure-ratio")) {
-		c.MaxFailureRatio = p.ratio(flag("max-failure-ratio"))
-	}
-	if p.f.IsSet(flag("failure-action")) {
-		c.FailureAction = parseEnum(p, flag("failure-action"), map[string]modelv1.FailureAction{
-			"pause":    modelv1.FailureAction_FAILURE_ACTION_PAUSE,
-			"continue": modelv1.FailureAction_FAILURE_ACTION_CONTINUE,
-			"rollback": modelv1.FailureAction_FAILURE_ACTION_ROLLBACK,
-		}, "pause, continue or rollback")
-	}
-	if p.f.IsSet(flag("order")) {
-		c.Order = parseEnum(p, flag("order"), map[string]modelv1.UpdateOrder{
-			"stop-first":  modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
-			"start-first": modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST,
-		}, "stop-first or start-first")
-	}
-	if p.f.IsSet(flag("wait")) {
-		c.Wait = parseEnum(p, flag("wait"), map[string]modelv1.UpdateWait{
-			"running":   modelv1.UpdateWait_UPDATE_WAIT_RUNNING,
-			"monitored": modelv1.UpdateWait_UPDATE_WAIT_MONITORED,
-		}, "running or monitored")
-	}
+	set(p, &c.Parallelism, flag("parallelism"), p.count)
+	set(p, &c.Delay, flag("delay"), p.duration)
+	set(p, &c.Monitor, flag("monitor"), p.duration)
+	set(p, &c.MaxFailureRatio, flag("max-failure-ratio"), p.ratio)
+	setEnum(p, &c.FailureAction, flag("failure-action"), map[string]modelv1.FailureAction{
+		"pause":    modelv1.FailureAction_FAILURE_ACTION_PAUSE,
+		"continue": modelv1.FailureAction_FAILURE_ACTION_CONTINUE,
+		"rollback": modelv1.FailureAction_FAILURE_ACTION_ROLLBACK,
+	}, "pause, continue or rollback")
+	setEnum(p, &c.Order, flag("order"), map[string]modelv1.UpdateOrder{
+		"stop-first":  modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
+		"start-first": modelv1.UpdateOrder_UPDATE_ORDER_START_FIRST,
+	}, "stop-first or start-first")
+	setEnum(p, &c.Wait, flag("wait"), map[string]modelv1.UpdateWait{
+		"running":   modelv1.UpdateWait_UPDATE_WAIT_RUNNING,
+		"monitored": modelv1.UpdateWait_UPDATE_WAIT_MONITORED,
+	}, "running or monitored")
 	if p.f.IsSet(flag("prepare")) {
 		c.NoPrepare = !p.f.Bool(flag("prepare"))
 	}
 	return c
 }
 
-// parseEnum parses a flag that accepts one of a few words.
-func parseEnum[T any](p *parser, name string, of map[string]T, want string) T {
+// setEnum is set for a flag that accepts one of a few words.
+func setEnum[T any](p *parser, to *T, name string, of map[string]T, want string) {
+	if !p.f.IsSet(name) {
+		return
+	}
 	v, ok := of[p.f.String(name)]
 	p.check(ok, fmt.Sprintf("--%s %s: want %s", name, quote(p.f.String(name)), want))
-	return v
+	*to = v
 }

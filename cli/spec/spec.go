@@ -108,9 +108,7 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 		tpl.Container.Image = f.String("image")
 		p.check(f.String("image") != "", "--image: must not be empty")
 	}
-	if f.IsSet("args") {
-		tpl.Container.Args = p.words("args")
-	}
+	set(p, &tpl.Container.Args, "args", p.words)
 	if f.IsSet("replicas") {
 		p.replicas(svc)
 	}
@@ -250,28 +248,16 @@ func (p *parser) common(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
 }
 
 func (p *parser) container(c *modelv1.ContainerSpec) {
-	text := func(to *string, name string) {
-		if p.f.IsSet(name) {
-			*to = p.f.String(name)
-		}
-	}
-	toggle := func(to *bool, name string) {
-		if p.f.IsSet(name) {
-			*to = p.f.Bool(name)
-		}
-	}
-	text(&c.User, "user")
-	text(&c.Dir, "workdir")
-	text(&c.Hostname, "hostname")
-	text(&c.StopSignal, "stop-signal")
-	toggle(&c.ReadOnly, "read-only")
-	toggle(&c.NoNewPrivileges, "no-new-privileges")
-	toggle(&c.Tty, "tty")
-	toggle(&c.Init, "init")
+	set(p, &c.User, "user", p.f.String)
+	set(p, &c.Dir, "workdir", p.f.String)
+	set(p, &c.Hostname, "hostname", p.f.String)
+	set(p, &c.StopSignal, "stop-signal", p.f.String)
+	set(p, &c.ReadOnly, "read-only", p.f.Bool)
+	set(p, &c.NoNewPrivileges, "no-new-privileges", p.f.Bool)
+	set(p, &c.Tty, "tty", p.f.Bool)
+	set(p, &c.Init, "init", p.f.Bool)
 	c.Health = p.health(c.Health)
-	if p.f.IsSet("entrypoint") {
-		c.Command = p.words("entrypoint")
-	}
+	set(p, &c.Command, "entrypoint", p.words)
 	if p.f.IsSet("stop-grace-period") {
 		c.StopGracePeriod = max(p.duration("stop-grace-period"), 1) // managers replace 0 by the default
 	}
@@ -285,8 +271,8 @@ func (p *parser) resources(tpl *modelv1.TaskTemplate) {
 		if tpl.Limits == nil {
 			tpl.Limits = &modelv1.Limits{}
 		}
-		p.cpus(&tpl.Limits.NanoCpus, "limit-cpu")
-		p.bytes(&tpl.Limits.MemoryBytes, "limit-memory")
+		set(p, &tpl.Limits.NanoCpus, "limit-cpu", p.cpus)
+		set(p, &tpl.Limits.MemoryBytes, "limit-memory", p.bytes)
 		if p.f.IsSet("limit-pids") {
 			tpl.Limits.Pids = p.between("limit-pids", 0, 1<<22)
 		}
@@ -296,8 +282,8 @@ func (p *parser) resources(tpl *modelv1.TaskTemplate) {
 		if tpl.Reservations == nil {
 			tpl.Reservations = &modelv1.Resources{}
 		}
-		p.cpus(&tpl.Reservations.NanoCpus, "reserve-cpu")
-		p.bytes(&tpl.Reservations.MemoryBytes, "reserve-memory")
+		set(p, &tpl.Reservations.NanoCpus, "reserve-cpu", p.cpus)
+		set(p, &tpl.Reservations.MemoryBytes, "reserve-memory", p.bytes)
 	}
 	limit, reserve := tpl.GetLimits(), tpl.GetReservations()
 	p.check(limit.GetNanoCpus() == 0 || reserve.GetNanoCpus() <= limit.GetNanoCpus(),
@@ -311,7 +297,7 @@ func (p *parser) swap(l *modelv1.Limits) {
 	if p.f.String("memory-swap") == "-1" {
 		l.SwapBytes = -1
 	} else {
-		p.bytes(&l.SwapBytes, "memory-swap")
+		set(p, &l.SwapBytes, "memory-swap", p.bytes)
 	}
 	if p.f.IsSet("memory-swappiness") {
 		l.Swappiness = nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -24,13 +25,13 @@ func quote(text string) string {
 	return `"` + text + `"`
 }
 
-func (p *parser) any(names ...string) bool {
-	for _, n := range names {
-		if p.f.IsSet(n) {
-			return true
-		}
+func (p *parser) any(names ...string) bool { return slices.ContainsFunc(names, p.f.IsSet) }
+
+// set stores what parse returns for the flag with the given name. Without the flag, the setting stays unchanged.
+func set[T any](p *parser, to *T, name string, parse func(name string) T) {
+	if p.f.IsSet(name) {
+		*to = parse(name)
 	}
-	return false
 }
 
 // count parses a whole number of at least 0.
@@ -74,15 +75,12 @@ func (p *parser) ratio(name string) float64 {
 	return r
 }
 
-// cpus parses "1.5" and stores it in billionths of a CPU.
-func (p *parser) cpus(to *int64, name string) {
-	if !p.f.IsSet(name) {
-		return
-	}
+// cpus parses "1.5" and returns it in billionths of a CPU.
+func (p *parser) cpus(name string) int64 {
 	text := p.f.String(name)
 	n, err := ParseCPUs(text)
 	p.check(err == nil, fmt.Sprintf("--%s %s: want a number of CPUs such as 0.5", name, quote(text)))
-	*to = n
+	return n
 }
 
 // ParseCPUs parses "1.5", and returns billionths of a CPU.
@@ -101,13 +99,10 @@ func ParseCPUs(text string) (int64, error) {
 	return nano.Num().Int64(), nil
 }
 
-func (p *parser) bytes(to *int64, name string) {
-	if !p.f.IsSet(name) {
-		return
-	}
+func (p *parser) bytes(name string) int64 {
 	n, err := ParseBytes(p.f.String(name))
 	p.check(err == nil, fmt.Sprintf(`--%s %s: want a size such as "512m" or "2g"`, name, quote(p.f.String(name))))
-	*to = n
+	return n
 }
 
 // ParseBytes parses a size such as "512m" or "1.5GiB".
