@@ -10,23 +10,9 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// files returns the secrets or configs in the flag with the given name.
-func (p *parser) files(name string) []*modelv1.FileReference {
-	var out []*modelv1.FileReference
-	for _, text := range p.f.StringSlice(name) {
-		r, err := ParseFile(text)
-		if err != nil {
-			p.check(false, fmt.Sprintf("--%s %s: %v", name, quote(text), err))
-			continue
-		}
-		out = append(out, r)
-	}
-	return out
-}
-
 // changeFiles applies the flags NAME-rm and NAME-add to the secrets or configs of a service.
 func (p *parser) changeFiles(name string, have []*modelv1.FileReference) []*modelv1.FileReference {
-	return append(slices.Clone(remove(p, name+"-rm", have, (*modelv1.FileReference).GetName)), p.files(name+"-add")...)
+	return append(slices.Clone(remove(p, name+"-rm", have, (*modelv1.FileReference).GetName)), parseEach(p, name+"-add", ParseFile)...)
 }
 
 // ParseFile parses "db" or "source=db,target=password,uid=1000,gid=1000,mode=0400". The manager

@@ -13,24 +13,9 @@ import (
 // Networks returns the networks in the flag with the given name: "network" of "service create",
 // "network-add" of "service update".
 func Networks(f Flags, name string) ([]*controlv1.NetworkRef, error) {
-	var out []*controlv1.NetworkRef
-	for _, text := range f.StringSlice(name) {
-		n, err := ParseNetwork(text)
-		if err != nil {
-			return nil, iostreams.UsageError("--%s %s: %v", name, quote(text), err)
-		}
-		out = append(out, n)
-	}
-	return out, nil
-}
-
-// networks checks the syntax of the flags that Networks parses.
-func (p *parser) networks(name string) {
-	for _, text := range p.f.StringSlice(name) {
-		if _, err := ParseNetwork(text); err != nil {
-			p.refuse(name, text, err)
-		}
-	}
+	p := &parser{f: f}
+	networks := parseEach(p, name, ParseNetwork)
+	return networks, p.err()
 }
 
 // ParseNetwork parses "front" or "name=front,alias=web,alias=www".

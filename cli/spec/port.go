@@ -41,13 +41,6 @@ type portMapping struct {
 	mode              string // "": not given
 }
 
-// publish reads the ports of "service create".
-func (p *parser) publish(name string, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
-	if p.f.IsSet(name) {
-		p.setPorts(name, svc, tpl, p.newPorts(name, nil))
-	}
-}
-
 // changePorts applies --publish-rm and then --publish-add.
 func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
 	const add, rm = "publish-add", "publish-rm"
@@ -73,12 +66,7 @@ func (p *parser) changePorts(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 // newPorts returns the ports in the flag with the given name. It omits a port without a published
 // number if old contains one that the managers have chosen for the same target.
 func (p *parser) newPorts(name string, old []port) (out []port) {
-	for _, text := range p.f.StringSlice(name) {
-		m, err := parsePorts(text)
-		if err != nil {
-			p.refuse(name, text, err)
-			continue
-		}
+	for _, m := range parseEach(p, name, parsePorts) {
 		m.mode = cmp.Or(m.mode, ingressMode)
 		for _, one := range m.ports() {
 			if m.published != (portRange{}) || !slices.ContainsFunc(old, one.isChosenAs) {

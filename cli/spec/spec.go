@@ -74,9 +74,9 @@ func Create(f Flags, host Host, words []string) (*modelv1.ServiceSpec, *modelv1.
 	if c, prefs := f.StringSlice("constraint"), p.preferences("placement-pref"); len(c)+len(prefs) > 0 {
 		tpl.Placement = &modelv1.Placement{Constraints: c, Spread: prefs}
 	}
-	tpl.Secrets, tpl.Configs = p.files("secret"), p.files("config")
-	p.networks("network")
-	p.publish("publish", svc, tpl)
+	tpl.Secrets, tpl.Configs = parseEach(p, "secret", ParseFile), parseEach(p, "config", ParseFile)
+	parseEach(p, "network", ParseNetwork) // only for the faults; Networks returns the values
+	p.setPorts("publish", svc, tpl, p.newPorts("publish", nil))
 	p.common(svc, tpl)
 	return svc, tpl, p.err(svc, tpl)
 }
@@ -116,7 +116,7 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 		tpl.Force++
 	}
 	p.updateLists(svc, tpl)
-	p.networks("network-add")
+	parseEach(p, "network-add", ParseNetwork) // only for the faults; Networks returns the values
 	p.common(svc, tpl)
 	if err := p.err(svc, tpl); err != nil {
 		return nil, nil, err

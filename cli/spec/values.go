@@ -34,6 +34,19 @@ func set[T any](p *parser, to *T, name string, parse func(name string) T) {
 	}
 }
 
+// parseEach returns what parse returns for each value of a flag. It refuses and omits the values with an error.
+func parseEach[T any](p *parser, name string, parse func(text string) (T, error)) (out []T) {
+	for _, text := range p.f.StringSlice(name) {
+		v, err := parse(text)
+		if err != nil {
+			p.refuse(name, text, err)
+			continue
+		}
+		out = append(out, v)
+	}
+	return out
+}
+
 // count parses a whole number of at least 0.
 func (p *parser) count(name string) uint64 {
 	n, err := ParseCount(p.f.String(name))
