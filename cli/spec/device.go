@@ -96,15 +96,9 @@ func (p *parser) genericResources(name string) map[string]int64 {
 	return out
 }
 
-// changeGenericResources removes the resources of the flag rm, if it is not empty, and then adds those
-// of the flag add.
-func (p *parser) changeGenericResources(t *modelv1.TaskTemplate, add, rm string) {
-	if rm != "" {
-		for _, kind := range p.trimmed(rm) {
-			delete(t.GetReservations().GetGeneric(), kind)
-		}
-	}
-	more := p.genericResources(add)
+// addGenericResources adds the resources of a flag to the reservations.
+func (p *parser) addGenericResources(t *modelv1.TaskTemplate, name string) {
+	more := p.genericResources(name)
 	if len(more) == 0 {
 		return
 	}

@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -94,8 +93,5 @@ func (p *parser) jobRestart(r *modelv1.RestartPolicy) {
 	}
 }
 
-// jobModes are the modes of jobs.
-var jobModes = []string{"replicated-job", "global-job"}
-
 // IsJobMode reports whether a value of --mode is that of a job.
-func IsJobMode(mode string) bool { return slices.Contains(jobModes, mode) }
+func IsJobMode(mode string) bool { return mode == "replicated-job" || mode == "global-job" }

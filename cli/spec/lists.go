@@ -25,7 +25,10 @@ func (p *parser) updateLists(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate
 	c.Ulimits = replace(remove(p, "ulimit-rm", c.Ulimits, (*modelv1.Ulimit).GetName),
 		p.ulimits("ulimit-add"), (*modelv1.Ulimit).GetName)
 	c.Devices = p.changeDevices(c.Devices)
-	p.changeGenericResources(tpl, "generic-resource-add", "generic-resource-rm")
+	for _, kind := range p.trimmed("generic-resource-rm") {
+		delete(tpl.GetReservations().GetGeneric(), kind)
+	}
+	p.addGenericResources(tpl, "generic-resource-add")
 	tpl.Secrets, tpl.Configs = p.changeFiles("secret", tpl.Secrets), p.changeFiles("config", tpl.Configs)
 	p.changeCapabilities(c)
 	p.changePlacement(tpl)

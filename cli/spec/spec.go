@@ -68,7 +68,7 @@ func Create(f Flags, host Host, words []string) (*modelv1.ServiceSpec, *modelv1.
 	tpl.Container.Mounts = p.mounts("mount")
 	tpl.Container.Ulimits = p.ulimits("ulimit")
 	tpl.Container.Devices = p.devices("device")
-	p.changeGenericResources(tpl, "generic-resource", "")
+	p.addGenericResources(tpl, "generic-resource")
 	tpl.Container.CapAdd, _ = p.capabilities("cap-add")
 	tpl.Container.CapDrop, _ = p.capabilities("cap-drop")
 	if c, prefs := f.StringSlice("constraint"), p.preferences("placement-pref"); len(c)+len(prefs) > 0 {
@@ -109,9 +109,7 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 		p.check(f.String("image") != "", "--image: must not be empty")
 	}
 	set(p, &tpl.Container.Args, "args", p.words)
-	if f.IsSet("replicas") {
-		p.replicas(svc)
-	}
+	p.replicas(svc)
 	if f.Bool("force") {
 		tpl.Force++
 	}
@@ -134,12 +132,17 @@ func Scale(svc *modelv1.ServiceSpec, n uint64) (*modelv1.ServiceSpec, error) {
 			"add nodes, or limit its nodes with --constraint-add")
 	}
 	svc = proto.CloneOf(svc)
+	setReplicas(svc, n)
+	return svc, nil
+}
+
+// setReplicas sets the replicas of a service, or the completions of a job.
+func setReplicas(svc *modelv1.ServiceSpec, n uint64) {
 	if job := svc.GetReplicatedJob(); job != nil {
 		job.Completions = n
-		return svc, nil
+		return
 	}
 	svc.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: n}}
-	return svc, nil
 }
 
 // A parser reads flags and collects their errors.
@@ -316,14 +319,10 @@ func (p *parser) mode(svc *modelv1.ServiceSpec) {
 	switch mode {
 	case "", "replicated":
 		svc.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: 1}}
-		if p.f.IsSet("replicas") {
-			p.replicas(svc)
-		}
+		p.replicas(svc)
 	case "replicated-job":
 		svc.Mode = &modelv1.ServiceSpec_ReplicatedJob{ReplicatedJob: &modelv1.ReplicatedJob{Completions: 1}}
-		if p.f.IsSet("replicas") {
-			p.replicas(svc)
-		}
+		p.replicas(svc)
 	case "global", "global-job":
 		svc.Mode = &modelv1.ServiceSpec_Global{Global: &modelv1.Global{}}
 		if mode == "global-job" {
@@ -346,13 +345,11 @@ func globalService(svc *modelv1.ServiceSpec) string {
 }
 
 func (p *parser) replicas(svc *modelv1.ServiceSpec) {
-	if servicemode.HasNodeSlots(svc) {
+	switch {
+	case !p.f.IsSet("replicas"):
+	case servicemode.HasNodeSlots(svc):
 		p.check(false, "--replicas: a "+globalService(svc)+" has one task on each node")
-		return
+	default:
+		setReplicas(svc, p.count("replicas"))
 	}
-	if job := svc.GetReplicatedJob(); job != nil {
-		job.Completions = p.count("replicas")
-		return
-	}
-	svc.Mode = &modelv1.ServiceSpec_Replicated{Replicated: &modelv1.Replicated{Replicas: p.count("replicas")}}
 }
