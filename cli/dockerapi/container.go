@@ -19,9 +19,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// defaultStopGrace is the time between the stop signal and SIGKILL if a service names none.
-const defaultStopGrace = 10 * time.Second
-
 func containerFromDocker(c *swarm.ContainerSpec) (*modelv1.ContainerSpec, error) {
 	out := &modelv1.ContainerSpec{
 		Image: c.Image, Command: c.Command, Args: c.Args, Env: c.Env, Dir: c.Dir, User: c.User, Groups: c.Groups, Hostname: c.Hostname,

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -207,7 +208,7 @@ func hideDefaults(s *swarm.ServiceSpec, sent swarm.ServiceSpec) {
 	s.UpdateConfig, s.RollbackConfig = hideUpdateDefaults(s.UpdateConfig, sent.UpdateConfig), hideUpdateDefaults(s.RollbackConfig, sent.RollbackConfig)
 	s.TaskTemplate.RestartPolicy = hideRestartDefaults(s.TaskTemplate.RestartPolicy, sent.TaskTemplate.RestartPolicy)
 	was := sent.TaskTemplate.ContainerSpec
-	if c := s.TaskTemplate.ContainerSpec; valueOr(c.StopGracePeriod, 0) == defaultStopGrace && (was == nil || was.StopGracePeriod == nil) {
+	if c := s.TaskTemplate.ContainerSpec; valueOr(c.StopGracePeriod, 0) == servicespec.DefaultStopGrace && (was == nil || was.StopGracePeriod == nil) {
 		c.StopGracePeriod = nil
 	}
 	if e := s.EndpointSpec; was != nil && sent.EndpointSpec == nil && e.Mode == swarm.ResolutionModeVIP && len(e.Ports) == 0 {
@@ -216,7 +217,7 @@ func hideDefaults(s *swarm.ServiceSpec, sent swarm.ServiceSpec) {
 }
 
 func hideUpdateDefaults(c, sent *swarm.UpdateConfig) *swarm.UpdateConfig {
-	standard := updateToDocker(defaultUpdate())
+	standard := updateToDocker(servicespec.DefaultUpdate())
 	switch {
 	case c == nil, sent == nil && *c == *standard:
 		return nil
@@ -227,10 +228,10 @@ func hideUpdateDefaults(c, sent *swarm.UpdateConfig) *swarm.UpdateConfig {
 }
 
 func hideRestartDefaults(p, sent *swarm.RestartPolicy) *swarm.RestartPolicy {
-	if p == nil || sent == nil && p.Condition == swarm.RestartPolicyConditionAny && *p.Delay == defaultRestartDelay && *p.MaxAttempts == 0 && *p.Window == 0 {
+	if p == nil || sent == nil && p.Condition == swarm.RestartPolicyConditionAny && *p.Delay == servicespec.DefaultRestartDelay && *p.MaxAttempts == 0 && *p.Window == 0 {
 		return nil
 	}
-	if sent != nil && sent.Delay == nil && *p.Delay == defaultRestartDelay {
+	if sent != nil && sent.Delay == nil && *p.Delay == servicespec.DefaultRestartDelay {
 		p.Delay = nil
 	}
 	if sent != nil && sent.Window == nil && *p.Window == 0 {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -197,16 +198,13 @@ func setText[E interface {
 	return enumText(v.String(), prefix)
 }
 
-// defaultRestartDelay applies if a restart policy names no delay.
-const defaultRestartDelay = 5 * time.Second
-
 func restartFromDocker(p *swarm.RestartPolicy) *modelv1.RestartPolicy {
 	if p == nil {
 		return nil
 	}
 	return &modelv1.RestartPolicy{
 		Condition: enumOf[modelv1.RestartCondition](modelv1.RestartCondition_value, "RESTART_CONDITION_", string(p.Condition)),
-		Delay:     int64(valueOr(p.Delay, defaultRestartDelay)), MaxAttempts: valueOr(p.MaxAttempts, 0), Window: int64(valueOr(p.Window, 0)),
+		Delay:     int64(valueOr(p.Delay, servicespec.DefaultRestartDelay)), MaxAttempts: valueOr(p.MaxAttempts, 0), Window: int64(valueOr(p.Window, 0)),
 	}
 }
 
@@ -320,12 +318,5 @@ func portToDocker(p *modelv1.PublishedPort, mode swarm.PortConfigPublishMode) sw
 	protocol := cmp.Or(p.GetProtocol(), modelv1.PortProtocol_PORT_PROTOCOL_TCP)
 	return swarm.PortConfig{
 		Protocol: network.IPProtocol(enumText(protocol.String(), "PORT_PROTOCOL_")), TargetPort: p.GetTarget(), PublishedPort: p.GetPublished(), PublishMode: mode,
-	}
-}
-
-// defaultUpdate returns the policy of a service without one.
-func defaultUpdate() *modelv1.UpdateConfig {
-	return &modelv1.UpdateConfig{
-		Parallelism: 1, Monitor: int64(5 * time.Second), FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"pgregory.net/rapid"
 
+	"github.com/skep-project/skep/internal/servicespec"
 	"github.com/skep-project/skep/internal/taskstate"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -267,7 +268,7 @@ func TestAnotherOrderOfMountsChangesNothing(t *testing.T) {
 // TestAPolicyKeepsWhatOnlySkepHas changes policies that clients do not see, because they have the defaults.
 func TestAPolicyKeepsWhatOnlySkepHas(t *testing.T) {
 	t.Parallel()
-	stored := defaultUpdate()
+	stored := servicespec.DefaultUpdate()
 	stored.Wait = modelv1.UpdateWait_UPDATE_WAIT_MONITORED
 	changed := proto.CloneOf(stored)
 	changed.Parallelism = 2

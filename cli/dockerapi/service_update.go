@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -22,7 +23,7 @@ func fillUpdate(req *controlv1.UpdateServiceRequest, v *controlv1.ServiceView, w
 	}
 	// A policy for updates has settings that only Skep has, so it is never removed or replaced as a whole.
 	for _, s := range []*modelv1.ServiceSpec{shown.spec, want.spec} {
-		s.Update, s.Rollback = cmp.Or(s.GetUpdate(), defaultUpdate()), cmp.Or(s.GetRollback(), defaultUpdate())
+		s.Update, s.Rollback = cmp.Or(s.GetUpdate(), servicespec.DefaultUpdate()), cmp.Or(s.GetRollback(), servicespec.DefaultUpdate())
 	}
 	req.Spec, req.Template = proto.CloneOf(v.GetService().GetSpec()), proto.CloneOf(v.GetTemplate())
 	mergeChanges(req.GetSpec().ProtoReflect(), shown.spec.ProtoReflect(), want.spec.ProtoReflect())
@@ -40,7 +41,7 @@ func keepMaxDelay(spec *modelv1.ServiceSpec, stored *modelv1.RestartPolicy) {
 	if stored.GetMaxDelay() == 0 || proto.Equal(spec.GetRestart(), stored) {
 		return
 	}
-	spec.Restart = cmp.Or(spec.GetRestart(), &modelv1.RestartPolicy{Delay: int64(defaultRestartDelay)})
+	spec.Restart = cmp.Or(spec.GetRestart(), &modelv1.RestartPolicy{Delay: int64(servicespec.DefaultRestartDelay)})
 	spec.Restart.MaxDelay = max(stored.GetMaxDelay(), spec.GetRestart().GetDelay())
 }
 

@@ -6,13 +6,14 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/skep-project/skep/internal/servicespec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 func TestAnUpdateKeepsThePreparationAndAGrowingDelay(t *testing.T) {
 	t.Parallel()
-	update := defaultUpdate()
+	update := servicespec.DefaultUpdate()
 	update.NoPrepare = true
 	v := &controlv1.ServiceView{Template: &modelv1.TaskTemplate{}, Service: &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: "web", Update: update, Rollback: update,
 		Restart: &modelv1.RestartPolicy{Delay: int64(time.Second), MaxDelay: int64(time.Minute)}}}}

@@ -2,29 +2,14 @@ package spec
 
 import (
 	"fmt"
-	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/servicemode"
+	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// Default values of a policy if at least one of its flags is set, as in Swarm. Without
-// any flag the manager chooses the policy.
-var (
-	defaultUpdate = &modelv1.UpdateConfig{
-		Parallelism:   1,
-		FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE,
-		Monitor:       int64(5 * time.Second),
-		Order:         modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
-	}
-	defaultRestart = &modelv1.RestartPolicy{
-		Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY,
-		Delay:     int64(5 * time.Second),
-	}
-)
-
+// policies applies the flags for restarts, updates and rollbacks. A policy gets the default values if at least one of its flags is
+// set, as in Swarm. Without any flag the manager chooses the policy.
 func (p *parser) policies(svc *modelv1.ServiceSpec) {
 	p.restart(svc)
 	if servicemode.IsJob(svc) {
@@ -43,7 +28,7 @@ func (p *parser) restart(svc *modelv1.ServiceSpec) {
 		return
 	}
 	if svc.Restart == nil {
-		svc.Restart = proto.CloneOf(defaultRestart)
+		svc.Restart = &modelv1.RestartPolicy{Condition: modelv1.RestartCondition_RESTART_CONDITION_ANY, Delay: int64(servicespec.DefaultRestartDelay)}
 	}
 	r := svc.Restart
 	setEnum(p, &r.Condition, "restart-condition", map[string]modelv1.RestartCondition{
@@ -65,7 +50,7 @@ func (p *parser) updateConfig(prefix string, c *modelv1.UpdateConfig) *modelv1.U
 		return c
 	}
 	if c == nil {
-		c = proto.CloneOf(defaultUpdate)
+		c = servicespec.DefaultUpdate()
 	}
 	set(p, &c.Parallelism, flag("parallelism"), p.count)
 	set(p, &c.Delay, flag("delay"), p.duration)

@@ -1,6 +1,7 @@
 package servicespec
 
 import (
+	"cmp"
 	"math"
 	"strings"
 	"time"
@@ -14,12 +15,19 @@ import (
 
 // These defaults apply to a service spec. They are those of Docker Swarm.
 const (
-	defaultReplicas    = 1
-	defaultRestart     = 5 * time.Second
-	defaultParallelism = 1
-	defaultMonitor     = 5 * time.Second
-	defaultGrace       = 10 * time.Second
+	defaultReplicas = 1
+	// DefaultRestartDelay is the time between the end of a task and its restart.
+	DefaultRestartDelay = 5 * time.Second
+	// DefaultStopGrace is the time between the stop signal and SIGKILL.
+	DefaultStopGrace = 10 * time.Second
 )
+
+// DefaultUpdate returns the policy for updates and rollbacks of a service without one. The caller owns it.
+func DefaultUpdate() *modelv1.UpdateConfig {
+	return &modelv1.UpdateConfig{
+		Parallelism: 1, Monitor: int64(5 * time.Second), FailureAction: modelv1.FailureAction_FAILURE_ACTION_PAUSE, Order: modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST,
+	}
+}
 
 // These are the limits of a service spec.
 const (
@@ -103,7 +111,7 @@ func (f *findings) policies(s *modelv1.ServiceSpec) {
 
 func (f *findings) restart(r *modelv1.RestartPolicy) *modelv1.RestartPolicy {
 	if r == nil {
-		r = &modelv1.RestartPolicy{Delay: int64(defaultRestart)}
+		r = &modelv1.RestartPolicy{Delay: int64(DefaultRestartDelay)}
 	}
 	if r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_UNSPECIFIED {
 		r.Condition = modelv1.RestartCondition_RESTART_CONDITION_ANY
@@ -119,18 +127,11 @@ func (f *findings) restart(r *modelv1.RestartPolicy) *modelv1.RestartPolicy {
 }
 
 func (f *findings) updateConfig(what string, c *modelv1.UpdateConfig) *modelv1.UpdateConfig {
-	if c == nil {
-		c = &modelv1.UpdateConfig{Parallelism: defaultParallelism}
-	}
-	if c.GetMonitor() == 0 {
-		c.Monitor = int64(defaultMonitor)
-	}
-	if c.GetFailureAction() == modelv1.FailureAction_FAILURE_ACTION_UNSPECIFIED {
-		c.FailureAction = modelv1.FailureAction_FAILURE_ACTION_PAUSE
-	}
-	if c.GetOrder() == modelv1.UpdateOrder_UPDATE_ORDER_UNSPECIFIED {
-		c.Order = modelv1.UpdateOrder_UPDATE_ORDER_STOP_FIRST
-	}
+	standard := DefaultUpdate()
+	c = cmp.Or(c, standard)
+	c.Monitor = cmp.Or(c.GetMonitor(), standard.GetMonitor())
+	c.FailureAction = cmp.Or(c.GetFailureAction(), standard.GetFailureAction())
+	c.Order = cmp.Or(c.GetOrder(), standard.GetOrder())
 	_, known := modelv1.FailureAction_name[int32(c.GetFailureAction())]
 	f.Check(known, "%s failure action: want pause, continue or rollback", what)
 	_, known = modelv1.UpdateOrder_name[int32(c.GetOrder())]

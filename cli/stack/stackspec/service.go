@@ -6,17 +6,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// defaultRestartDelay applies if a restart policy has no delay, as in Docker Swarm.
-const defaultRestartDelay = 5 * time.Second
 
 func (t *translator) service(key string, s types.ServiceConfig) Service {
 	at, d := Path{"services", key}, valueOr(s.Deploy, types.DeployConfig{})
@@ -87,10 +84,10 @@ func (t *translator) restart(at Path, short string, p *types.RestartPolicy) *mod
 				"none": modelv1.RestartCondition_RESTART_CONDITION_NONE, "on-failure": modelv1.RestartCondition_RESTART_CONDITION_ON_FAILURE,
 				"any": modelv1.RestartCondition_RESTART_CONDITION_ANY,
 			}),
-			Delay: int64(valueOr(p.Delay, types.Duration(defaultRestartDelay))), MaxAttempts: valueOr(p.MaxAttempts, 0), Window: int64(valueOr(p.Window, 0)),
+			Delay: int64(valueOr(p.Delay, types.Duration(servicespec.DefaultRestartDelay))), MaxAttempts: valueOr(p.MaxAttempts, 0), Window: int64(valueOr(p.Window, 0)),
 		}
 	}
-	out := &modelv1.RestartPolicy{Delay: int64(defaultRestartDelay)}
+	out := &modelv1.RestartPolicy{Delay: int64(servicespec.DefaultRestartDelay)}
 	kind, count, counted := strings.Cut(short, ":")
 	switch {
 	case short == "":
