@@ -11,10 +11,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// platformsLevel is the feature level whose managers know the platforms of a service. An older leader would store
-// them, and keep them for later images.
-const platformsLevel = 4
-
 // platformsFromDocker translates the platforms of a placement. An empty system or architecture matches every node, and the
 // docker command sends an empty architecture for arm.
 func platformsFromDocker(all []swarm.Platform) []string {

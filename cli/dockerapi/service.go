@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -99,7 +100,7 @@ func (s *Server) createService(r *http.Request) (response, error) {
 // prepareService does what checkManagers does, and removes the platforms from want while a manager does not know them.
 func (s *Server) prepareService(ctx context.Context, what string, want serviceSpec) (*modelv1.Cluster, error) {
 	resp, err := s.checkManagers(ctx, what)
-	if resp.GetFeatureLevel().GetAvailable() < platformsLevel {
+	if resp.GetFeatureLevel().GetAvailable() < featurelevel.Fourth { // an older leader would store them, and keep them for later images
 		clusterspec.SetPlatforms(want.template, nil)
 	}
 	return resp.GetCluster(), err
@@ -109,15 +110,11 @@ func (s *Server) prepareService(ctx context.Context, what string, want serviceSp
 // it would silently ignore the settings that it does not know, such as networks and published ports.
 func (s *Server) checkManagers(ctx context.Context, what string) (*controlv1.GetClusterResponse, error) {
 	resp, err := s.api.GetCluster(ctx, &controlv1.GetClusterRequest{})
-	if err != nil || resp.GetFeatureLevel().GetAvailable() >= completeLevel {
+	if err != nil || resp.GetFeatureLevel().GetAvailable() >= featurelevel.Second { // its managers know every setting that this package translates
 		return resp, err
 	}
 	return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s: a manager runs an older version, which would ignore a part of the request", what), "upgrade all managers first")
 }
-
-// completeLevel is the feature level whose managers know every setting that this package translates. The package uses only
-// the control API, so it cannot import the name of the level.
-const completeLevel = 2
 
 // A serviceRequest is the body of a request that creates or updates a service.
 type serviceRequest struct {

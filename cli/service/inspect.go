@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -59,7 +60,7 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 		d.Field("Networks", strings.Join(names, " "))
 		d.Field("Endpoint Mode", endpointMode(svc.GetSpec()))
 	} else {
-		d.Field("Networks", hostNetwork)
+		d.Field("Networks", clusterspec.HostNetwork)
 	}
 	d.Block("Ports", func(det *formatter.Details) { prettyPorts(det, svc.GetSpec(), tpl) })
 	d.Block("Healthcheck", func(det *formatter.Details) { prettyHealth(det, tpl.GetContainer().GetHealth()) })

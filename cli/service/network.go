@@ -8,12 +8,10 @@ import (
 
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/spec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// hostNetwork is the name of the network that containers share with their host.
-const hostNetwork = "host"
 
 // readNetworks reads the changes of an update to the networks of a service.
 func readNetworks(c *cli.Context, req *controlv1.UpdateServiceRequest) (err error) {
@@ -35,12 +33,12 @@ func namesDefault(c *cli.Context, name string) bool {
 		return !spec.IsJobMode(c.String(name))
 	}
 	only := c.StringSlice(name)
-	return strings.HasPrefix(name, "network") && len(only) == 1 && strings.EqualFold(strings.TrimSpace(only[0]), hostNetwork)
+	return strings.HasPrefix(name, "network") && len(only) == 1 && strings.EqualFold(strings.TrimSpace(only[0]), clusterspec.HostNetwork)
 }
 
 // changesNetworks reports whether req changes the networks of the service, and so its tasks.
 func changesNetworks(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) bool {
-	added := slices.ContainsFunc(req.GetNetworksAdd(), func(n *controlv1.NetworkRef) bool { return !strings.EqualFold(n.GetRef(), hostNetwork) })
+	added := slices.ContainsFunc(req.GetNetworksAdd(), func(n *controlv1.NetworkRef) bool { return !strings.EqualFold(n.GetRef(), clusterspec.HostNetwork) })
 	return added || slices.ContainsFunc(v.GetNetworks(), func(n *controlv1.NetworkSummary) bool {
 		return slices.ContainsFunc(req.GetNetworksRm(), func(ref string) bool {
 			return ref == n.GetName() || ref != "" && strings.HasPrefix(formatter.ID(n.GetId()), ref)

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/stack/composefile"
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/portspec"
@@ -143,7 +144,7 @@ func (s source) checkDoubleNames() {
 func connected(s stackspec.Service) *modelv1.TaskTemplate {
 	t := proto.CloneOf(s.Template)
 	for _, ref := range s.Networks {
-		if ref.GetRef() != stackspec.HostNetwork {
+		if ref.GetRef() != clusterspec.HostNetwork {
 			t.Networks = append(t.Networks, &modelv1.NetworkMembership{Aliases: ref.GetAliases()})
 		}
 	}

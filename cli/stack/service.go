@@ -273,7 +273,7 @@ func (d *deployment) networksOf(v *controlv1.ServiceView) settings {
 func refSettings(refs []*controlv1.NetworkRef) settings {
 	out := settings{}
 	for _, ref := range refs {
-		if ref.GetRef() != stackspec.HostNetwork {
+		if ref.GetRef() != clusterspec.HostNetwork {
 			out["networks."+ref.GetRef()] = aliasText(ref.GetAliases())
 		}
 	}

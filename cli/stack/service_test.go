@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/stack/stackspec"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -152,7 +153,7 @@ func TestAFileWithoutReplicasKeepsTheNumberOfAService(t *testing.T) {
 	t.Parallel()
 	translate := func(mode string, replicas, scale *int) stackspec.Service {
 		s := types.ServiceConfig{Name: "x"}
-		s.Image, s.NetworkMode, s.Scale, s.Deploy = "alpine", stackspec.HostNetwork, scale, &types.DeployConfig{Mode: mode, Replicas: replicas}
+		s.Image, s.NetworkMode, s.Scale, s.Deploy = "alpine", clusterspec.HostNetwork, scale, &types.DeployConfig{Mode: mode, Replicas: replicas}
 		return stackspec.Translate(&types.Project{Services: types.Services{"x": s}}, stackspec.Options{Stack: "s", LookupEnv: func(string) (string, bool) { return "", false }}).Services[0]
 	}
 	for _, mode := range []string{"replicated", "replicated-job"} {

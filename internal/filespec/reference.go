@@ -29,8 +29,8 @@ const (
 	// maxServiceFiles limits the secrets and configs of a service. Each is a mount in the
 	// container.
 	maxServiceFiles = 256
-	// defaultFileMode is Docker's.
-	defaultFileMode = 0o444
+	// DefaultFileMode is the mode of a secret or config in a container, as in Docker.
+	DefaultFileMode = 0o444
 	maxFileMode     = 0o7777
 )
 
@@ -85,7 +85,7 @@ func validateFileReference(f *faults.List, rules kindRules, r *modelv1.FileRefer
 	f.Check(isDir || (path.IsAbs(typed) || strings.HasPrefix(r.GetTarget(), below)) && !strings.ContainsRune(typed, 0),
 		"%s %s: target %q: want the path of a file, absolute or below %s", rules.name, r.GetName(), faults.Truncate(typed), rules.dir)
 	if r.Mode == nil {
-		r.Mode = new(uint32(defaultFileMode))
+		r.Mode = new(uint32(DefaultFileMode))
 	}
 	f.Check(r.GetMode() <= maxFileMode, "%s %s: mode %o: want at most %o", rules.name, r.GetName(), r.GetMode(), maxFileMode)
 }

@@ -9,11 +9,9 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/skep-project/skep/internal/filespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// defaultFileMode is the mode of the file of a secret or config in a container.
-const defaultFileMode = 0o444
 
 // files translates the secrets and configs, except those that only inactive services use. Docker also creates those that
 // no service uses.
@@ -94,7 +92,7 @@ func (t *translator) fileRef(at Path, dir string, r types.FileReferenceConfig, d
 	if !path.IsAbs(target) {
 		target = path.Join(dir, target)
 	}
-	mode := uint32(defaultFileMode)
+	mode := uint32(filespec.DefaultFileMode)
 	if r.Mode != nil {
 		mode = uint32(*r.Mode) //nolint:gosec // the managers refuse a mode out of range
 	}

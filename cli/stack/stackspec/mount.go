@@ -9,11 +9,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	units "github.com/docker/go-units"
 
+	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// localDriver is the only driver of volumes.
-const localDriver = "local"
 
 // mounts translates the volumes of a service, and what docker compose has besides: tmpfs and shm_size.
 // Docker ignores these two.
@@ -79,7 +77,7 @@ func (t *translator) volume(at Path, out *modelv1.Mount, v types.ServiceVolumeCo
 		return
 	}
 	out.VolumeLabels = t.labels(declared.Labels)
-	if declared.Driver == "" || declared.Driver == localDriver {
+	if declared.Driver == "" || declared.Driver == volumespec.LocalDriver {
 		out.VolumeDriver, out.VolumeOptions = declared.Driver, declared.DriverOpts
 	}
 }
@@ -89,7 +87,7 @@ func (t *translator) checkVolumes() {
 	for _, key := range slices.Sorted(maps.Keys(t.project.Volumes)) {
 		at, v := Path{"volumes", key}, t.project.Volumes[key]
 		t.checkKeys(at, v, "name driver driver_opts external labels", nil)
-		if v.Driver != "" && v.Driver != localDriver {
+		if v.Driver != "" && v.Driver != volumespec.LocalDriver {
 			t.unsupported(at.With("driver"), "%q: want local, the only driver, which keeps the data on one node", v.Driver)
 			if len(v.DriverOpts) > 0 && t.ignores(at.With("driver")) {
 				t.warn(at.With("driver_opts"), "no effect: they are options of the driver %s", v.Driver)

@@ -19,11 +19,11 @@ import (
 func (t *translator) serviceNetworks(at Path, key string, s types.ServiceConfig) (out []*controlv1.NetworkRef) {
 	switch s.NetworkMode {
 	case "", "default", "bridge":
-	case HostNetwork:
+	case clusterspec.HostNetwork:
 		if len(s.Networks) > 0 {
 			t.fault(at.With("network_mode"), "a service in the network of its hosts has no other networks")
 		}
-		return []*controlv1.NetworkRef{{Ref: HostNetwork}}
+		return []*controlv1.NetworkRef{{Ref: clusterspec.HostNetwork}}
 	default:
 		t.unsupported(at.With("network_mode"), "%q: want host, or the networks of the service under networks", s.NetworkMode)
 	}
@@ -44,9 +44,9 @@ func (t *translator) serviceNetworks(at Path, key string, s types.ServiceConfig)
 			ref.Aliases = slices.Clone(settings.Aliases)
 		}
 		switch {
-		case ref.GetRef() != HostNetwork && !t.isBridge(declared, network):
+		case ref.GetRef() != clusterspec.HostNetwork && !t.isBridge(declared, network):
 			ref.Aliases = append(slices.DeleteFunc(ref.Aliases, func(a string) bool { return a == key }), key)
-		case ref.GetRef() == HostNetwork && len(used) > 1:
+		case ref.GetRef() == clusterspec.HostNetwork && len(used) > 1:
 			t.fault(at.With("networks", network), "a service in the network of its hosts has no other networks")
 		}
 		out = append(out, ref)

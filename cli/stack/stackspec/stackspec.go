@@ -28,9 +28,6 @@ const (
 	ImageLabel = "com.docker.stack.image"
 )
 
-// HostNetwork is the network that containers share with their host.
-const HostNetwork = "host"
-
 // defaultNetwork is the network of services without networks. It needs no declaration.
 const defaultNetwork = "default"
 
