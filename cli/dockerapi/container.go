@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -218,24 +219,7 @@ func logDriverToDocker(d *modelv1.LogDriver) *swarm.Driver {
 	if d == nil {
 		return nil
 	}
-	options := map[string]string{}
-	if d.GetMaxSize() != 0 {
-		options["max-size"] = strconv.FormatInt(d.GetMaxSize(), 10)
-	}
-	if d.GetMaxFiles() != 0 {
-		options["max-file"] = strconv.FormatUint(uint64(d.GetMaxFiles()), 10)
-	}
-	if d.GetTag() != "" {
-		options["tag"] = d.GetTag()
-	}
-	if len(d.GetLabels()) > 0 {
-		options["labels"] = strings.Join(d.GetLabels(), ",")
-	}
-	out := &swarm.Driver{Name: d.GetName()}
-	if len(options) > 0 {
-		out.Options = options
-	}
-	return out
+	return &swarm.Driver{Name: d.GetName(), Options: servicespec.LogOptions(d)}
 }
 
 // A fileTarget is the file of a secret or config in a container. Docker has two types for it.

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/servicemode"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -32,7 +33,7 @@ func (s *Server) listServices(r *http.Request) (response, error) {
 	for _, v := range all {
 		svc := dockerService(v, isSet(r, "insertDefaults"))
 		// A service that is being removed has no name, so a client may create the next one.
-		if v.GetService().GetRemoving() || !f.matchService(svc) {
+		if v.GetService().GetRemoving() || !f.matchService(svc, servicemode.Name(v.GetService().GetSpec())) {
 			continue
 		}
 		if !isSet(r, "status") {
@@ -43,16 +44,7 @@ func (s *Server) listServices(r *http.Request) (response, error) {
 	return response{body: out}, nil
 }
 
-func (f filters) matchService(s swarm.Service) bool {
-	mode := "replicated"
-	switch m := s.Spec.Mode; {
-	case m.Global != nil:
-		mode = "global"
-	case m.ReplicatedJob != nil:
-		mode = "replicated-job"
-	case m.GlobalJob != nil:
-		mode = "global-job"
-	}
+func (f filters) matchService(s swarm.Service, mode string) bool {
 	return f.hasPrefix("id", s.ID) && f.hasPrefix("name", s.Spec.Name) && f.hasLabels("label", s.Spec.Labels) && f.has("mode", mode) && f.has("runtime", "container")
 }
 
@@ -228,8 +220,7 @@ func dockerService(v *controlv1.ServiceView, defaults bool) swarm.Service {
 	if isJob(out.Spec.Mode) {
 		out.JobStatus = &swarm.JobStatus{} // clients need it for each job, also before its first run
 	}
-	if runs := svc.GetJob().GetRuns(); len(runs) > 0 {
-		last := runs[len(runs)-1]
+	if last := servicemode.LastRun(svc); last != nil {
 		out.JobStatus = &swarm.JobStatus{JobIteration: swarm.Version{Index: last.GetNumber()}, LastExecution: timeOf(last.GetStartedAt())}
 	}
 	return out

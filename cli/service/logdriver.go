@@ -1,10 +1,10 @@
 package service
 
 import (
-	"strconv"
 	"strings"
 
 	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/internal/servicespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -17,20 +17,7 @@ func newLogDriver(d *modelv1.LogDriver) *logDriver {
 	if d == nil {
 		return nil
 	}
-	out := &logDriver{Name: d.GetName(), Options: map[string]string{}}
-	if d.GetMaxSize() != 0 {
-		out.Options["max-size"] = strconv.FormatInt(d.GetMaxSize(), 10)
-	}
-	if d.GetMaxFiles() != 0 {
-		out.Options["max-file"] = strconv.FormatUint(uint64(d.GetMaxFiles()), 10)
-	}
-	if d.GetTag() != "" {
-		out.Options["tag"] = d.GetTag()
-	}
-	if len(d.GetLabels()) > 0 {
-		out.Options["labels"] = strings.Join(d.GetLabels(), ",")
-	}
-	return out
+	return &logDriver{Name: d.GetName(), Options: servicespec.LogOptions(d)}
 }
 
 func prettyLogDriver(det *formatter.Details, d *modelv1.LogDriver) {

@@ -3,12 +3,11 @@ package stack
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/dockerapi/filter"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 )
@@ -21,7 +20,7 @@ func ps(s *iostreams.Streams) *cli.Command {
 		Flags:     append(formatter.ServiceTasks.TaskFlags(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Before:    oneStack,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			filter, err := formatter.ServiceTasks.Read(c)
+			query, err := formatter.ServiceTasks.Read(c)
 			if err != nil {
 				return err
 			}
@@ -34,9 +33,9 @@ func ps(s *iostreams.Streams) *cli.Command {
 				return iostreams.WithHint(fmt.Errorf("nothing found in stack: %s", name), `"ctl stack ls" lists the stacks`)
 			}
 			for _, v := range found {
-				filter.Services = append(filter.Services, formatter.ID(v.GetService().GetId()))
+				query.Services = append(query.Services, formatter.ID(v.GetService().GetId()))
 			}
-			tasks, now, err := conn.ListTasks(ctx, api, filter, true)
+			tasks, now, err := conn.ListTasks(ctx, api, query, true)
 			if err != nil {
 				return err
 			}
@@ -55,14 +54,14 @@ func services(s *iostreams.Streams) *cli.Command {
 		Flags:     append(formatter.Services.ListFlags(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Before:    oneStack,
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			filter, err := formatter.Services.Read(c)
+			query, err := formatter.Services.Read(c)
 			if err != nil {
 				return err
 			}
 			// The managers return services with any of the labels, so ctl applies the other ones.
-			name, labels := c.Args().First(), filter.GetLabels()
-			filter.Labels = inStack(name).GetLabels()
-			found, err := listServices(ctx, api, filter)
+			name, labels := c.Args().First(), query.GetLabels()
+			query.Labels = inStack(name).GetLabels()
+			found, err := listServices(ctx, api, query)
 			if err != nil {
 				return err
 			}
@@ -72,20 +71,11 @@ func services(s *iostreams.Streams) *cli.Command {
 			}
 			var rows []formatter.Row
 			for _, v := range found {
-				if hasLabels(v.GetService().GetSpec().GetLabels(), labels) {
+				if filter.HasLabels(v.GetService().GetSpec().GetLabels(), labels) {
 					rows = append(rows, formatter.ServiceRow(v))
 				}
 			}
 			return formatter.ServiceTable.Print(s.Out, formatter.OptionsFrom(s, c), rows)
 		}),
 	}
-}
-
-// hasLabels reports whether labels contain all of want, each "key" or "key=value".
-func hasLabels(labels map[string]string, want []string) bool {
-	return !slices.ContainsFunc(want, func(text string) bool {
-		key, value, whole := strings.Cut(text, "=")
-		have, ok := labels[key]
-		return !ok || whole && have != value
-	})
 }

@@ -188,7 +188,8 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	if len(differences) == 0 {
 		request.Spec = was
 	}
-	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword(template)}
+	hasPassword := slices.ContainsFunc(template.GetContainer().GetMounts(), volumespec.HasPassword)
+	u = update{request: request, differences: append(differences, compare(before, after)...), hasPassword: hasPassword}
 	if maps.Equal(before, after) {
 		request.Template = nil
 		if u.hasPassword {
@@ -242,15 +243,6 @@ func withVolumeOptions(t, other *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 		}
 	}
 	return t
-}
-
-func hasPassword(t *modelv1.TaskTemplate) bool {
-	for _, m := range t.GetContainer().GetMounts() {
-		if options := m.GetVolumeOptions()["o"]; volumespec.HidePasswords(options) != options {
-			return true
-		}
-	}
-	return false
 }
 
 // networksOf returns the networks of a service by name, with its aliases.

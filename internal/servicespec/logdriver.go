@@ -2,6 +2,8 @@ package servicespec
 
 import (
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/skep-project/skep/internal/faults"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -40,4 +42,25 @@ func (f *findings) logDriver(d *modelv1.LogDriver) {
 	f.Check(len(d.GetLabels()) <= maxLogLabels, "%d labels for the output: want at most %d", len(d.GetLabels()), maxLogLabels)
 	options := d.GetMaxSize() != 0 || d.GetMaxFiles() != 0 || d.GetTag() != "" || len(d.GetLabels()) > 0
 	f.Check(d.GetName() != LogDriverNone || !options, "log driver none: it has no options")
+}
+
+// LogOptions returns the options of a log driver as Docker spells them, or nil if it has none.
+func LogOptions(d *modelv1.LogDriver) map[string]string {
+	options := map[string]string{}
+	if d.GetMaxSize() != 0 {
+		options["max-size"] = strconv.FormatInt(d.GetMaxSize(), 10)
+	}
+	if d.GetMaxFiles() != 0 {
+		options["max-file"] = strconv.FormatUint(uint64(d.GetMaxFiles()), 10)
+	}
+	if d.GetTag() != "" {
+		options["tag"] = d.GetTag()
+	}
+	if len(d.GetLabels()) > 0 {
+		options["labels"] = strings.Join(d.GetLabels(), ",")
+	}
+	if len(options) == 0 {
+		return nil
+	}
+	return options
 }

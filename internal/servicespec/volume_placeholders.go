@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
@@ -34,23 +35,10 @@ func validateVolumePlaceholders(one placeholder.Task, example *modelv1.TaskTempl
 			faults = append(faults, fmt.Errorf("mount at %s: the options of volume %s are different for each task, so its name must be, too: source=%s-{{.Task.Slot}}",
 				m.GetTarget(), m.GetSource(), m.GetSource()))
 		}
-		if sendsPasswordByLabel(typed.GetVolumeOptions()) {
+		if volumespec.HasPassword(typed) && slices.ContainsFunc(slices.Collect(maps.Values(typed.GetVolumeOptions())), serviceLabel.MatchString) {
 			faults = append(faults, errors.New("mount at "+m.GetTarget()+": the options of a volume with a password cannot contain labels of the service, "+
 				"because a user who changes a label could send the password to another server"))
 		}
 	}
 	return faults
-}
-
-// sendsPasswordByLabel reports whether options have a password, and depend on labels of the service.
-func sendsPasswordByLabel(options map[string]string) bool {
-	if volumespec.HidePasswords(options["o"]) == options["o"] {
-		return false
-	}
-	for _, value := range options {
-		if serviceLabel.MatchString(value) {
-			return true
-		}
-	}
-	return false
 }

@@ -23,6 +23,12 @@ func HidePasswords(text string) string {
 	return mountPassword.ReplaceAllString(text, "${1}"+hiddenPassword)
 }
 
+// HasPassword reports whether the options of a volume contain a password that is not hidden.
+func HasPassword(m *modelv1.Mount) bool {
+	options := m.GetVolumeOptions()["o"]
+	return HidePasswords(options) != options
+}
+
 // VisibleOptions returns the options of a volume as users may see them: without passwords.
 func VisibleOptions(options map[string]string) map[string]string {
 	visible := HidePasswords(options["o"])
@@ -43,7 +49,7 @@ func HasHiddenPassword(options map[string]string) bool {
 // the fields that only managers set.
 func VisibleTemplate(t *modelv1.TaskTemplate) *modelv1.TaskTemplate {
 	if !slices.ContainsFunc(t.GetContainer().GetMounts(), func(m *modelv1.Mount) bool {
-		return m.GetCheckOptions() || m.GetWaitForPin() || HidePasswords(m.GetVolumeOptions()["o"]) != m.GetVolumeOptions()["o"]
+		return m.GetCheckOptions() || m.GetWaitForPin() || HasPassword(m)
 	}) {
 		return t
 	}
