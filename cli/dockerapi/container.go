@@ -222,20 +222,13 @@ func logDriverToDocker(d *modelv1.LogDriver) *swarm.Driver {
 	return &swarm.Driver{Name: d.GetName(), Options: servicespec.LogOptions(d)}
 }
 
-// A fileTarget is the file of a secret or config in a container. Docker has two types for it.
-type fileTarget struct {
-	name, uid, gid string
-	mode           fs.FileMode
-}
+// A fileTarget is the file of a secret or config in a container. Docker has two types for it, with the same fields.
+type fileTarget swarm.SecretReferenceFileTarget
 
 func secretsFromDocker(all []*swarm.SecretReference) (out []*modelv1.FileReference, err error) {
 	var errs []error
 	for _, r := range all {
-		var target *fileTarget
-		if r.File != nil {
-			target = &fileTarget{r.File.Name, r.File.UID, r.File.GID, r.File.Mode}
-		}
-		ref, err := fileFromDocker("secret", r.SecretID, r.SecretName, target)
+		ref, err := fileFromDocker("secret", r.SecretID, r.SecretName, (*fileTarget)(r.File))
 		out, errs = append(out, ref), append(errs, err)
 	}
 	return out, errors.Join(errs...)
@@ -244,11 +237,7 @@ func secretsFromDocker(all []*swarm.SecretReference) (out []*modelv1.FileReferen
 func configsFromDocker(all []*swarm.ConfigReference) (out []*modelv1.FileReference, err error) {
 	var errs []error
 	for _, r := range all {
-		var target *fileTarget
-		if r.File != nil {
-			target = &fileTarget{r.File.Name, r.File.UID, r.File.GID, r.File.Mode}
-		}
-		ref, err := fileFromDocker("config", r.ConfigID, r.ConfigName, target)
+		ref, err := fileFromDocker("config", r.ConfigID, r.ConfigName, (*fileTarget)(r.File))
 		out, errs = append(out, ref), append(errs, err)
 	}
 	return out, errors.Join(errs...)
@@ -258,7 +247,7 @@ func fileFromDocker(kind, digits, name string, target *fileTarget) (*modelv1.Fil
 	if target == nil {
 		return nil, fmt.Errorf("%s %s: it has no file in the container", kind, name)
 	}
-	out := &modelv1.FileReference{Name: name, Target: target.name, Mode: new(uint32(target.mode))}
+	out := &modelv1.FileReference{Name: name, Target: target.Name, Mode: new(uint32(target.Mode))}
 	if digits != "" {
 		x, err := id.Parse(digits)
 		if err != nil {
@@ -267,8 +256,8 @@ func fileFromDocker(kind, digits, name string, target *fileTarget) (*modelv1.Fil
 		out.File = x.Bytes()
 	}
 	var errs [2]error
-	out.Uid, errs[0] = parseOwner(target.uid)
-	out.Gid, errs[1] = parseOwner(target.gid)
+	out.Uid, errs[0] = parseOwner(target.UID)
+	out.Gid, errs[1] = parseOwner(target.GID)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("%s %s: %w", kind, name, err)
 	}
