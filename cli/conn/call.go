@@ -97,6 +97,21 @@ func Change[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (a
 	return a, err
 }
 
+// ChangeInTime is Change with AnswerTimeout as its limit, for one call within a command that may take longer.
+func ChangeInTime[Q, A any](ctx context.Context, c *Conn, method Method[Q, A], q Q) (A, error) {
+	ctx, stop := context.WithTimeoutCause(ctx, AnswerTimeout, context.DeadlineExceeded)
+	defer stop()
+	return Change(ctx, c, method, q)
+}
+
+// changeTries limits how often a change is tried. The conflict of the last try is the error of the command.
+const changeTries = 10
+
+// RetriesConflict reports whether the caller should read an object again and repeat its change, which has returned err. try counts from 1.
+func RetriesConflict(err error, try int) bool {
+	return try < changeTries && (errdefs.IsConflict(err) || errdefs.IsAborted(err))
+}
+
 // An outcome is what the error of a call means for a retry.
 type outcome int
 

@@ -31,7 +31,7 @@ func balance(s *iostreams.Streams) *cli.Command {
 		}, converge.Flags()...),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			api.Waiting("the swarm to plan the moves")
-			resp, err := send(ctx, api, controlv1.ControlClient.BalanceServices,
+			resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.BalanceServices,
 				&controlv1.BalanceServicesRequest{RequestId: conn.RequestID(), Services: c.Args().Slice(), DryRun: c.Bool("dry-run"), MaxMoves: c.Uint64("max")})
 			if err != nil {
 				return objects.ExplainOldManager(err, `"service balance"`)

@@ -46,7 +46,7 @@ func create(s *iostreams.Streams) *cli.Command {
 				return err
 			}
 			api.Waiting("the swarm to accept the service")
-			resp, err := send(ctx, api, controlv1.ControlClient.CreateService,
+			resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.CreateService,
 				&controlv1.CreateServiceRequest{RequestId: conn.RequestID(), Spec: svc, Template: template, RegistryAuth: auth, Networks: networks})
 			if err != nil {
 				return err
@@ -71,11 +71,4 @@ func checkTemplateLevel(ctx context.Context, api *conn.Conn, template *modelv1.T
 		return conn.NeedFeatureLevel(ctx, api, setting, featurelevel.Fourth)
 	}
 	return nil
-}
-
-// send makes one changing call and limits the time for its answer.
-func send[Q, A any](ctx context.Context, api *conn.Conn, method conn.Method[Q, A], q Q) (A, error) {
-	ctx, stop := withAnswerTimeout(ctx)
-	defer stop()
-	return conn.Change(ctx, api, method, q)
 }

@@ -45,11 +45,6 @@ func host(s *iostreams.Streams) spec.Host {
 	return spec.Host{LookupEnv: s.LookupEnv, ReadFile: textfile.Read, Warn: s.Warn}
 }
 
-// withAnswerTimeout limits the time of one call within a command that may take longer.
-func withAnswerTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, conn.AnswerTimeout, context.DeadlineExceeded)
-}
-
 func idOf(v *controlv1.ServiceView) string { return formatter.ID(v.GetService().GetId()) }
 
 // since formats the time since ns for the pretty format.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
@@ -24,9 +23,6 @@ import (
 
 // keepsCredentials describes the result of an update that finds no credentials.
 const keepsCredentials = "so the service keeps its present ones"
-
-// changeTries limits how often a change is retried after a conflicting change.
-const changeTries = 10
 
 func update(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
@@ -176,7 +172,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 			return nil, progress.Goal{}, err
 		}
 		api.Waiting("the swarm to accept the change of service %s", ref)
-		resp, err := send(ctx, api, controlv1.ControlClient.UpdateService, req)
+		resp, err := conn.ChangeInTime(ctx, api, controlv1.ControlClient.UpdateService, req)
 		if err == nil {
 			api.Streams().Warnings(resp.GetWarnings())
 			for _, what := range resp.GetDefaultsChanged() {
@@ -187,7 +183,7 @@ func apply(ctx context.Context, api *conn.Conn, ref string, fill edit) (*control
 			goal.Version = resp.GetVersion()
 			return v, goal, nil
 		}
-		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
+		if !conn.RetriesConflict(err, try) {
 			return nil, progress.Goal{}, err
 		}
 	}

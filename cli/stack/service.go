@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -20,9 +19,6 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// changeTries limits how often a change is retried after a conflicting change.
-const changeTries = 10
 
 // The values of --resolve-image.
 const (
@@ -106,7 +102,7 @@ func tagOf(image string) string {
 }
 
 func (d *deployment) createService(ctx context.Context, request *controlv1.CreateServiceRequest) error {
-	resp, err := send(ctx, d.api, controlv1.ControlClient.CreateService, request)
+	resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.CreateService, request)
 	if err != nil {
 		return err
 	}
@@ -119,14 +115,14 @@ func (d *deployment) createService(ctx context.Context, request *controlv1.Creat
 func (d *deployment) updateService(ctx context.Context, s stackspec.Service, u update) error {
 	auth := u.request.GetRegistryAuth()
 	for try := 1; ; try++ {
-		resp, err := send(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
+		resp, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateService, u.request)
 		if err == nil {
 			d.streams().Warnings(resp.GetWarnings())
 			u.goal.Version = resp.GetVersion()
 			d.deployed = append(d.deployed, progress.Member{ID: string(resp.GetId()), Name: s.Spec.GetName(), Goal: u.goal, Unchanged: len(u.differences) == 0})
 			return nil
 		}
-		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
+		if !conn.RetriesConflict(err, try) {
 			return err
 		}
 		now, err := conn.Read(ctx, d.api, controlv1.ControlClient.GetService, &controlv1.GetServiceRequest{Ref: u.request.GetRef()})

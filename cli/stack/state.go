@@ -258,7 +258,7 @@ func (d *deployment) checkSecrets(ctx context.Context) error {
 		if f.External || f.Kind != modelv1.FileKind_FILE_KIND_SECRET || have == nil || hasFault(d.Faults, f.Path) {
 			continue
 		}
-		_, err := send(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),
+		_, err := conn.ChangeInTime(ctx, d.api, controlv1.ControlClient.UpdateSecret, &controlv1.UpdateSecretRequest{RequestId: conn.RequestID(),
 			Ref: formatter.ID(have.GetId()), Version: have.GetMeta().GetVersion(), Spec: &modelv1.FileSpec{Labels: have.GetSpec().GetLabels()}, SameData: f.Data})
 		switch {
 		case errdefs.IsInvalidArgument(err):

@@ -41,17 +41,10 @@ func (s step) run(ctx context.Context, api *conn.Conn) error {
 // call returns the function of a step that makes one changing call and prints the warnings in the answer.
 func call[Q, A any](api *conn.Conn, method conn.Method[Q, A], q Q) func(context.Context) error {
 	return func(ctx context.Context) error {
-		resp, err := send(ctx, api, method, q)
+		resp, err := conn.ChangeInTime(ctx, api, method, q)
 		if with, ok := any(resp).(interface{ GetWarnings() []string }); ok && err == nil {
 			api.Streams().Warnings(with.GetWarnings())
 		}
 		return err
 	}
-}
-
-// send makes a changing call and limits the time for its answer.
-func send[Q, A any](ctx context.Context, api *conn.Conn, method conn.Method[Q, A], q Q) (A, error) {
-	ctx, stop := context.WithTimeoutCause(ctx, conn.AnswerTimeout, context.DeadlineExceeded)
-	defer stop()
-	return conn.Change(ctx, api, method, q)
 }

@@ -18,9 +18,6 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// changeTries limits how often a change is retried after a conflicting change.
-const changeTries = 10
-
 func update(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:  "update",
@@ -122,7 +119,7 @@ func change(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			}
 			return printUpdated(ctx, api, !resp.GetCluster().GetSpec().GetAutolock() && req.GetSpec().GetAutolock())
 		}
-		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
+		if !conn.RetriesConflict(err, try) {
 			return err
 		}
 	}
