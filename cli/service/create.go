@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/urfave/cli/v2"
@@ -56,11 +57,7 @@ func create(s *iostreams.Streams) *cli.Command {
 			if err := s.Println("%s", id); err != nil || c.Bool("detach") {
 				return err
 			}
-			name := svc.GetName()
-			if name == "" {
-				name = id
-			}
-			return converge.Wait(ctx, c, api, id, name, progress.Goal{NoRun: svc.GetSchedule() != nil})
+			return converge.Wait(ctx, c, api, id, cmp.Or(svc.GetName(), id), progress.Goal{NoRun: svc.GetSchedule() != nil})
 		}),
 	}
 }

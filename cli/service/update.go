@@ -47,8 +47,8 @@ func update(s *iostreams.Streams) *cli.Command {
 				if err := checkFeatureLevel(ctx, c, api); err != nil {
 					return err
 				}
-				if req.LatestDefaults, err = latestDefaults(c); err != nil {
-					return err
+				if req.LatestDefaults = c.IsSet("defaults"); req.LatestDefaults && c.String("defaults") != "latest" {
+					return iostreams.UsageError(`--defaults %q: want "latest"`, c.String("defaults"))
 				}
 				if err := checkNewPrivileges(c, v); err != nil {
 					return err
@@ -61,7 +61,7 @@ func update(s *iostreams.Streams) *cli.Command {
 					return err
 				}
 				return images.pinUpdate(ctx, v.GetTemplate(), req)
-			}, func() error { return s.Println("%s", ref) })
+			})
 		}),
 	}
 }
@@ -101,17 +101,6 @@ func checkNewPrivileges(c *cli.Context, v *controlv1.ServiceView) error {
 	return iostreams.WithHint(fmt.Errorf("service %s has container defaults %d, which allow no new privileges", shortName(v), has), `add "--defaults latest"`)
 }
 
-// latestDefaults parses --defaults.
-func latestDefaults(c *cli.Context) (bool, error) {
-	if !c.IsSet("defaults") {
-		return false, nil
-	}
-	if set := c.String("defaults"); set != "latest" {
-		return false, iostreams.UsageError(`--defaults %q: want "latest"`, set)
-	}
-	return true, nil
-}
-
 func rollback(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",
@@ -119,9 +108,7 @@ func rollback(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "SERVICE",
 		Flags:     converge.Flags(),
 		Before:    oneService,
-		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			return rollBack(ctx, c, api)
-		}),
+		Action:    conn.With(s, rollBack),
 	}
 }
 
@@ -141,19 +128,19 @@ func rollBack(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 		req.Rollback = true
 		req.RegistryAuth, err = newImageFlags(c, api).credentials(ctx, v.GetPreviousTemplate().GetContainer().GetImage(), keepsCredentials)
 		return err
-	}, func() error { return api.Streams().Println("%s", ref) })
+	})
 }
 
 // An edit fills in the changes to a service.
 type edit func(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) error
 
 // change updates a service, reports the result and waits for its tasks.
-func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fill edit, said func() error) error {
+func change(ctx context.Context, c *cli.Context, api *conn.Conn, ref string, fill edit) error {
 	v, goal, err := apply(ctx, api, ref, fill)
 	if err != nil {
 		return err
 	}
-	if err := said(); err != nil || c.Bool("detach") {
+	if err := api.Streams().Println("%s", ref); err != nil || c.Bool("detach") {
 		return err
 	}
 	return converge.Wait(ctx, c, api, idOf(v), ref, goal)
@@ -195,7 +182,7 @@ func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progr
 	was := v.GetService()
 	goal := progress.Goal{Update: req.GetRollback() || req.GetTemplate() != nil || changesNetworks(v, req), Rollback: req.GetRollback()}
 	forced := req.GetTemplate().GetForce() > v.GetTemplate().GetForce()
-	goal.NoRun = !forced && scheduled(was.GetSpec(), req)
+	goal.NoRun = !forced && cmp.Or(req.GetSpec(), was.GetSpec()).GetSchedule() != nil // a rollback has no spec, and keeps the schedule
 	scales := was.GetSpec().GetReplicated().GetReplicas() != req.GetSpec().GetReplicated().GetReplicas()
 	switch state := was.GetUpdate().GetState(); {
 	case goal.Update:
@@ -205,14 +192,6 @@ func goalOf(v *controlv1.ServiceView, req *controlv1.UpdateServiceRequest) progr
 		goal.Update, goal.Rollback = true, state == modelv1.UpdateState_UPDATE_STATE_ROLLBACK_STARTED
 	}
 	return goal
-}
-
-// scheduled reports whether a job has a schedule after req.
-func scheduled(was *modelv1.ServiceSpec, req *controlv1.UpdateServiceRequest) bool {
-	if req.GetSpec() == nil { // a rollback keeps it
-		return was.GetSchedule() != nil
-	}
-	return req.GetSpec().GetSchedule() != nil
 }
 
 // shortName returns the service's name, or its id if it has no name.
