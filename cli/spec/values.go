@@ -2,6 +2,7 @@ package spec
 
 import (
 	"fmt"
+	"maps"
 	"math/big"
 	"net/netip"
 	"slices"
@@ -172,9 +173,7 @@ func splitWords(line string) (words []string, whole bool) {
 // pairs parses "key=value" or "key" into a copy of onto.
 func (p *parser) pairs(name string, onto map[string]string) map[string]string {
 	out := map[string]string{}
-	for k, v := range onto {
-		out[k] = v
-	}
+	maps.Copy(out, onto)
 	for _, text := range p.f.StringSlice(name) {
 		k, v, _ := strings.Cut(text, "=")
 		k = strings.TrimSpace(k)

@@ -21,12 +21,8 @@ import (
 // Check returns one error with all faults of a new network. It accepts Docker's option
 // "encrypted", because the managers accept it while the swarm encrypts all networks.
 func Check(spec *modelv1.NetworkSpec) error {
-	options := make(map[string]string)
-	for key, value := range spec.GetOptions() {
-		if key != clusterspec.EncryptedOption {
-			options[key] = value
-		}
-	}
+	options := maps.Clone(spec.GetOptions())
+	delete(options, clusterspec.EncryptedOption)
 	_, _, err := Complete(&modelv1.NetworkSpec{Name: spec.GetName(), Labels: spec.GetLabels(), Subnets: spec.GetSubnets(), Options: options})
 	return err
 }

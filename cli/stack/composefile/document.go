@@ -179,21 +179,15 @@ func (f *File) At(path ...string) Place {
 func (f *File) find(path []string) (place Place, depth int) {
 	depth = -1
 	for i, d := range f.documents {
-		if line, found := d.line(path); found >= depth {
+		if _, line, found := d.lookUp(path); found >= depth {
 			place, depth = Place{d.file, line, i}, found
 		}
 	}
 	return place, depth
 }
 
-// line returns the line of a setting or of the closest one above it, and how many elements of the path lead
+// lookUp returns the value and the line of a setting or of the closest one above it, and how many elements of the path lead
 // to it.
-func (d document) line(path []string) (line, depth int) {
-	_, line, depth = d.lookUp(path)
-	return line, depth
-}
-
-// lookUp returns what line returns, and the value of that setting.
 func (d document) lookUp(path []string) (n *yaml.Node, line, depth int) {
 	n, line = d.root, d.root.Line
 	for depth < len(path) {

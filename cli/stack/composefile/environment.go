@@ -21,11 +21,7 @@ import (
 // directory with this name is often a virtual environment of Python. The errors and warnings contain no
 // values, because these can be secrets.
 func (f *File) readEnvironment(path string, environ []string) error {
-	process := make(map[string]string, len(environ))
-	for _, text := range environ {
-		key, value, _ := strings.Cut(text, "=")
-		process[key] = value
-	}
+	process := types.NewMapping(environ)
 	text, err := textfile.Read(path, maxBytes)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !isDirectory(path) {
 		return err

@@ -1,6 +1,7 @@
 package composefile
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -65,10 +66,8 @@ func mergeParts(definitions any) {
 
 // merge returns the entries of both maps. Those of the second one win.
 func merge(a, b map[string]any) map[string]any {
-	out := maps.Clone(a)
-	if out == nil {
-		out = map[string]any{}
-	}
+	out := map[string]any{}
+	maps.Copy(out, a)
 	maps.Copy(out, b)
 	return out
 }
@@ -217,19 +216,14 @@ func (f finding) wantsScalar() bool {
 }
 
 func (f finding) place(d document, number int) Place {
-	line, _ := d.line(f.path)
+	_, line, _ := d.lookUp(f.path)
 	return Place{d.file, line, number}
 }
 
 // typeNames are the names of types in YAML.
 var typeNames = map[string]string{"object": "mapping", "array": "list", "string": "text", "null": "nothing", "boolean": "true or false", "integer": "whole number"}
 
-func typeName(name string) string {
-	if known := typeNames[name]; known != "" {
-		return known
-	}
-	return name
-}
+func typeName(name string) string { return cmp.Or(typeNames[name], name) }
 
 // message returns what is wrong with the setting.
 func (f finding) message() string {

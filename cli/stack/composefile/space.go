@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,12 +39,7 @@ func (f *File) checkSpaces() error {
 // noBreakSpaceBefore returns the last line before that of a syntax error that has a no-break space, if the text is valid
 // with normal spaces. Otherwise it returns 0.
 func noBreakSpaceBefore(text []byte, line int) int {
-	decoder := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(text, []byte(textfile.NoBreakSpace), []byte(" "))))
-	var err error
-	for err == nil {
-		err = decoder.Decode(&yaml.Node{})
-	}
-	if !errors.Is(err, io.EOF) {
+	if _, err := decode("", bytes.ReplaceAll(text, []byte(textfile.NoBreakSpace), []byte(" "))); err != nil {
 		return 0
 	}
 	lines := bytes.Split(text, []byte("\n"))

@@ -1,6 +1,7 @@
 package stackspec
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -73,11 +74,7 @@ func isSet(v reflect.Value) bool {
 func choose[T any](t *translator, at Path, text string, values map[string]T) (value T) {
 	value, ok := values[text]
 	if !ok && text != "" {
-		want := make([]string, 0, len(values))
-		for word := range values {
-			want = append(want, word)
-		}
-		slices.Sort(want)
+		want := slices.Sorted(maps.Keys(values))
 		t.fault(at, "%q: want %s", text, strings.Join(want, " or "))
 	}
 	return value
