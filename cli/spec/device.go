@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -102,9 +103,7 @@ func (p *parser) addGenericResources(t *modelv1.TaskTemplate, name string) {
 	if len(more) == 0 {
 		return
 	}
-	if t.Reservations == nil {
-		t.Reservations = &modelv1.Resources{}
-	}
+	t.Reservations = cmp.Or(t.Reservations, &modelv1.Resources{})
 	if t.Reservations.Generic == nil {
 		t.Reservations.Generic = map[string]int64{}
 	}

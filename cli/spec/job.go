@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -52,9 +53,7 @@ func (p *parser) job(svc *modelv1.ServiceSpec) {
 }
 
 func (p *parser) schedule(svc *modelv1.ServiceSpec) {
-	if svc.Schedule == nil {
-		svc.Schedule = &modelv1.Schedule{}
-	}
+	svc.Schedule = cmp.Or(svc.Schedule, &modelv1.Schedule{})
 	s := svc.Schedule
 	if p.f.IsSet("schedule") {
 		s.Cron = strings.Join(strings.Fields(p.f.String("schedule")), " ")

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -75,9 +76,7 @@ func (p *parser) changePlacement(tpl *modelv1.TaskTemplate) {
 	if !p.any("constraint-add", "constraint-rm", "placement-pref-add", "placement-pref-rm") {
 		return
 	}
-	if tpl.Placement == nil {
-		tpl.Placement = &modelv1.Placement{}
-	}
+	tpl.Placement = cmp.Or(tpl.Placement, &modelv1.Placement{})
 	pl := tpl.Placement
 	pl.Constraints = union(remove(p, "constraint-rm", pl.Constraints, withoutSpaces),
 		p.f.StringSlice("constraint-add"))

@@ -30,10 +30,7 @@ func (p *parser) logDriver(t *modelv1.TaskTemplate) {
 	if !p.any("log-driver", "log-opt") {
 		return
 	}
-	d := &modelv1.LogDriver{Name: "local"}
-	if t.GetLogDriver() != nil {
-		d = t.GetLogDriver()
-	}
+	d := cmp.Or(t.GetLogDriver(), &modelv1.LogDriver{Name: "local"})
 	if p.f.IsSet("log-driver") {
 		switch name := strings.ToLower(strings.TrimSpace(p.f.String("log-driver"))); name {
 		case "", "local", "json-file":

@@ -10,6 +10,7 @@
 package spec
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -99,9 +100,7 @@ func (p *parser) warnOfMisplacedFlag(args []string) {
 func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) (*modelv1.ServiceSpec, *modelv1.TaskTemplate, error) {
 	was := tpl
 	svc, tpl = proto.CloneOf(svc), proto.CloneOf(tpl)
-	if tpl.Container == nil {
-		tpl.Container = &modelv1.ContainerSpec{}
-	}
+	tpl.Container = cmp.Or(tpl.Container, &modelv1.ContainerSpec{})
 	p := &parser{f: f, host: host}
 	p.refuseUnsupported(forUpdate)
 	if f.IsSet("image") {
@@ -243,9 +242,7 @@ func (p *parser) common(svc *modelv1.ServiceSpec, tpl *modelv1.TaskTemplate) {
 	p.job(svc)
 	p.endpointMode(svc)
 	if p.f.IsSet("replicas-max-per-node") {
-		if tpl.Placement == nil {
-			tpl.Placement = &modelv1.Placement{}
-		}
+		tpl.Placement = cmp.Or(tpl.Placement, &modelv1.Placement{})
 		tpl.Placement.MaxReplicasPerNode = p.count("replicas-max-per-node")
 	}
 }
@@ -271,9 +268,7 @@ func (p *parser) container(c *modelv1.ContainerSpec) {
 
 func (p *parser) resources(tpl *modelv1.TaskTemplate) {
 	if p.any("limit-cpu", "limit-memory", "limit-pids", "memory-swap", "memory-swappiness") {
-		if tpl.Limits == nil {
-			tpl.Limits = &modelv1.Limits{}
-		}
+		tpl.Limits = cmp.Or(tpl.Limits, &modelv1.Limits{})
 		set(p, &tpl.Limits.NanoCpus, "limit-cpu", p.cpus)
 		set(p, &tpl.Limits.MemoryBytes, "limit-memory", p.bytes)
 		if p.f.IsSet("limit-pids") {
@@ -282,9 +277,7 @@ func (p *parser) resources(tpl *modelv1.TaskTemplate) {
 		p.swap(tpl.Limits)
 	}
 	if p.any("reserve-cpu", "reserve-memory") {
-		if tpl.Reservations == nil {
-			tpl.Reservations = &modelv1.Resources{}
-		}
+		tpl.Reservations = cmp.Or(tpl.Reservations, &modelv1.Resources{})
 		set(p, &tpl.Reservations.NanoCpus, "reserve-cpu", p.cpus)
 		set(p, &tpl.Reservations.MemoryBytes, "reserve-memory", p.bytes)
 	}

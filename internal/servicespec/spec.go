@@ -113,9 +113,7 @@ func (f *findings) restart(r *modelv1.RestartPolicy) *modelv1.RestartPolicy {
 	if r == nil {
 		r = &modelv1.RestartPolicy{Delay: int64(DefaultRestartDelay)}
 	}
-	if r.GetCondition() == modelv1.RestartCondition_RESTART_CONDITION_UNSPECIFIED {
-		r.Condition = modelv1.RestartCondition_RESTART_CONDITION_ANY
-	}
+	r.Condition = cmp.Or(r.GetCondition(), modelv1.RestartCondition_RESTART_CONDITION_ANY)
 	_, known := modelv1.RestartCondition_name[int32(r.GetCondition())]
 	f.Check(known, "restart condition: want none, on-failure or any")
 	f.duration("restart delay", r.GetDelay())
@@ -169,9 +167,7 @@ const maxPort = 65535
 // ports validates published ports and fills in the protocol. Managers choose a published port that is 0.
 func (f *findings) ports(all []*modelv1.PublishedPort) {
 	for _, p := range all {
-		if p.GetProtocol() == modelv1.PortProtocol_PORT_PROTOCOL_UNSPECIFIED {
-			p.Protocol = modelv1.PortProtocol_PORT_PROTOCOL_TCP
-		}
+		p.Protocol = cmp.Or(p.GetProtocol(), modelv1.PortProtocol_PORT_PROTOCOL_TCP)
 		_, known := modelv1.PortProtocol_name[int32(p.GetProtocol())]
 		f.Check(known, "port %d: want the protocol tcp or udp", p.GetPublished())
 		f.Check(p.GetPublished() <= maxPort, "port %d: want 1 to %d", p.GetPublished(), maxPort)

@@ -8,6 +8,7 @@
 package servicespec
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -70,9 +71,7 @@ func (f *findings) platforms(p *modelv1.Placement) {
 
 func (f *findings) container(c *modelv1.ContainerSpec) {
 	c.Image = f.image(c.GetImage())
-	if c.GetStopGracePeriod() == 0 {
-		c.StopGracePeriod = int64(DefaultStopGrace)
-	}
+	c.StopGracePeriod = cmp.Or(c.GetStopGracePeriod(), int64(DefaultStopGrace))
 	f.duration("stop grace period", c.GetStopGracePeriod())
 	if sig := c.GetStopSignal(); sig != "" {
 		_, err := signal.ParseSignal(sig)
