@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -16,9 +15,6 @@ import (
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
-
-// changeTries limits how often an update is retried after a conflicting change.
-const changeTries = 10
 
 func create(s *iostreams.Streams) *cli.Command {
 	defaults, _ := teamspec.Complete(nil) // its only fault is the missing name
@@ -131,7 +127,7 @@ func updateTeam(ctx context.Context, c *cli.Context, api *conn.Conn, added *mode
 		resp, err := conn.Change(ctx, api, controlv1.ControlClient.UpdateTeam, &controlv1.UpdateTeamRequest{
 			RequestId: conn.RequestID(), Ref: c.Args().First(), Version: old.GetMeta().GetVersion(), Spec: next, DryRun: dryRun,
 		})
-		if try == changeTries || !errdefs.IsConflict(err) && !errdefs.IsAborted(err) {
+		if !conn.RetriesConflict(err, try) {
 			return resp.GetChange(), err
 		}
 	}
