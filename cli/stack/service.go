@@ -177,7 +177,7 @@ func (d *deployment) newUpdate(old *controlv1.ServiceView, s stackspec.Service) 
 	before, after := networks.with(templateSettings(completeTemplate)), wantedNetworks.with(templateSettings(template))
 	ignoreNoNewPrivileges(before, after, wasTemplate.GetDefaults())
 	if d.have.team != nil && !maps.Equal(before, after) { // as the leader does
-		teamspec.LimitTasks(template)
+		teamspec.LimitTasks(template, wasTemplate)
 		after = wantedNetworks.with(templateSettings(template))
 	}
 	differences := compare(settingsOf(completeSpec), settingsOf(spec))

@@ -107,9 +107,11 @@ const (
 // do not count against the task's memory limit.
 const MaxTaskFileBytes = 16 << 20
 
-// LimitTasks gives a template of a team the limits for memory and processes that it lacks. The caller owns t.
-func LimitTasks(t *modelv1.TaskTemplate) {
+// LimitTasks gives a template of a team the limits for memory and processes that it lacks: those of the running template, which may be
+// nil, or else the defaults. So a stack file without limits does not take the memory of a service away. The caller owns t.
+func LimitTasks(t, running *modelv1.TaskTemplate) {
 	t.Limits = cmp.Or(t.GetLimits(), &modelv1.Limits{})
-	t.Limits.MemoryBytes = cmp.Or(t.GetLimits().GetMemoryBytes(), max(defaultMemory, t.GetReservations().GetMemoryBytes()))
-	t.Limits.Pids = cmp.Or(max(0, t.GetLimits().GetPids()), defaultProcesses)
+	memory := cmp.Or(running.GetLimits().GetMemoryBytes(), defaultMemory)
+	t.Limits.MemoryBytes = cmp.Or(t.GetLimits().GetMemoryBytes(), max(memory, t.GetReservations().GetMemoryBytes()))
+	t.Limits.Pids = cmp.Or(max(0, t.GetLimits().GetPids()), max(0, running.GetLimits().GetPids()), defaultProcesses)
 }

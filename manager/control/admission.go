@@ -84,7 +84,7 @@ var admissionSteps = []struct {
 	{(*admission).revise, anyOrigin},
 	{(*admission).checkTeamRules, anyRequest},
 	{(*admission).claimNetworksAndFiles, anyOrigin},
-	{(*admission).publishPorts, anyRequest},
+	{(*admission).publishPorts, anyRequest | teamRules},
 	{(*admission).keepClientData, anyRequest},
 	{(*admission).store, anyOrigin},
 	{(*admission).checkTeamLimits, anyRequest},

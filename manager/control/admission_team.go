@@ -66,7 +66,7 @@ func (a *admission) refuseForeignFiles(ft fileType, refs []*modelv1.FileReferenc
 // limitTasksOfTeam leaves an unchanged template as it is, so that an adopted service without a limit for processes scales without a restart.
 func (a *admission) limitTasksOfTeam() error {
 	if a.team != nil && a.template != nil && !proto.Equal(a.template, a.running) {
-		teamspec.LimitTasks(a.template)
+		teamspec.LimitTasks(a.template, a.running)
 	}
 	return nil
 }

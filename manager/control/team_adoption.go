@@ -22,15 +22,12 @@ import (
 // maxObstacles limits the objects that the refusal of a team's settings names. It counts the others.
 const maxObstacles = 20
 
-const (
-	outsideConstraint = "does not satisfy "
-	silentNode        = "does not answer, so its volumes are unknown"
-)
+const silentNode = "does not answer, so its volumes are unknown"
 
 // remedies has hints for the obstacles that most adoptions meet.
 var remedies = []struct{ obstacle, hint string }{
 	{teamspec.NoMemoryLimit, "set a limit with: ctl service update --limit-memory SIZE SERVICE"},
-	{outsideConstraint, "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
+	{"does not satisfy", "move tasks with: ctl service update --constraint-add CONSTRAINT SERVICE"},
 	{silentNode, "wait for a node that is down, or remove it: ctl node rm --force NODE"},
 }
 
@@ -149,18 +146,14 @@ func (c *teamChange) checkTask(service string, t *store.Task) {
 	if !c.adopts(service) {
 		return
 	}
-	n, fault := c.tx.Node(t.Node), ""
-	switch violated := teams.ViolatedConstraint(c.team, n); {
-	case violated != "":
-		fault = outsideConstraint + violated
-	case featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth:
-		fault = "runs an older version"
-	case c.silent[t.Node] != "" && slices.ContainsFunc(c.tx.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), featurelevel.IsVolume):
+	n := c.tx.Node(t.Node)
+	fault := teams.NodeFault(c.team, n)
+	if fault == "" && c.silent[t.Node] != "" && slices.ContainsFunc(c.tx.Revision(t.Service, t.Revision).GetTemplate().GetContainer().GetMounts(), featurelevel.IsVolume) {
 		fault = silentNode
-	default:
-		return
 	}
-	c.obstacles = append(c.obstacles, fmt.Sprintf("service %s has a task on node %s, which %s", service, display.NodeName(n), fault))
+	if fault != "" {
+		c.obstacles = append(c.obstacles, fmt.Sprintf("service %s has a task on node %s, which %s", service, display.NodeName(n), fault))
+	}
 }
 
 func (c *teamChange) refusal() error {

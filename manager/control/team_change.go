@@ -100,6 +100,7 @@ func (c *teamChange) write() error {
 		}
 	}
 	c.warn()
+	c.warnOfStrandedObjects()
 	return c.setDeadlines()
 }
 
@@ -192,4 +193,27 @@ func (c *teamChange) warn() {
 	} else {
 		c.warnIf(len(nodes) == 0, "no task of team %s runs, because no node satisfies %s", name, strings.Join(spec.GetConstraints(), " and "))
 	}
+}
+
+// warnOfStrandedObjects names the services and pinned volumes that the team's constraints leave without a node. An idle one, such as a
+// scheduled job, would fail only when it is needed.
+func (c *teamChange) warnOfStrandedObjects() {
+	if len(c.fittingNodes()) == 0 { // warn has said so
+		return
+	}
+	var stranded []string
+	base, part := c.tx.Base(), teams.Part(c.tx.Snapshot, c.team)
+	for svc := range part.Services() {
+		name, target := svc.GetSpec().GetName(), part.Revision(idOf(svc.GetId()), svc.GetTarget())
+		if !svc.GetRemoving() && !teams.HasNode(base, c.team, target) && teams.HasNode(base, base.TeamOf(name), target) {
+			stranded = append(stranded, "service "+name)
+		}
+	}
+	for v := range part.Volumes() {
+		if n := base.Node(idOf(v.GetNode())); n != nil && teams.NodeFault(c.team, n) != "" && teams.NodeFault(base.TeamOf(v.GetName()), n) == "" {
+			stranded = append(stranded, "volume "+v.GetName()+" on "+display.NodeName(n))
+		}
+	}
+	slices.Sort(stranded)
+	c.warnIf(len(stranded) > 0, "with %s, no task can run for: %s", strings.Join(c.team.GetSpec().GetConstraints(), " and "), rpc.OneLine(strings.Join(stranded, ", "), display.MaxText))
 }

@@ -126,6 +126,44 @@ func TestAnAllowanceEndsOnlyUnusedAndTakesTheRollbackWithIt(t *testing.T) {
 	})
 }
 
+func TestAWithdrawnPortIsFreeWithTheRollbackThatHadIt(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		const port = "template {host_ports {published: 80 target: 80}}"
+		w.must(w.team("shop", `allow: "port=80"`))
+		w.must(w.service(w.as("shop"), "shop_a", port))
+		w.must(nil, w.Update("shop_a", func(r *controlv1.UpdateServiceRequest) { r.Template.HostPorts = nil }))
+		w.run()
+		w.must(w.updateTeam("shop", ""))
+		w.must(w.service(w.Server, "proxy", port))
+	})
+}
+
+func TestAnUpdateWithoutLimitsKeepsThoseOfTheService(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.service(w.Server, "shop_db", `networks {ref: "isolated"} template {limits {memory_bytes: 6442450944}}`))
+	w.must(w.team("shop", ""))
+	w.must(nil, w.Update("shop_db", func(r *controlv1.UpdateServiceRequest) { r.Template.Limits = nil }))
+	if got := w.View("shop_db").GetTemplate().GetLimits(); got.GetMemoryBytes() != 6<<30 || got.GetPids() != 4096 {
+		t.Errorf("got %v, want 6 GiB and the default for processes", got)
+	}
+}
+
+func TestAnAdoptionNamesTheIdleObjectsThatLoseTheirNodes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const nightly = `spec {replicated_job {completions: 1} schedule {cron: "0 3 * * *"}} `
+	w.must(w.service(w.Server, "shop_backup", nightly+strings.ReplaceAll(onWorkers, "worker", "manager")))
+	w.must(w.service(w.Server, "shop_report", nightly+onWorkers))
+	w.PutVolume(1, "shop_data", 1, false)
+	change, err := w.team("shop", "")
+	w.must(change, err)
+	if want := "with node.role==worker, no task can run for: service shop_backup, volume shop_data on dev01"; !slices.Contains(change.GetWarnings(), want) {
+		t.Errorf("got the warnings %q, want %q", change.GetWarnings(), want)
+	}
+}
+
 func TestATeamIsRemovedOnlyWithoutUsersAndLeavesItsObjects(t *testing.T) {
 	t.Parallel()
 	w, user := newWorld(t), swarmtest.Num(9).Bytes()

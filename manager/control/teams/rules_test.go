@@ -100,23 +100,6 @@ func TestNotEvenAnAdminSharesAHostPortOfATeam(t *testing.T) {
 	}
 }
 
-func TestATeamTakesNoVolumeFromAServiceWithoutATeam(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
-	w.must(w.team("shop", ""))
-	w.must(w.as("shop").CreateVolume(w.Ctx(), parse(t, &controlv1.CreateVolumeRequest{}, `name: "shop_data" node: "dev02" options {key: "pin" value: "true"}`)))
-	w.must(w.service(w.Server, "backup", `template {container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`))
-	s := w.as("shop")
-	_, removal := s.RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`))
-	_, unpin := s.UnpinVolume(w.Ctx(), parse(t, &controlv1.UnpinVolumeRequest{}, `ref: "shop_data"`))
-	_, move := s.MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev03"`))
-	for _, err := range []error{removal, unpin, move} {
-		w.WantRefusal(err, errdefs.IsFailedPrecondition, "volume shop_data is in use by a service without a team", "ask an admin")
-	}
-	w.must(w.RemoveService(w.Ctx(), parse(t, &controlv1.RemoveServiceRequest{}, `ref: "backup"`)))
-	w.must(s.RemoveVolume(w.Ctx(), parse(t, &controlv1.RemoveVolumeRequest{}, `ref: "shop_data"`)))
-}
-
 func TestNoTwoTeamsGetOneHostName(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -191,6 +174,9 @@ func TestVolumesOfATeamFollowItsRulesAndConstraints(t *testing.T) {
 	}
 	_, err = w.as("shop").MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev01"`))
 	w.WantRefusal(err, errdefs.IsPermissionDenied, "node dev01 does not satisfy", "")
+	w.describe(3, 3, nil)
+	_, err = w.as("shop").MoveVolume(w.Ctx(), parse(t, &controlv1.MoveVolumeRequest{}, `ref: "shop_data" node: "dev03"`))
+	w.WantRefusal(err, errdefs.IsPermissionDenied, "node dev03 runs an older version", "")
 }
 
 func TestTasksOfATeamLeaveAPromotedNodeAndAvoidOlderAgents(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/teamspec"
@@ -78,6 +79,32 @@ func ViolatedConstraint(team *modelv1.Team, n *modelv1.Node) string {
 		return err.Error()
 	}
 	return g.ViolatedConstraint(new(schedule.NodeOf(n)))
+}
+
+// NodeFault returns why a node gets no task of a team, such as "runs an older version", or "". team may be nil.
+func NodeFault(team *modelv1.Team, n *modelv1.Node) string {
+	if c := ViolatedConstraint(team, n); c != "" {
+		return "does not satisfy " + c
+	}
+	if team != nil && featurelevel.OfNode(n.GetDescription()) < featurelevel.Fourth {
+		return "runs an older version"
+	}
+	return ""
+}
+
+// HasNode reports whether a node satisfies the constraints of a revision and of a team, which may be nil.
+func HasNode(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) bool {
+	return suitableNodes(snap, team, r) > 0
+}
+
+func suitableNodes(snap *store.Snapshot, team *modelv1.Team, r *modelv1.Revision) (count uint64) {
+	g, _ := schedule.GroupOf(idOf(r.GetService()), r, team) // with an unreadable placement, more nodes count
+	for n := range snap.Nodes() {
+		if g.ViolatedConstraint(new(schedule.NodeOf(n))) == "" {
+			count++
+		}
+	}
+	return count
 }
 
 // idOf converts the id of a stored object, which the store has validated.

@@ -11,7 +11,6 @@ import (
 	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
-	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -71,17 +70,11 @@ func possibleTasks(snap *store.Snapshot, team *modelv1.Team, svc *modelv1.Servic
 }
 
 // concurrentTasks returns how many tasks of a revision can run at the same time.
-func concurrentTasks(snap *store.Snapshot, team *modelv1.Team, spec *modelv1.ServiceSpec, r *modelv1.Revision) (tasks uint64) {
+func concurrentTasks(snap *store.Snapshot, team *modelv1.Team, spec *modelv1.ServiceSpec, r *modelv1.Revision) uint64 {
 	if job := spec.GetReplicatedJob(); !servicemode.HasNodeSlots(spec) {
 		return spec.GetReplicated().GetReplicas() + min(job.GetCompletions(), cmp.Or(job.GetMaxConcurrent(), job.GetCompletions()))
 	}
-	g, _ := schedule.GroupOf(idOf(r.GetService()), r, team) // with an unreadable placement, more nodes count
-	for n := range snap.Nodes() {
-		if g.ViolatedConstraint(new(schedule.NodeOf(n))) == "" {
-			tasks++
-		}
-	}
-	return max(1, tasks)
+	return max(1, suitableNodes(snap, team, r))
 }
 
 // A volumeMount is a mount of a named volume.

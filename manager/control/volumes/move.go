@@ -163,7 +163,7 @@ func (m *volumeMove) check(snap *store.Snapshot, v *modelv1.Volume) error {
 	case snap.Node(idOf(v.GetNode())) == nil:
 		return refuse("to give up its data, use: ctl volume unpin "+name, "volume %s cannot be moved: its node was removed from the swarm", name)
 	}
-	if err := cmp.Or(checkTeamNode(snap, name, m.to), checkUsers(snap, v), checkUnusedByOthers(snap, v.GetNode(), name)); err != nil {
+	if err := cmp.Or(checkTeamNode(snap, name, m.to), checkUsers(snap, v)); err != nil {
 		return err
 	}
 	for _, n := range []*modelv1.Node{snap.Node(idOf(v.GetNode())), m.to} {

@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"slices"
 	"sync"
 
 	"github.com/containerd/errdefs"
@@ -36,23 +35,10 @@ func checkTeamRules(snap *store.Snapshot, self id.ID, m *modelv1.Mount, labels m
 	return err
 }
 
-// checkUnusedByOthers returns an error if the caller is the user of a team, and a service without a team mounts the volume on a node.
-// Such a user may not remove, unpin or move it.
-func checkUnusedByOthers(snap *store.Snapshot, node []byte, name string) error {
-	if !snap.IsForTeams() {
-		return nil
-	}
-	v := &controlv1.VolumeView{Node: node, Volume: &modelv1.NodeVolume{Name: name}}
-	if addNamingServices(snap.Whole(), v); !slices.ContainsFunc(v.GetServices(), func(service string) bool { return !snap.InScope(service) }) {
-		return nil
-	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s is in use by a service without a team", name), "ask an admin, who sees that service with: ctl volume ls")
-}
-
-// checkTeamNode returns an error if the constraints of its team keep a volume from the node.
+// checkTeamNode returns an error if no task of its team could use a volume on the node.
 func checkTeamNode(snap *store.Snapshot, volume string, n *modelv1.Node) error {
-	if c := teams.ViolatedConstraint(snap.TeamOf(volume), n); c != "" {
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "volume %s: node %s does not satisfy %s", volume, display.NodeName(n), c),
+	if fault := teams.NodeFault(snap.TeamOf(volume), n); fault != "" {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "volume %s: node %s %s", volume, display.NodeName(n), fault),
 			`choose another node; "ctl node ls" lists them`)
 	}
 	return nil

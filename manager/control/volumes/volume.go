@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -241,7 +240,7 @@ func (s *Server) RemoveVolume(ctx context.Context, msg *controlv1.RemoveVolumeRe
 	if v.GetFault() != "" {
 		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "volume %s cannot be deleted: %s", name, v.GetFault()), faultHint(snap, v))
 	}
-	if err := cmp.Or(checkUnused(snap, msg.GetRef(), v), checkUnusedByOthers(snap, v.GetNode(), name)); err != nil {
+	if err := checkUnused(snap, msg.GetRef(), v); err != nil {
 		return nil, err
 	}
 	if v.GetPinned() {
@@ -325,7 +324,7 @@ func (s *Server) UnpinVolume(ctx context.Context, msg *controlv1.UnpinVolumeRequ
 		if v == nil {
 			return id.ID{}, rpc.Refuse(rpc.Errorf(errdefs.ErrNotFound, "volume %s not found among the pinned volumes", msg.GetRef()), `"ctl volume ls" lists them`)
 		}
-		return idOf(v.GetId()), checkUnusedByOthers(snap, v.GetNode(), v.GetName())
+		return idOf(v.GetId()), nil
 	}
 	_, err := request.Change(ctx, s.cfg.DB, msg, find, func(tx *store.Tx, x id.ID) error {
 		resp.Warnings = nil
