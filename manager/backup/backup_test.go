@@ -210,6 +210,7 @@ func TestCheckFindsInconsistencies(t *testing.T) {
 		"use of an unknown secret": {changed(func(s *sample) *logv1.Operation {
 			return claim(store.InUse(store.KindSecret), store.InUseKey(other, s.web), s.web)
 		}), "uses secret " + other.String() + ", and one of them does not exist"},
+		"stack without team":         {one(claim(store.ClaimTeamStack, "shop", other)), `the stack "shop" belongs to team`},
 		"claim without owner":        {one(claim("x", "80", other)), "which does not exist"},
 		"port without service":       {one(claim(store.ClaimPort, "tcp/80", other)), "the port tcp/80 belongs to service"},
 		"port that is not published": {changed(func(s *sample) *logv1.Operation { return claim(store.ClaimPort, "tcp/80", s.web) }), "or does not publish it"},

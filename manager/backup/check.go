@@ -34,6 +34,7 @@ func (im *Image) Check(now time.Time) []string {
 	c.tasks()
 	c.networks()
 	c.files()
+	c.teams()
 	c.claims()
 	if c.omitted > 0 {
 		c.problems = append(c.problems, fmt.Sprintf("%d more problems", c.omitted))
@@ -227,6 +228,16 @@ func (c *checker) files() {
 	}
 }
 
+// teams checks that each team has the claims by which its rules apply to its objects.
+func (c *checker) teams() {
+	for t := range c.snap.Teams() {
+		c.checkVersions("team "+t.GetSpec().GetName(), t.GetMeta())
+		for _, stack := range t.GetSpec().GetStacks() {
+			c.checkClaim(store.ClaimTeamStack, stack, asID(t.GetId()))
+		}
+	}
+}
+
 // overlaps reports whether a subnet of n overlaps with a range of addresses.
 func overlaps(n *modelv1.Network, text string) bool {
 	block, err := netip.ParsePrefix(text)
@@ -274,6 +285,9 @@ func (c *checker) claims() {
 			}
 			c.require(err == nil && exists && c.snap.Service(owner) != nil, "service %s uses %s %s, and one of them does not exist",
 				owner.Short(), strings.TrimSuffix(cl.GetKind(), "-in-use"), used)
+		case store.ClaimTeamStack, store.ClaimTeamUse: // the name of a team is one of its stacks
+			c.require(slices.Contains(c.snap.Team(owner).GetSpec().GetStacks(), cl.GetKey()), "the stack %q belongs to team %s, which does not exist or has other stacks", cl.GetKey(), owner.Short())
+		case store.ClaimTeamRules: // only its version matters
 		case store.ClaimPort:
 			c.require(c.publishes(owner, cl.GetKey()), "the port %s belongs to service %s, which does not exist or does not publish it", cl.GetKey(), owner.Short())
 		default:

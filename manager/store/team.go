@@ -18,10 +18,10 @@ import (
 
 // Only the versions of these claims matter. They order transactions that write no common object.
 const (
-	// claimTeamRules is renewed by each change of any team. Its key is empty, and its owner is the cluster.
-	claimTeamRules = "team-rules"
-	// claimTeamUse is renewed by each change that counts against the limits of a team. Its key is the name of its owner, the team.
-	claimTeamUse = "team-use"
+	// ClaimTeamRules is renewed by each change of any team. Its key is empty, and its owner is the cluster.
+	ClaimTeamRules = "team-rules"
+	// ClaimTeamUse is renewed by each change that counts against the limits of a team. Its key is the name of its owner, the team.
+	ClaimTeamUse = "team-use"
 )
 
 var teamOrder = order[*modelv1.Team]{less: func(a, b *modelv1.Team) bool { return bytes.Compare(a.GetId(), b.GetId()) < 0 }}
@@ -77,19 +77,19 @@ func (tx *Tx) PutTeam(t *modelv1.Team) error {
 // ExpectTeamRules makes the transaction conflict with each change of a team, also with the creation of the first one.
 func (tx *Tx) ExpectTeamRules() {
 	if tx.FeatureLevel() >= featurelevel.Fourth {
-		tx.expectBase(KindClaim, ClaimKey(claimTeamRules, ""))
+		tx.expectBase(KindClaim, ClaimKey(ClaimTeamRules, ""))
 	}
 }
 
 // RenewTeamRules makes the transaction count as a change of a team, see ExpectTeamRules.
 func (tx *Tx) RenewTeamRules() error {
-	return tx.renewClaim(claimTeamRules, "", asID(tx.Cluster().GetId()))
+	return tx.renewClaim(ClaimTeamRules, "", asID(tx.Cluster().GetId()))
 }
 
 // RenewTeamUse makes the transaction conflict with each other one that calls it for the team. So two of them cannot
 // pass a limit together.
 func (tx *Tx) RenewTeamUse(t *modelv1.Team) error {
-	return tx.renewClaim(claimTeamUse, t.GetSpec().GetName(), asID(t.GetId()))
+	return tx.renewClaim(ClaimTeamUse, t.GetSpec().GetName(), asID(t.GetId()))
 }
 
 // renewClaim expects the version of a claim, and gives it a new one.
