@@ -23,12 +23,14 @@ type Check struct {
 	violations []string
 	// flags are those of "ctl team update" that permit violations. Not each violation has one.
 	flags []string
+	// needed has the values in the flags for limits.
+	needed map[string]int64
 }
 
 // NewCheck begins the check of the object with a name. networkName returns "" for a network that does not exist; only
 // templates need it.
 func NewCheck(team *modelv1.TeamSpec, object string, networkName func(id []byte) string) *Check {
-	return &Check{team: team, object: object, networkName: networkName}
+	return &Check{team: team, object: object, networkName: networkName, needed: map[string]int64{}}
 }
 
 // Settings checks specs and templates, which may be nil.

@@ -52,7 +52,11 @@ func formatBytes(n int64) string {
 func (c *Check) Growth(before func() Use, after Use) {
 	for _, l := range after.Above(c.team.GetLimits()) {
 		if wanted := l.Of(after.Amounts()); wanted > l.Of(before().Amounts()) {
-			c.add(fmt.Sprintf("more %s than %s (it would have %s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(wanted)), "--"+l.Flag+" "+l.Format(wanted))
+			note := ""
+			if removed := l.Of(Use{Objects: after.RemovedObjects, FileBytes: after.RemovedFileBytes}.Amounts()); removed > 0 {
+				note = ", with " + l.Format(removed) + " that only stopping or lost tasks and rollbacks still hold"
+			}
+			c.addLimit(l, wanted, fmt.Sprintf("more %s than %s (it would have %s%s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(wanted), note))
 		}
 	}
 }
@@ -62,13 +66,48 @@ func (c *Check) Growth(before func() Use, after Use) {
 func (c *Check) NextVersion(after Use) {
 	half := Use{Objects: after.Objects - after.Objects/2, FileBytes: after.FileBytes - after.FileBytes/2}
 	for _, l := range half.Above(c.team.GetLimits()) {
-		c.add(fmt.Sprintf("more %s than twice %s (with the versions that rollbacks need, it would have %s)", l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(l.Of(after.Amounts()))),
-			"--"+l.Flag+" "+l.Format(l.Of(half.Amounts())))
+		c.addLimit(l, l.Of(half.Amounts()), fmt.Sprintf(`more %s than twice %s (it would have %s; "ctl service update --force" frees the versions that rollbacks hold)`,
+			l.Noun, l.Format(l.Of(c.team.GetLimits())), l.Format(l.Of(after.Amounts()))))
+	}
+}
+
+func (c *Check) addLimit(l Limit, needed int64, what string) {
+	c.needed[l.Flag] = needed
+	c.add(what, l.flagWith(needed))
+}
+
+func (l Limit) flagWith(value int64) string { return "--" + l.Flag + " " + l.Format(value) }
+
+// UnifyLimits lets the hints of several checks name the highest value that their team needs for each limit. An admin can then run the
+// commands in any order.
+func UnifyLimits(checks []*Check) {
+	for _, l := range Limits {
+		highest := map[string]int64{}
+		for _, c := range checks {
+			highest[c.team.GetName()] = max(highest[c.team.GetName()], c.needed[l.Flag])
+		}
+		for _, c := range checks {
+			if i := slices.Index(c.flags, l.flagWith(c.needed[l.Flag])); i >= 0 {
+				c.flags[i] = l.flagWith(highest[c.team.GetName()])
+			}
+		}
 	}
 }
 
 // Use adds up what a team has, see TeamAmounts.
-type Use struct{ Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64 }
+type Use struct {
+	Tasks, MemoryBytes, NanoCPUs, Objects, FileBytes, Ports int64
+	// RemovedObjects and RemovedFileBytes are the parts of Objects and FileBytes that lists no longer show.
+	RemovedObjects, RemovedFileBytes int64
+}
+
+// AddObject adds a service, network, secret or config. size is that of its data.
+func (u *Use) AddObject(size int, removed bool) {
+	u.Objects, u.FileBytes = u.Objects+1, u.FileBytes+int64(size)
+	if removed {
+		u.RemovedObjects, u.RemovedFileBytes = u.RemovedObjects+1, u.RemovedFileBytes+int64(size)
+	}
+}
 
 // Above returns the limits that u exceeds.
 func (u Use) Above(limits *modelv1.TeamAmounts) []Limit {

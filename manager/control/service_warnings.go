@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/volumespec"
-	"github.com/skep-project/skep/manager/schedule"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -66,15 +66,11 @@ func outageWarnings(snap *store.Snapshot, svc *modelv1.Service) (warnings []stri
 		warnings = append(warnings, fmt.Sprintf("service %s: under start-first, the old and the new task use a pinned volume at the same time; "+
 			"for a database, use --update-order stop-first", spec.GetName()))
 	}
-	g, err := schedule.GroupOf(idOf(svc.GetId()), revision, snap.TeamOf(spec.GetName()))
-	if err != nil || spec.GetGlobal() == nil || len(g.Constraints) == 0 {
+	// The tasks of other services show the reason, and their users know all their constraints.
+	team := snap.TeamOf(spec.GetName())
+	if spec.GetGlobal() == nil && team == nil || teams.HasNode(snap, team, revision) {
 		return warnings
 	}
-	for n := range snap.Nodes() {
-		if node := schedule.NodeOf(n); g.ViolatedConstraint(&node) == "" {
-			return warnings
-		}
-	}
 	return append(warnings, fmt.Sprintf("service %s runs on no node, because none satisfies %s", spec.GetName(),
-		strings.Join(slices.Concat(snap.TeamOf(spec.GetName()).GetSpec().GetConstraints(), revision.GetTemplate().GetPlacement().GetConstraints()), " and ")))
+		strings.Join(slices.Concat(team.GetSpec().GetConstraints(), revision.GetTemplate().GetPlacement().GetConstraints()), " and ")))
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/teamspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -28,15 +31,16 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 	if n := len(msg.GetChanges()); n > maxTrialChanges {
 		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "trial of %d changes: at most %d", n, maxTrialChanges)
 	}
-	t, resp := trial{snap: s.snapshot(), volumes: s.NewTrial()}, &controlv1.TryChangesResponse{}
+	t, resp := trial{snap: s.snapshot(), volumes: s.NewTrial(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}, &controlv1.TryChangesResponse{}
 	objectMissing := false
 	for i, change := range msg.GetChanges() {
 		after, err := t.try(ctx, change)
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
-		case teams.OnlyBreaksRules(err): // the later changes then name their own broken rules, and the limits that all need together
-			t.breaksRules, resp.Refusals = true, append(resp.Refusals, trialRefusal(i, err))
+		case teams.BrokenRules(err) != nil: // the later changes then name their own broken rules, and the limits that all need together
+			refusal := trialRefusal(i, err)
+			t.brokenRules[refusal], resp.Refusals = teams.BrokenRules(err), append(resp.Refusals, refusal)
 			fallthrough
 		case err == nil:
 			t.snap, t.fileBytes = after, t.fileBytes+int(change.GetCreateFile().GetSize())
@@ -51,6 +55,10 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 				resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
 			}
 		}
+	}
+	teamspec.UnifyLimits(slices.Collect(maps.Values(t.brokenRules)))
+	for refusal, check := range t.brokenRules {
+		refusal.Hint = check.Hint()
 	}
 	return resp, nil
 }
@@ -85,8 +93,8 @@ type trial struct {
 	volumes *volumes.Trial
 	// fileBytes is the size of the new secrets and configs, which snap has without their data.
 	fileBytes int
-	// breaksRules is true if snap has an object that its team may not have. Its size can then be beyond all limits.
-	breaksRules bool
+	// brokenRules has the checks of the objects in snap that their teams may not have. These can be of any size.
+	brokenRules map[*controlv1.TrialRefusal]*teamspec.Check
 }
 
 // try returns the state after one more change.
@@ -135,7 +143,7 @@ func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceR
 // changeService tries a change that gives svc the template next, and then compares its volumes with those of the nodes.
 func (t *trial) changeService(ctx context.Context, svc *modelv1.Service, next *modelv1.TaskTemplate, change func(*store.Tx) error) (*store.Snapshot, error) {
 	return t.snap.Try(func(tx *store.Tx) error {
-		if err := change(tx); err != nil || t.breaksRules {
+		if err := change(tx); err != nil || len(t.brokenRules) > 0 {
 			return err
 		}
 		return inSetting(volumesSetting, t.volumes.CheckAndPin(ctx, tx, svc, next))

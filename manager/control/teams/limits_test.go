@@ -85,7 +85,7 @@ func TestRotationsKeepAtMostTwiceTheLimitForRollbacks(t *testing.T) {
 		}
 		w.must(rotate())
 		_, err := rotate()
-		w.WantRefusal(err, errdefs.IsPermissionDenied, "than twice 3B (with the versions that rollbacks need, it would have 9B)", "--limit-files 5B")
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "than twice 3B (it would have 9B", "--limit-files 5B")
 	})
 }
 
@@ -194,7 +194,7 @@ func TestRemovedObjectsCountUntilTheirTasksHaveEnded(t *testing.T) {
 		w.must(s.RemoveService(w.Ctx(), parse(w.T, &controlv1.RemoveServiceRequest{}, `ref: "shop_a"`)))
 		w.must(s.RemoveNetwork(w.Ctx(), parse(w.T, &controlv1.RemoveNetworkRequest{}, `ref: "shop_back"`)))
 		_, err := w.secret(s, "shop_key", 1)
-		w.WantRefusal(err, errdefs.IsPermissionDenied, "more objects than 2 (it would have 3)", "")
+		w.WantRefusal(err, errdefs.IsPermissionDenied, "more objects than 2 (it would have 3, with 2 that only stopping or lost tasks", "")
 		w.run()
 		w.must(w.secret(s, "shop_key", 1))
 	})
@@ -240,11 +240,11 @@ func TestATrialNamesTheBrokenRulesOfAllObjectsAndTheLimitsThatTheyNeedTogether(t
 	w.must(w.team("shop", ""))
 	const service = `changes {create_service {spec {name: "shop_%s" replicated {replicas: 20}} template {container {image: "nginx" %s}} networks {ref: "shop_back"}}}`
 	resp, err := w.as("shop").TryChanges(w.Ctx(), parse(t, &controlv1.TryChangesRequest{},
-		`changes {create_network {spec {name: "shop_back" subnets: "192.168.7.0/24"}}}`+fmt.Sprintf(service, "a", `cap_add: "NET_ADMIN"`)+fmt.Sprintf(service, "b", "")))
+		`changes {create_network {spec {name: "shop_back" subnets: "192.168.7.0/24"}}}`+fmt.Sprintf(service, "a", `cap_add: "NET_ADMIN"`)+fmt.Sprintf(service, "b", "")+fmt.Sprintf(service, "c", "")))
 	w.must(resp, err)
-	for i, want := range []string{"an admin cannot allow", "--allow cap=NET_ADMIN", "--limit-memory 20GiB"} {
-		if all := resp.GetRefusals(); len(all) != 3 || !strings.Contains(all[i].GetHint(), want) {
-			t.Fatalf("got %v, want three refusals, and %q in number %d", all, want, i)
+	for i, want := range []string{"an admin cannot allow", "--allow cap=NET_ADMIN", "--limit-memory 30GiB", "--limit-memory 30GiB"} {
+		if all := resp.GetRefusals(); len(all) != 4 || !strings.Contains(all[i].GetHint(), want) {
+			t.Fatalf("got %v, want four refusals, and %q in number %d", all, want, i)
 		}
 	}
 }

@@ -73,6 +73,17 @@ func TestAServiceOfATeamGetsANameANetworkAndLimitsByDefault(t *testing.T) {
 	}
 }
 
+func TestAConstraintThatContradictsThoseOfTheTeamCausesAWarning(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.team("shop", ""))
+	resp, err := w.service(w.as("shop"), "shop_web", `template {placement {constraints: "node.role==manager"}}`)
+	w.must(resp, err)
+	if want := "service shop_web runs on no node, because none satisfies node.role==worker and node.role==manager"; !slices.Contains(resp.GetWarnings(), want) {
+		t.Errorf("got the warnings %q, want %q", resp.GetWarnings(), want)
+	}
+}
+
 func TestATeamSharesPortsAndSubnetsWithoutLearningNames(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

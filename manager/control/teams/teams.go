@@ -53,7 +53,10 @@ func NewCheck(snap *store.Snapshot, team *modelv1.Team, name string) *teamspec.C
 }
 
 // brokenRulesError marks the results of Refusal.
-type brokenRulesError struct{ error }
+type brokenRulesError struct {
+	error
+	check *teamspec.Check
+}
 
 func (e brokenRulesError) Unwrap() error { return e.error }
 
@@ -62,14 +65,14 @@ func Refusal(kind, name string, c *teamspec.Check) error {
 	if c == nil || !c.Failed() {
 		return nil
 	}
-	return brokenRulesError{rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: %s", kind, name, c.Text()), c.Hint())}
+	return brokenRulesError{rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "%s %s: %s", kind, name, c.Text()), c.Hint()), c}
 }
 
-// OnlyBreaksRules reports whether err is a result of Refusal, and no other error is joined to it. The transaction has then written the
-// object, so a trial can go on with it.
-func OnlyBreaksRules(err error) bool {
-	_, is := err.(brokenRulesError) //nolint:errorlint // a joined error must not match
-	return is
+// BrokenRules returns the check of err if that is a result of Refusal with no other error joined to it, or else nil. The transaction has
+// then written the object, so a trial can go on with it.
+func BrokenRules(err error) *teamspec.Check {
+	broken, _ := err.(brokenRulesError) //nolint:errorlint // a joined error must not match
+	return broken.check
 }
 
 // ViolatedConstraint returns a constraint that keeps the team from the node, or "". team may be nil.

@@ -27,7 +27,7 @@ func UseOf(snap *store.Snapshot, team *modelv1.Team) (use teamspec.Use) {
 	snap = snap.Whole() // the scope would look up the service of each task
 	var mounts []volumeMount
 	for svc := range part.Services() {
-		use.Objects++
+		use.AddObject(0, svc.GetRemoving())
 		for c := range snap.ClaimsOwnedBy(idOf(svc.GetId())) {
 			if c.GetKind() == store.ClaimPort {
 				use.Ports++
@@ -41,12 +41,12 @@ func UseOf(snap *store.Snapshot, team *modelv1.Team) (use teamspec.Use) {
 	}
 	for n := range part.Networks() {
 		if part.InScope(n.GetSpec().GetName()) {
-			use.Objects++
+			use.AddObject(0, n.GetRemoving())
 		}
 	}
 	for _, kind := range []modelv1.FileKind{modelv1.FileKind_FILE_KIND_SECRET, modelv1.FileKind_FILE_KIND_CONFIG} {
 		for f := range part.Files(kind) {
-			use.Objects, use.FileBytes = use.Objects+1, use.FileBytes+int64(len(f.GetData()))
+			use.AddObject(len(f.GetData()), f.GetRemoving())
 		}
 	}
 	use.Objects += countVolumes(part, mounts, team.GetSpec().GetLimits().GetObjects())
