@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -47,9 +48,14 @@ type source struct {
 	file *composefile.File
 }
 
+// loadHeadroom is how much more garbage may arise between two collections while stack files are loaded. compose-go makes much
+// of it for a large stack, beside a heap so small that Go would collect all the time.
+const loadHeadroom = 32 << 20
+
 // load reads the stack with the given name. It returns one error for each fault that can be found without
 // the swarm, and prints warnings.
 func load(ctx context.Context, c *cli.Context, s *iostreams.Streams, name string) (source, error) {
+	defer runtime.KeepAlive(make([]byte, loadHeadroom)) // it counts as live heap, and its pages are never touched
 	file, wrongTypes := readFiles(c, s)
 	if file == nil {
 		return source{}, wrongTypes
