@@ -17,6 +17,10 @@ import (
 	"golang.org/x/text/message"
 )
 
+// compileLoaderSchema lets compose-go compile its own copy of the schema, which it does at its first check. That takes as long
+// as composeSchema, so both can share the time.
+func compileLoaderSchema() { _ = schema.Validate(map[string]any{}) } // the loader reports the same error
+
 // composeSchema is the schema of the compose specification. compose-go checks it too, but returns only one
 // error.
 var composeSchema = sync.OnceValues(func() (*jsonschema.Schema, error) {
