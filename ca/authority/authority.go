@@ -27,6 +27,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/issue"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/ratelimit"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
@@ -164,9 +165,9 @@ type Server struct {
 	externalSigner ExternalSigner
 	self           id.ID
 	log            *slog.Logger
-	perAddress     *limiter
+	perAddress     *ratelimit.PerKey
 	total          *rate.Limiter
-	perNode        *limiter
+	perNode        *ratelimit.PerKey
 }
 
 // New returns a server.
@@ -185,9 +186,9 @@ func New(cfg Config) (*Server, error) {
 	}
 	return &Server{
 		members: cfg.Members, externalSigner: cfg.ExternalSigner, self: cfg.Self, log: cfg.Log,
-		perAddress: newLimiter(cfg.PerAddress, burst(cfg.PerAddress)),
+		perAddress: ratelimit.NewPerKey(cfg.PerAddress, burst(cfg.PerAddress)),
 		total:      rate.NewLimiter(cfg.Total, burst(cfg.Total)),
-		perNode:    newLimiter(cfg.PerNode, 5),
+		perNode:    ratelimit.NewPerKey(cfg.PerNode, 5),
 	}, nil
 }
 
