@@ -6483,6 +6483,50 @@ func (x *IssuedUser) GetManagers() *v12.ManagerList {
 	return nil
 }
 
+type LoginResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Issued        *IssuedUser            `protobuf:"bytes,1,opt,name=issued,proto3" json:"issued,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginResponse) Reset() {
+	*x = LoginResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginResponse) ProtoMessage() {}
+
+func (x *LoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoginResponse.ProtoReflect.Descriptor instead.
+func (*LoginResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *LoginResponse) GetIssued() *IssuedUser {
+	if x != nil {
+		return x.Issued
+	}
+	return nil
+}
+
 type CreateUserRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -6500,7 +6544,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6556,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[100]
+	mi := &file_skep_control_v1_control_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6569,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{100}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CreateUserRequest) GetRequestId() []byte {
@@ -6579,7 +6623,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6591,7 +6635,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[101]
+	mi := &file_skep_control_v1_control_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6604,7 +6648,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{101}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CreateUserResponse) GetIssued() *IssuedUser {
@@ -6623,7 +6667,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6635,7 +6679,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[102]
+	mi := &file_skep_control_v1_control_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6648,7 +6692,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{102}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListUsersRequest) GetPage() *Page {
@@ -6671,7 +6715,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +6727,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[103]
+	mi := &file_skep_control_v1_control_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +6740,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{103}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListUsersResponse) GetUsers() []*v1.User {
@@ -6729,7 +6773,7 @@ type GetUserRequest struct {
 
 func (x *GetUserRequest) Reset() {
 	*x = GetUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6741,7 +6785,7 @@ func (x *GetUserRequest) String() string {
 func (*GetUserRequest) ProtoMessage() {}
 
 func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[104]
+	mi := &file_skep_control_v1_control_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6754,7 +6798,7 @@ func (x *GetUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserRequest.ProtoReflect.Descriptor instead.
 func (*GetUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{104}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GetUserRequest) GetRef() string {
@@ -6773,7 +6817,7 @@ type GetUserResponse struct {
 
 func (x *GetUserResponse) Reset() {
 	*x = GetUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +6829,7 @@ func (x *GetUserResponse) String() string {
 func (*GetUserResponse) ProtoMessage() {}
 
 func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[105]
+	mi := &file_skep_control_v1_control_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +6842,7 @@ func (x *GetUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUserResponse.ProtoReflect.Descriptor instead.
 func (*GetUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{105}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetUserResponse) GetUser() *v1.User {
@@ -6818,7 +6862,7 @@ type RemoveUserRequest struct {
 
 func (x *RemoveUserRequest) Reset() {
 	*x = RemoveUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6874,7 @@ func (x *RemoveUserRequest) String() string {
 func (*RemoveUserRequest) ProtoMessage() {}
 
 func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[106]
+	mi := &file_skep_control_v1_control_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6887,7 @@ func (x *RemoveUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{106}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RemoveUserRequest) GetRequestId() []byte {
@@ -6869,7 +6913,7 @@ type RemoveUserResponse struct {
 
 func (x *RemoveUserResponse) Reset() {
 	*x = RemoveUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6881,7 +6925,7 @@ func (x *RemoveUserResponse) String() string {
 func (*RemoveUserResponse) ProtoMessage() {}
 
 func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[107]
+	mi := &file_skep_control_v1_control_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6894,7 +6938,7 @@ func (x *RemoveUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUserResponse.ProtoReflect.Descriptor instead.
 func (*RemoveUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{107}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveUserResponse) GetId() []byte {
@@ -6917,7 +6961,7 @@ type ReissueUserRequest struct {
 
 func (x *ReissueUserRequest) Reset() {
 	*x = ReissueUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6929,7 +6973,7 @@ func (x *ReissueUserRequest) String() string {
 func (*ReissueUserRequest) ProtoMessage() {}
 
 func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[108]
+	mi := &file_skep_control_v1_control_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6942,7 +6986,7 @@ func (x *ReissueUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserRequest.ProtoReflect.Descriptor instead.
 func (*ReissueUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{108}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ReissueUserRequest) GetRequestId() []byte {
@@ -6982,7 +7026,7 @@ type ReissueUserResponse struct {
 
 func (x *ReissueUserResponse) Reset() {
 	*x = ReissueUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6994,7 +7038,7 @@ func (x *ReissueUserResponse) String() string {
 func (*ReissueUserResponse) ProtoMessage() {}
 
 func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[109]
+	mi := &file_skep_control_v1_control_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7007,7 +7051,7 @@ func (x *ReissueUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReissueUserResponse.ProtoReflect.Descriptor instead.
 func (*ReissueUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{109}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ReissueUserResponse) GetIssued() *IssuedUser {
@@ -7027,7 +7071,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7039,7 +7083,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[110]
+	mi := &file_skep_control_v1_control_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7096,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{110}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RenewUserRequest) GetRequestId() []byte {
@@ -7078,7 +7122,7 @@ type RenewUserResponse struct {
 
 func (x *RenewUserResponse) Reset() {
 	*x = RenewUserResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7090,7 +7134,7 @@ func (x *RenewUserResponse) String() string {
 func (*RenewUserResponse) ProtoMessage() {}
 
 func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[111]
+	mi := &file_skep_control_v1_control_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7103,7 +7147,7 @@ func (x *RenewUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserResponse.ProtoReflect.Descriptor instead.
 func (*RenewUserResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{111}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *RenewUserResponse) GetIssued() *IssuedUser {
@@ -7125,7 +7169,7 @@ type FetchUserCertificateRequest struct {
 
 func (x *FetchUserCertificateRequest) Reset() {
 	*x = FetchUserCertificateRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7137,7 +7181,7 @@ func (x *FetchUserCertificateRequest) String() string {
 func (*FetchUserCertificateRequest) ProtoMessage() {}
 
 func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[112]
+	mi := &file_skep_control_v1_control_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7150,7 +7194,7 @@ func (x *FetchUserCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateRequest.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{112}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *FetchUserCertificateRequest) GetUser() []byte {
@@ -7176,7 +7220,7 @@ type FetchUserCertificateResponse struct {
 
 func (x *FetchUserCertificateResponse) Reset() {
 	*x = FetchUserCertificateResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7188,7 +7232,7 @@ func (x *FetchUserCertificateResponse) String() string {
 func (*FetchUserCertificateResponse) ProtoMessage() {}
 
 func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[113]
+	mi := &file_skep_control_v1_control_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7201,7 +7245,7 @@ func (x *FetchUserCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchUserCertificateResponse.ProtoReflect.Descriptor instead.
 func (*FetchUserCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{113}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FetchUserCertificateResponse) GetIssued() *IssuedUser {
@@ -7219,7 +7263,7 @@ type ListManagersRequest struct {
 
 func (x *ListManagersRequest) Reset() {
 	*x = ListManagersRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7231,7 +7275,7 @@ func (x *ListManagersRequest) String() string {
 func (*ListManagersRequest) ProtoMessage() {}
 
 func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[114]
+	mi := &file_skep_control_v1_control_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7244,7 +7288,7 @@ func (x *ListManagersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersRequest.ProtoReflect.Descriptor instead.
 func (*ListManagersRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{114}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
 }
 
 type ListManagersResponse struct {
@@ -7258,7 +7302,7 @@ type ListManagersResponse struct {
 
 func (x *ListManagersResponse) Reset() {
 	*x = ListManagersResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7270,7 +7314,7 @@ func (x *ListManagersResponse) String() string {
 func (*ListManagersResponse) ProtoMessage() {}
 
 func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[115]
+	mi := &file_skep_control_v1_control_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7283,7 +7327,7 @@ func (x *ListManagersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListManagersResponse.ProtoReflect.Descriptor instead.
 func (*ListManagersResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{115}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListManagersResponse) GetManagers() *v12.ManagerList {
@@ -7324,7 +7368,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7336,7 +7380,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[116]
+	mi := &file_skep_control_v1_control_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7349,7 +7393,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{116}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *CreateTokenRequest) GetRequestId() []byte {
@@ -7443,7 +7487,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7455,7 +7499,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[117]
+	mi := &file_skep_control_v1_control_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7468,7 +7512,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{117}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CreateTokenResponse) GetToken() *v1.JoinToken {
@@ -7501,7 +7545,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7513,7 +7557,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[118]
+	mi := &file_skep_control_v1_control_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7526,7 +7570,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{118}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ListTokensRequest) GetPage() *Page {
@@ -7550,7 +7594,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7562,7 +7606,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[119]
+	mi := &file_skep_control_v1_control_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7575,7 +7619,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{119}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *ListTokensResponse) GetTokens() []*v1.JoinToken {
@@ -7609,7 +7653,7 @@ type GetTokenRequest struct {
 
 func (x *GetTokenRequest) Reset() {
 	*x = GetTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7621,7 +7665,7 @@ func (x *GetTokenRequest) String() string {
 func (*GetTokenRequest) ProtoMessage() {}
 
 func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[120]
+	mi := &file_skep_control_v1_control_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7634,7 +7678,7 @@ func (x *GetTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenRequest.ProtoReflect.Descriptor instead.
 func (*GetTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{120}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *GetTokenRequest) GetRef() string {
@@ -7655,7 +7699,7 @@ type GetTokenResponse struct {
 
 func (x *GetTokenResponse) Reset() {
 	*x = GetTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7667,7 +7711,7 @@ func (x *GetTokenResponse) String() string {
 func (*GetTokenResponse) ProtoMessage() {}
 
 func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[121]
+	mi := &file_skep_control_v1_control_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7680,7 +7724,7 @@ func (x *GetTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTokenResponse.ProtoReflect.Descriptor instead.
 func (*GetTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{121}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *GetTokenResponse) GetToken() *v1.JoinToken {
@@ -7707,7 +7751,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7719,7 +7763,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[122]
+	mi := &file_skep_control_v1_control_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7732,7 +7776,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{122}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *RevokeTokenRequest) GetRequestId() []byte {
@@ -7758,7 +7802,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7770,7 +7814,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[123]
+	mi := &file_skep_control_v1_control_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7783,7 +7827,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{123}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RevokeTokenResponse) GetId() []byte {
@@ -7803,7 +7847,7 @@ type AcceptNodeRequest struct {
 
 func (x *AcceptNodeRequest) Reset() {
 	*x = AcceptNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7815,7 +7859,7 @@ func (x *AcceptNodeRequest) String() string {
 func (*AcceptNodeRequest) ProtoMessage() {}
 
 func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[124]
+	mi := &file_skep_control_v1_control_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7828,7 +7872,7 @@ func (x *AcceptNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeRequest.ProtoReflect.Descriptor instead.
 func (*AcceptNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{124}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *AcceptNodeRequest) GetRequestId() []byte {
@@ -7856,7 +7900,7 @@ type AcceptNodeResponse struct {
 
 func (x *AcceptNodeResponse) Reset() {
 	*x = AcceptNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7868,7 +7912,7 @@ func (x *AcceptNodeResponse) String() string {
 func (*AcceptNodeResponse) ProtoMessage() {}
 
 func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[125]
+	mi := &file_skep_control_v1_control_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7881,7 +7925,7 @@ func (x *AcceptNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptNodeResponse.ProtoReflect.Descriptor instead.
 func (*AcceptNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{125}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *AcceptNodeResponse) GetId() []byte {
@@ -7908,7 +7952,7 @@ type RejectNodeRequest struct {
 
 func (x *RejectNodeRequest) Reset() {
 	*x = RejectNodeRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7920,7 +7964,7 @@ func (x *RejectNodeRequest) String() string {
 func (*RejectNodeRequest) ProtoMessage() {}
 
 func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[126]
+	mi := &file_skep_control_v1_control_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7933,7 +7977,7 @@ func (x *RejectNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejectNodeRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{126}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RejectNodeRequest) GetRequestId() []byte {
@@ -7961,7 +8005,7 @@ type RejectNodeResponse struct {
 
 func (x *RejectNodeResponse) Reset() {
 	*x = RejectNodeResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7973,7 +8017,7 @@ func (x *RejectNodeResponse) String() string {
 func (*RejectNodeResponse) ProtoMessage() {}
 
 func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[127]
+	mi := &file_skep_control_v1_control_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7986,7 +8030,7 @@ func (x *RejectNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejectNodeResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{127}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RejectNodeResponse) GetId() []byte {
@@ -8011,7 +8055,7 @@ type GetUnlockKeyRequest struct {
 
 func (x *GetUnlockKeyRequest) Reset() {
 	*x = GetUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8023,7 +8067,7 @@ func (x *GetUnlockKeyRequest) String() string {
 func (*GetUnlockKeyRequest) ProtoMessage() {}
 
 func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[128]
+	mi := &file_skep_control_v1_control_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8036,7 +8080,7 @@ func (x *GetUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{128}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
 }
 
 type GetUnlockKeyResponse struct {
@@ -8053,7 +8097,7 @@ type GetUnlockKeyResponse struct {
 
 func (x *GetUnlockKeyResponse) Reset() {
 	*x = GetUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8065,7 +8109,7 @@ func (x *GetUnlockKeyResponse) String() string {
 func (*GetUnlockKeyResponse) ProtoMessage() {}
 
 func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[129]
+	mi := &file_skep_control_v1_control_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8078,7 +8122,7 @@ func (x *GetUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{129}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *GetUnlockKeyResponse) GetUnlockKey() string {
@@ -8103,15 +8147,20 @@ func (x *GetUnlockKeyResponse) GetBehind() []string {
 }
 
 type RotateUnlockKeyRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	RequestId     []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The next key in its text form, which the caller has already stored. Never logged. Empty: the leader generates it, as older
+	// versions always do.
+	UnlockKey string `protobuf:"bytes,2,opt,name=unlock_key,json=unlockKey,proto3" json:"unlock_key,omitempty"`
+	// With unlock_key: the number of the key that it replaces. The request is refused unless every manager uses that one.
+	Replaces      uint64 `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateUnlockKeyRequest) Reset() {
 	*x = RotateUnlockKeyRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8123,7 +8172,7 @@ func (x *RotateUnlockKeyRequest) String() string {
 func (*RotateUnlockKeyRequest) ProtoMessage() {}
 
 func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[130]
+	mi := &file_skep_control_v1_control_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8136,7 +8185,7 @@ func (x *RotateUnlockKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{130}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
@@ -8144,6 +8193,20 @@ func (x *RotateUnlockKeyRequest) GetRequestId() []byte {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *RotateUnlockKeyRequest) GetUnlockKey() string {
+	if x != nil {
+		return x.UnlockKey
+	}
+	return ""
+}
+
+func (x *RotateUnlockKeyRequest) GetReplaces() uint64 {
+	if x != nil {
+		return x.Replaces
+	}
+	return 0
 }
 
 type RotateUnlockKeyResponse struct {
@@ -8156,7 +8219,7 @@ type RotateUnlockKeyResponse struct {
 
 func (x *RotateUnlockKeyResponse) Reset() {
 	*x = RotateUnlockKeyResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8168,7 +8231,7 @@ func (x *RotateUnlockKeyResponse) String() string {
 func (*RotateUnlockKeyResponse) ProtoMessage() {}
 
 func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[131]
+	mi := &file_skep_control_v1_control_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8181,7 +8244,7 @@ func (x *RotateUnlockKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateUnlockKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateUnlockKeyResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{131}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *RotateUnlockKeyResponse) GetUnlockKey() string {
@@ -8220,7 +8283,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8232,7 +8295,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[132]
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8245,7 +8308,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{132}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8316,7 +8379,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8328,7 +8391,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8341,7 +8404,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8391,7 +8454,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8403,7 +8466,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8416,7 +8479,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8460,7 +8523,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8472,7 +8535,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8485,7 +8548,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8529,7 +8592,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8541,7 +8604,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8554,7 +8617,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -8609,7 +8672,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8621,7 +8684,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8634,7 +8697,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -8661,7 +8724,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8673,7 +8736,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8686,7 +8749,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -8788,7 +8851,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8800,7 +8863,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8813,7 +8876,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -8847,7 +8910,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8859,7 +8922,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8872,7 +8935,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -8898,7 +8961,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8910,7 +8973,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8923,7 +8986,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -8958,7 +9021,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9452,7 +9515,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x04user\x18\x02 \x01(\v2\x13.skep.model.v1.UserR\x04user\x12\x14\n" +
 	"\x05chain\x18\x03 \x03(\fR\x05chain\x12\x14\n" +
 	"\x05roots\x18\x04 \x03(\fR\x05roots\x123\n" +
-	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"\xc5\x01\n" +
+	"\bmanagers\x18\x05 \x01(\v2\x17.skep.ca.v1.ManagerListR\bmanagers\"D\n" +
+	"\rLoginResponse\x123\n" +
+	"\x06issued\x18\x01 \x01(\v2\x1b.skep.control.v1.IssuedUserR\x06issued\"\xc5\x01\n" +
 	"\x11CreateUserRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x12\n" +
@@ -9565,10 +9630,13 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06behind\x18\x03 \x03(\tR\x06behind\"7\n" +
+	"\x06behind\x18\x03 \x03(\tR\x06behind\"r\n" +
 	"\x16RotateUnlockKeyRequest\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\fR\trequestId\"P\n" +
+	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1d\n" +
+	"\n" +
+	"unlock_key\x18\x02 \x01(\tR\tunlockKey\x12\x1a\n" +
+	"\breplaces\x18\x03 \x01(\x04R\breplaces\"P\n" +
 	"\x17RotateUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
@@ -9622,7 +9690,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06change\x18\x01 \x01(\rR\x06change\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\asetting\x18\x04 \x01(\tR\asetting2\x82P\n" +
+	"\asetting\x18\x04 \x01(\tR\asetting2\xedZ\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -9808,7 +9876,31 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"see a teamH\x01\x12q\n" +
 	"\n" +
 	"RemoveTeam\x12\".skep.control.v1.RemoveTeamRequest\x1a#.skep.control.v1.RemoveTeamResponse\"\x1a\xa2\xbb\x18\x16\n" +
-	"\x01\x05\x10\x01(\x032\rremove a teamB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
+	"\x01\x05\x10\x01(\x032\rremove a team\x12d\n" +
+	"\fGetRootChain\x12$.skep.control.v1.GetRootChainRequest\x1a%.skep.control.v1.GetRootChainResponse\"\a\xa2\xbb\x18\x03\n" +
+	"\x01\x01\x12Z\n" +
+	"\bGetLogin\x12 .skep.control.v1.GetLoginRequest\x1a!.skep.control.v1.GetLoginResponse\"\t\xa2\xbb\x18\x05\n" +
+	"\x01\x01\x18\x01\x12Q\n" +
+	"\x05Login\x12\x1d.skep.control.v1.LoginRequest\x1a\x1e.skep.control.v1.LoginResponse\"\t\xa2\xbb\x18\x05\n" +
+	"\x01\x01\x10\x01\x12m\n" +
+	"\x06Logout\x12\x1e.skep.control.v1.LogoutRequest\x1a\x1f.skep.control.v1.LogoutResponse\"\"\xa2\xbb\x18\x1e\n" +
+	"\x01\x05\x10\x01(\x042\x13end one's own loginH\x01\x12|\n" +
+	"\tEndLogins\x12!.skep.control.v1.EndLoginsRequest\x1a\".skep.control.v1.EndLoginsResponse\"(\xa2\xbb\x18$\n" +
+	"\x01\x05\x10\x01(\x032\x1bend the logins of a subject\x12w\n" +
+	"\fCreateIssuer\x12$.skep.control.v1.CreateIssuerRequest\x1a%.skep.control.v1.CreateIssuerResponse\"\x1a\xa2\xbb\x18\x16\n" +
+	"\x01\x05\x10\x01(\x032\radd an issuer\x12z\n" +
+	"\fUpdateIssuer\x12$.skep.control.v1.UpdateIssuerRequest\x1a%.skep.control.v1.UpdateIssuerResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x10\x01(\x032\x10change an issuer\x12w\n" +
+	"\vListIssuers\x12#.skep.control.v1.ListIssuersRequest\x1a$.skep.control.v1.ListIssuersResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x18\x01(\x032\x10list the issuers\x12n\n" +
+	"\tGetIssuer\x12!.skep.control.v1.GetIssuerRequest\x1a\".skep.control.v1.GetIssuerResponse\"\x1a\xa2\xbb\x18\x16\n" +
+	"\x01\x05\x18\x01(\x032\rsee an issuer\x12z\n" +
+	"\fRemoveIssuer\x12$.skep.control.v1.RemoveIssuerRequest\x1a%.skep.control.v1.RemoveIssuerResponse\"\x1d\xa2\xbb\x18\x19\n" +
+	"\x01\x05\x10\x01(\x032\x10remove an issuer\x12\x7f\n" +
+	"\fAddLoginRule\x12$.skep.control.v1.AddLoginRuleRequest\x1a%.skep.control.v1.AddLoginRuleResponse\"\"\xa2\xbb\x18\x1e\n" +
+	"\x01\x05\x10\x01(\x032\x15add a rule for logins\x12\x8b\x01\n" +
+	"\x0fRemoveLoginRule\x12'.skep.control.v1.RemoveLoginRuleRequest\x1a(.skep.control.v1.RemoveLoginRuleResponse\"%\xa2\xbb\x18!\n" +
+	"\x01\x05\x10\x01(\x032\x18remove a rule for loginsB>Z<github.com/skep-project/skep/proto/skep/control/v1;controlv1b\x06proto3"
 
 var (
 	file_skep_control_v1_control_proto_rawDescOnce sync.Once
@@ -9823,7 +9915,7 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 146)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
 var file_skep_control_v1_control_proto_goTypes = []any{
 	(ManagerStatus_Reachability)(0),      // 0: skep.control.v1.ManagerStatus.Reachability
 	(*GetRootRequest)(nil),               // 1: skep.control.v1.GetRootRequest
@@ -9926,222 +10018,246 @@ var file_skep_control_v1_control_proto_goTypes = []any{
 	(*WatchEventsResponse)(nil),          // 98: skep.control.v1.WatchEventsResponse
 	(*Event)(nil),                        // 99: skep.control.v1.Event
 	(*IssuedUser)(nil),                   // 100: skep.control.v1.IssuedUser
-	(*CreateUserRequest)(nil),            // 101: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),           // 102: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),             // 103: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),            // 104: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),               // 105: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),              // 106: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),            // 107: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),           // 108: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),           // 109: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),          // 110: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),             // 111: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),            // 112: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),  // 113: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil), // 114: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),          // 115: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),         // 116: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),           // 117: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),          // 118: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),            // 119: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),           // 120: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),              // 121: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),             // 122: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),           // 123: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),          // 124: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),            // 125: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),           // 126: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),            // 127: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),           // 128: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),          // 129: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),         // 130: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),       // 131: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),      // 132: skep.control.v1.RotateUnlockKeyResponse
-	(*ReadAuditRequest)(nil),             // 133: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                  // 134: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),            // 135: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                    // 136: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                    // 137: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),            // 138: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                  // 139: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                    // 140: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),           // 141: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                 // 142: skep.control.v1.TrialRefusal
-	nil,                                  // 143: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                  // 144: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                  // 145: skep.control.v1.Event.AttributesEntry
-	nil,                                  // 146: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),           // 147: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),              // 148: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),           // 149: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),              // 150: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                    // 151: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),             // 152: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                // 153: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                   // 154: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),               // 155: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                         // 156: skep.model.v1.Role
-	(*v1.Node)(nil),                      // 157: skep.model.v1.Node
-	(v1.Membership)(0),                   // 158: skep.model.v1.Membership
-	(v1.TaskState)(0),                    // 159: skep.model.v1.TaskState
-	(*VolumeView)(nil),                   // 160: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),     // 161: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                 // 162: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),               // 163: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),               // 164: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),              // 165: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),              // 166: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                   // 167: skep.model.v1.Service
-	(*v1.NetworkSpec)(nil),               // 168: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                   // 169: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                  // 170: skep.model.v1.FileSpec
-	(*v1.File)(nil),                      // 171: skep.model.v1.File
-	(*FileUser)(nil),                     // 172: skep.control.v1.FileUser
-	(*v1.Task)(nil),                      // 173: skep.model.v1.Task
-	(*v1.PullProgress)(nil),              // 174: skep.model.v1.PullProgress
-	(*v1.User)(nil),                      // 175: skep.model.v1.User
-	(*v12.ManagerList)(nil),              // 176: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                     // 177: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                     // 178: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                 // 179: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                     // 180: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),       // 181: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),               // 182: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),          // 183: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),          // 184: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),             // 185: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),          // 186: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),            // 187: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),           // 188: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),          // 189: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),                  // 190: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),              // 191: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                // 192: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),             // 193: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),        // 194: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),         // 195: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),            // 196: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),       // 197: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),            // 198: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),            // 199: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),             // 200: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),               // 201: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),            // 202: skep.control.v1.RemoveTeamRequest
-	(*BalanceServicesResponse)(nil),      // 203: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),              // 204: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),         // 205: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),         // 206: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),            // 207: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),         // 208: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),           // 209: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),          // 210: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),         // 211: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),                 // 212: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),             // 213: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),               // 214: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),            // 215: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),       // 216: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),        // 217: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),           // 218: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),      // 219: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),           // 220: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),           // 221: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),            // 222: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),              // 223: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),           // 224: skep.control.v1.RemoveTeamResponse
+	(*LoginResponse)(nil),                // 101: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),            // 102: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),           // 103: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),             // 104: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),            // 105: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),               // 106: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),              // 107: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),            // 108: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),           // 109: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),           // 110: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),          // 111: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),             // 112: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),            // 113: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),  // 114: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil), // 115: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),          // 116: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),         // 117: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),           // 118: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),          // 119: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),            // 120: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),           // 121: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),              // 122: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),             // 123: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),           // 124: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),          // 125: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),            // 126: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),           // 127: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),            // 128: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),           // 129: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),          // 130: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),         // 131: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),       // 132: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),      // 133: skep.control.v1.RotateUnlockKeyResponse
+	(*ReadAuditRequest)(nil),             // 134: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                  // 135: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),            // 136: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                    // 137: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                    // 138: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),            // 139: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                  // 140: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                    // 141: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),           // 142: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                 // 143: skep.control.v1.TrialRefusal
+	nil,                                  // 144: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                  // 145: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                  // 146: skep.control.v1.Event.AttributesEntry
+	nil,                                  // 147: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),           // 148: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),              // 149: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),           // 150: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),              // 151: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                    // 152: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),             // 153: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                // 154: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                   // 155: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),               // 156: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                         // 157: skep.model.v1.Role
+	(*v1.Node)(nil),                      // 158: skep.model.v1.Node
+	(v1.Membership)(0),                   // 159: skep.model.v1.Membership
+	(v1.TaskState)(0),                    // 160: skep.model.v1.TaskState
+	(*VolumeView)(nil),                   // 161: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),     // 162: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                 // 163: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),               // 164: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),               // 165: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),              // 166: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),              // 167: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                   // 168: skep.model.v1.Service
+	(*v1.NetworkSpec)(nil),               // 169: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                   // 170: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                  // 171: skep.model.v1.FileSpec
+	(*v1.File)(nil),                      // 172: skep.model.v1.File
+	(*FileUser)(nil),                     // 173: skep.control.v1.FileUser
+	(*v1.Task)(nil),                      // 174: skep.model.v1.Task
+	(*v1.PullProgress)(nil),              // 175: skep.model.v1.PullProgress
+	(*v1.User)(nil),                      // 176: skep.model.v1.User
+	(*v12.ManagerList)(nil),              // 177: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                     // 178: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                     // 179: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                 // 180: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                     // 181: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),       // 182: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),               // 183: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),          // 184: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),          // 185: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),             // 186: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),          // 187: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),            // 188: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),           // 189: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),          // 190: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),                  // 191: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),              // 192: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                // 193: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),             // 194: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),        // 195: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),         // 196: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),            // 197: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),       // 198: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),            // 199: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),            // 200: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),             // 201: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),               // 202: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),            // 203: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),          // 204: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),              // 205: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                 // 206: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                // 207: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),             // 208: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),          // 209: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),          // 210: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),           // 211: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),             // 212: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),          // 213: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),          // 214: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),       // 215: skep.control.v1.RemoveLoginRuleRequest
+	(*BalanceServicesResponse)(nil),      // 216: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),              // 217: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),         // 218: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),         // 219: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),            // 220: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),         // 221: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),           // 222: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),          // 223: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),         // 224: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),                 // 225: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),             // 226: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),               // 227: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),            // 228: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),       // 229: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),        // 230: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),           // 231: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),      // 232: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),           // 233: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),           // 234: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),            // 235: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),              // 236: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),           // 237: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),         // 238: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),             // 239: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),               // 240: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),            // 241: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),         // 242: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),         // 243: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),          // 244: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),            // 245: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),         // 246: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),         // 247: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),      // 248: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
 	6,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	147, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	148, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	149, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	150, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	148, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	149, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	150, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	151, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	151, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	150, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	152, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	150, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	153, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	152, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	151, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	153, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	151, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	154, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
 	3,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	150, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	151, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	3,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
 	3,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	154, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	155, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
 	15,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
 	16,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
 	16,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	155, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	153, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	154, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	156, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	156, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	157, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	156, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	154, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	155, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	157, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	157, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	158, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
 	26,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
 	0,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
 	29,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	156, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	158, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	159, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	157, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	159, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	160, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
 	25,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
 	29,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	160, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	161, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
 	25,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	161, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	143, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	156, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	162, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	144, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	162, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	144, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	157, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	163, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	145, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
 	25,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	162, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	163, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
 	43,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
 	57,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
 	43,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	163, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	164, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	165, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	166, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	164, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	165, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	166, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	167, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	167, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	165, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	165, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	168, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	166, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	166, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	52,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
 	29,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
 	51,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
 	51,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	164, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	165, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	166, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	165, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	166, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	167, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
 	49,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	168, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	169, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
 	29,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	169, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	169, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	170, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	170, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	170, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	171, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	171, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	172, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	171, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	172, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	170, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	170, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	172, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	173, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	172, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	173, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	171, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	171, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
 	29,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	171, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	172, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	171, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	172, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	170, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	166, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	173, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	174, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	165, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	172, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	173, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	172, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	173, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	171, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	167, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	174, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	175, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	166, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
 	29,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
 	28,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
 	91,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
@@ -10149,206 +10265,231 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	91,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
 	97,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
 	99,  // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	145, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	175, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	176, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	177, // 100: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	178, // 101: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	100, // 102: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	28,  // 103: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	175, // 104: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	175, // 105: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	100, // 106: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 107: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 108: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	176, // 109: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	156, // 110: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	146, // 111: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	179, // 112: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 113: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	179, // 114: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	179, // 115: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	134, // 116: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	136, // 117: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	137, // 118: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	139, // 119: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	61,  // 120: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	140, // 121: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	48,  // 122: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	57,  // 123: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	59,  // 124: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	180, // 125: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	170, // 126: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	142, // 127: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	13,  // 128: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 129: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 130: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 131: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 132: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 133: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 134: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 135: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 136: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 137: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	44,  // 138: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	46,  // 139: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	48,  // 140: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	53,  // 141: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	55,  // 142: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	57,  // 143: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	41,  // 144: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	138, // 145: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	59,  // 146: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	181, // 147: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	182, // 148: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	61,  // 149: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	63,  // 150: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	65,  // 151: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	67,  // 152: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	69,  // 153: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	71,  // 154: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	73,  // 155: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	75,  // 156: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	183, // 157: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	77,  // 158: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	184, // 159: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 160: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	185, // 161: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	186, // 162: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	187, // 163: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	188, // 164: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	79,  // 165: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	81,  // 166: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	83,  // 167: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	85,  // 168: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	189, // 169: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	87,  // 170: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	89,  // 171: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	92,  // 172: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	190, // 173: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	191, // 174: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	192, // 175: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	193, // 176: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	194, // 177: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	195, // 178: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	196, // 179: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	94,  // 180: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	197, // 181: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	101, // 182: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	103, // 183: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	105, // 184: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	107, // 185: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	109, // 186: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	111, // 187: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	113, // 188: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	115, // 189: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	117, // 190: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	119, // 191: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	121, // 192: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	123, // 193: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	125, // 194: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	127, // 195: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	96,  // 196: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	129, // 197: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	131, // 198: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	133, // 199: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 200: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 201: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 202: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 203: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 204: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	198, // 205: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	199, // 206: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	200, // 207: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	201, // 208: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	202, // 209: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	14,  // 210: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 211: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 212: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 213: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 214: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 215: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 216: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 217: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 218: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 219: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	45,  // 220: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	47,  // 221: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	50,  // 222: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	54,  // 223: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	56,  // 224: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	58,  // 225: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	42,  // 226: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	141, // 227: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	60,  // 228: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	203, // 229: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	204, // 230: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	62,  // 231: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	64,  // 232: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	66,  // 233: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	68,  // 234: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	70,  // 235: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	72,  // 236: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	74,  // 237: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	76,  // 238: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	205, // 239: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	78,  // 240: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	206, // 241: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 242: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	207, // 243: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	208, // 244: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	209, // 245: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	210, // 246: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	80,  // 247: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	82,  // 248: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	84,  // 249: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	86,  // 250: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	211, // 251: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	88,  // 252: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	90,  // 253: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	93,  // 254: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	212, // 255: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	213, // 256: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	214, // 257: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	215, // 258: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	216, // 259: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	217, // 260: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	218, // 261: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	95,  // 262: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	219, // 263: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	102, // 264: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	104, // 265: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	106, // 266: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	108, // 267: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	110, // 268: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	112, // 269: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	114, // 270: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	116, // 271: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	118, // 272: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	120, // 273: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	122, // 274: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	124, // 275: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	126, // 276: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	128, // 277: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	98,  // 278: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	130, // 279: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	132, // 280: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	135, // 281: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 282: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 283: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 284: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 285: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 286: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	220, // 287: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	221, // 288: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	222, // 289: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	223, // 290: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	224, // 291: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	210, // [210:292] is the sub-list for method output_type
-	128, // [128:210] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	146, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	176, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	177, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	100, // 100: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	178, // 101: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	179, // 102: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	100, // 103: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	28,  // 104: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	176, // 105: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	176, // 106: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	100, // 107: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	100, // 108: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	100, // 109: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	177, // 110: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	157, // 111: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	147, // 112: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	180, // 113: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	28,  // 114: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	180, // 115: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	180, // 116: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	135, // 117: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	137, // 118: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	138, // 119: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	140, // 120: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	61,  // 121: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	141, // 122: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	48,  // 123: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	57,  // 124: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	59,  // 125: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	181, // 126: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	171, // 127: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	143, // 128: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	13,  // 129: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	19,  // 130: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	17,  // 131: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	21,  // 132: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	23,  // 133: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	27,  // 134: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	33,  // 135: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	35,  // 136: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	37,  // 137: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	39,  // 138: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	44,  // 139: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	46,  // 140: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	48,  // 141: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	53,  // 142: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	55,  // 143: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	57,  // 144: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	41,  // 145: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	139, // 146: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	59,  // 147: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	182, // 148: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	183, // 149: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	61,  // 150: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	63,  // 151: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	65,  // 152: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	67,  // 153: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	69,  // 154: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	71,  // 155: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	73,  // 156: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	75,  // 157: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	184, // 158: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	77,  // 159: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	185, // 160: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	31,  // 161: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	186, // 162: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	187, // 163: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	188, // 164: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	189, // 165: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	79,  // 166: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	81,  // 167: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	83,  // 168: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	85,  // 169: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	190, // 170: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	87,  // 171: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	89,  // 172: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	92,  // 173: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	191, // 174: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	192, // 175: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	193, // 176: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	194, // 177: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	195, // 178: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	196, // 179: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	197, // 180: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	94,  // 181: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	198, // 182: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	102, // 183: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	104, // 184: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	106, // 185: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	108, // 186: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	110, // 187: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	112, // 188: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	114, // 189: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	116, // 190: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	118, // 191: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	120, // 192: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	122, // 193: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	124, // 194: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	126, // 195: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	128, // 196: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	96,  // 197: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	130, // 198: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	132, // 199: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	134, // 200: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	1,   // 201: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	7,   // 202: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	9,   // 203: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	4,   // 204: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	11,  // 205: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	199, // 206: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	200, // 207: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	201, // 208: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	202, // 209: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	203, // 210: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	204, // 211: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	205, // 212: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	206, // 213: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	207, // 214: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	208, // 215: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	209, // 216: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	210, // 217: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	211, // 218: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	212, // 219: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	213, // 220: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	214, // 221: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	215, // 222: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	14,  // 223: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	20,  // 224: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	18,  // 225: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	22,  // 226: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	24,  // 227: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	30,  // 228: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	34,  // 229: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	36,  // 230: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	38,  // 231: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	40,  // 232: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	45,  // 233: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	47,  // 234: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	50,  // 235: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	54,  // 236: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	56,  // 237: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	58,  // 238: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	42,  // 239: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	142, // 240: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	60,  // 241: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	216, // 242: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	217, // 243: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	62,  // 244: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	64,  // 245: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	66,  // 246: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	68,  // 247: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	70,  // 248: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	72,  // 249: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	74,  // 250: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	76,  // 251: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	218, // 252: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	78,  // 253: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	219, // 254: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	32,  // 255: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	220, // 256: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	221, // 257: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	222, // 258: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	223, // 259: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	80,  // 260: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	82,  // 261: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	84,  // 262: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	86,  // 263: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	224, // 264: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	88,  // 265: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	90,  // 266: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	93,  // 267: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	225, // 268: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	226, // 269: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	227, // 270: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	228, // 271: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	229, // 272: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	230, // 273: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	231, // 274: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	95,  // 275: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	232, // 276: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	103, // 277: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	105, // 278: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	107, // 279: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	109, // 280: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	111, // 281: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	113, // 282: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	115, // 283: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	117, // 284: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	119, // 285: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	121, // 286: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	123, // 287: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	125, // 288: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	127, // 289: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	129, // 290: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	98,  // 291: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	131, // 292: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	133, // 293: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 294: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	2,   // 295: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	8,   // 296: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	10,  // 297: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	5,   // 298: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	12,  // 299: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	233, // 300: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	234, // 301: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	235, // 302: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	236, // 303: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	237, // 304: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	238, // 305: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	239, // 306: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	101, // 307: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	240, // 308: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	241, // 309: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	242, // 310: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	243, // 311: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	244, // 312: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	245, // 313: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	246, // 314: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	247, // 315: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	248, // 316: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	223, // [223:317] is the sub-list for method output_type
+	129, // [129:223] is the sub-list for method input_type
+	129, // [129:129] is the sub-list for extension type_name
+	129, // [129:129] is the sub-list for extension extendee
+	0,   // [0:129] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -10361,6 +10502,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_exec_proto_init()
 	file_skep_control_v1_explain_proto_init()
 	file_skep_control_v1_image_proto_init()
+	file_skep_control_v1_login_proto_init()
 	file_skep_control_v1_logs_proto_init()
 	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
@@ -10370,7 +10512,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[95].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[138].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[139].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -10383,7 +10525,7 @@ func file_skep_control_v1_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   146,
+			NumMessages:   147,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

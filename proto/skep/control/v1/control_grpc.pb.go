@@ -109,6 +109,18 @@ const (
 	Control_ListTeams_FullMethodName            = "/skep.control.v1.Control/ListTeams"
 	Control_GetTeam_FullMethodName              = "/skep.control.v1.Control/GetTeam"
 	Control_RemoveTeam_FullMethodName           = "/skep.control.v1.Control/RemoveTeam"
+	Control_GetRootChain_FullMethodName         = "/skep.control.v1.Control/GetRootChain"
+	Control_GetLogin_FullMethodName             = "/skep.control.v1.Control/GetLogin"
+	Control_Login_FullMethodName                = "/skep.control.v1.Control/Login"
+	Control_Logout_FullMethodName               = "/skep.control.v1.Control/Logout"
+	Control_EndLogins_FullMethodName            = "/skep.control.v1.Control/EndLogins"
+	Control_CreateIssuer_FullMethodName         = "/skep.control.v1.Control/CreateIssuer"
+	Control_UpdateIssuer_FullMethodName         = "/skep.control.v1.Control/UpdateIssuer"
+	Control_ListIssuers_FullMethodName          = "/skep.control.v1.Control/ListIssuers"
+	Control_GetIssuer_FullMethodName            = "/skep.control.v1.Control/GetIssuer"
+	Control_RemoveIssuer_FullMethodName         = "/skep.control.v1.Control/RemoveIssuer"
+	Control_AddLoginRule_FullMethodName         = "/skep.control.v1.Control/AddLoginRule"
+	Control_RemoveLoginRule_FullMethodName      = "/skep.control.v1.Control/RemoveLoginRule"
 )
 
 // ControlClient is the client API for Control service.
@@ -273,6 +285,27 @@ type ControlClient interface {
 	GetTeam(ctx context.Context, in *GetTeamRequest, opts ...grpc.CallOption) (*GetTeamResponse, error)
 	// Removes a team without users. Its objects stay, and no rule binds them any more.
 	RemoveTeam(ctx context.Context, in *RemoveTeamRequest, opts ...grpc.CallOption) (*RemoveTeamResponse, error)
+	// Returns the roots from that of a login address to the current one. The answer proves itself, so a client can request it
+	// before it has verified the manager.
+	GetRootChain(ctx context.Context, in *GetRootChainRequest, opts ...grpc.CallOption) (*GetRootChainResponse, error)
+	// Returns what a client needs to get an ID token for the swarm.
+	GetLogin(ctx context.Context, in *GetLoginRequest, opts ...grpc.CallOption) (*GetLoginResponse, error)
+	// Creates a user for an ID token that a rule allows. A retry with the same token and key gets the same certificate.
+	Login(ctx context.Context, in *LoginRequest, opts ...grpc.CallOption) (*LoginResponse, error)
+	// Ends the caller's login.
+	Logout(ctx context.Context, in *LogoutRequest, opts ...grpc.CallOption) (*LogoutResponse, error)
+	// Ends all logins of one person or job, at every issuer.
+	EndLogins(ctx context.Context, in *EndLoginsRequest, opts ...grpc.CallOption) (*EndLoginsResponse, error)
+	// Creates an issuer without rules. It is refused if the leader cannot fetch the keys.
+	CreateIssuer(ctx context.Context, in *CreateIssuerRequest, opts ...grpc.CallOption) (*CreateIssuerResponse, error)
+	UpdateIssuer(ctx context.Context, in *UpdateIssuerRequest, opts ...grpc.CallOption) (*UpdateIssuerResponse, error)
+	ListIssuers(ctx context.Context, in *ListIssuersRequest, opts ...grpc.CallOption) (*ListIssuersResponse, error)
+	GetIssuer(ctx context.Context, in *GetIssuerRequest, opts ...grpc.CallOption) (*GetIssuerResponse, error)
+	// Removes an issuer and ends its logins.
+	RemoveIssuer(ctx context.Context, in *RemoveIssuerRequest, opts ...grpc.CallOption) (*RemoveIssuerResponse, error)
+	AddLoginRule(ctx context.Context, in *AddLoginRuleRequest, opts ...grpc.CallOption) (*AddLoginRuleResponse, error)
+	// Removes a rule and ends the logins that it has matched.
+	RemoveLoginRule(ctx context.Context, in *RemoveLoginRuleRequest, opts ...grpc.CallOption) (*RemoveLoginRuleResponse, error)
 }
 
 type controlClient struct {
@@ -1184,6 +1217,126 @@ func (c *controlClient) RemoveTeam(ctx context.Context, in *RemoveTeamRequest, o
 	return out, nil
 }
 
+func (c *controlClient) GetRootChain(ctx context.Context, in *GetRootChainRequest, opts ...grpc.CallOption) (*GetRootChainResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetRootChainResponse)
+	err := c.cc.Invoke(ctx, Control_GetRootChain_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) GetLogin(ctx context.Context, in *GetLoginRequest, opts ...grpc.CallOption) (*GetLoginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetLoginResponse)
+	err := c.cc.Invoke(ctx, Control_GetLogin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) Login(ctx context.Context, in *LoginRequest, opts ...grpc.CallOption) (*LoginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LoginResponse)
+	err := c.cc.Invoke(ctx, Control_Login_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) Logout(ctx context.Context, in *LogoutRequest, opts ...grpc.CallOption) (*LogoutResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LogoutResponse)
+	err := c.cc.Invoke(ctx, Control_Logout_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) EndLogins(ctx context.Context, in *EndLoginsRequest, opts ...grpc.CallOption) (*EndLoginsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EndLoginsResponse)
+	err := c.cc.Invoke(ctx, Control_EndLogins_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CreateIssuer(ctx context.Context, in *CreateIssuerRequest, opts ...grpc.CallOption) (*CreateIssuerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateIssuerResponse)
+	err := c.cc.Invoke(ctx, Control_CreateIssuer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) UpdateIssuer(ctx context.Context, in *UpdateIssuerRequest, opts ...grpc.CallOption) (*UpdateIssuerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateIssuerResponse)
+	err := c.cc.Invoke(ctx, Control_UpdateIssuer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ListIssuers(ctx context.Context, in *ListIssuersRequest, opts ...grpc.CallOption) (*ListIssuersResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListIssuersResponse)
+	err := c.cc.Invoke(ctx, Control_ListIssuers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) GetIssuer(ctx context.Context, in *GetIssuerRequest, opts ...grpc.CallOption) (*GetIssuerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetIssuerResponse)
+	err := c.cc.Invoke(ctx, Control_GetIssuer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RemoveIssuer(ctx context.Context, in *RemoveIssuerRequest, opts ...grpc.CallOption) (*RemoveIssuerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveIssuerResponse)
+	err := c.cc.Invoke(ctx, Control_RemoveIssuer_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) AddLoginRule(ctx context.Context, in *AddLoginRuleRequest, opts ...grpc.CallOption) (*AddLoginRuleResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AddLoginRuleResponse)
+	err := c.cc.Invoke(ctx, Control_AddLoginRule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RemoveLoginRule(ctx context.Context, in *RemoveLoginRuleRequest, opts ...grpc.CallOption) (*RemoveLoginRuleResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RemoveLoginRuleResponse)
+	err := c.cc.Invoke(ctx, Control_RemoveLoginRule_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ControlServer is the server API for Control service.
 // All implementations must embed UnimplementedControlServer
 // for forward compatibility.
@@ -1346,6 +1499,27 @@ type ControlServer interface {
 	GetTeam(context.Context, *GetTeamRequest) (*GetTeamResponse, error)
 	// Removes a team without users. Its objects stay, and no rule binds them any more.
 	RemoveTeam(context.Context, *RemoveTeamRequest) (*RemoveTeamResponse, error)
+	// Returns the roots from that of a login address to the current one. The answer proves itself, so a client can request it
+	// before it has verified the manager.
+	GetRootChain(context.Context, *GetRootChainRequest) (*GetRootChainResponse, error)
+	// Returns what a client needs to get an ID token for the swarm.
+	GetLogin(context.Context, *GetLoginRequest) (*GetLoginResponse, error)
+	// Creates a user for an ID token that a rule allows. A retry with the same token and key gets the same certificate.
+	Login(context.Context, *LoginRequest) (*LoginResponse, error)
+	// Ends the caller's login.
+	Logout(context.Context, *LogoutRequest) (*LogoutResponse, error)
+	// Ends all logins of one person or job, at every issuer.
+	EndLogins(context.Context, *EndLoginsRequest) (*EndLoginsResponse, error)
+	// Creates an issuer without rules. It is refused if the leader cannot fetch the keys.
+	CreateIssuer(context.Context, *CreateIssuerRequest) (*CreateIssuerResponse, error)
+	UpdateIssuer(context.Context, *UpdateIssuerRequest) (*UpdateIssuerResponse, error)
+	ListIssuers(context.Context, *ListIssuersRequest) (*ListIssuersResponse, error)
+	GetIssuer(context.Context, *GetIssuerRequest) (*GetIssuerResponse, error)
+	// Removes an issuer and ends its logins.
+	RemoveIssuer(context.Context, *RemoveIssuerRequest) (*RemoveIssuerResponse, error)
+	AddLoginRule(context.Context, *AddLoginRuleRequest) (*AddLoginRuleResponse, error)
+	// Removes a rule and ends the logins that it has matched.
+	RemoveLoginRule(context.Context, *RemoveLoginRuleRequest) (*RemoveLoginRuleResponse, error)
 	mustEmbedUnimplementedControlServer()
 }
 
@@ -1601,6 +1775,42 @@ func (UnimplementedControlServer) GetTeam(context.Context, *GetTeamRequest) (*Ge
 }
 func (UnimplementedControlServer) RemoveTeam(context.Context, *RemoveTeamRequest) (*RemoveTeamResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveTeam not implemented")
+}
+func (UnimplementedControlServer) GetRootChain(context.Context, *GetRootChainRequest) (*GetRootChainResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetRootChain not implemented")
+}
+func (UnimplementedControlServer) GetLogin(context.Context, *GetLoginRequest) (*GetLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetLogin not implemented")
+}
+func (UnimplementedControlServer) Login(context.Context, *LoginRequest) (*LoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Login not implemented")
+}
+func (UnimplementedControlServer) Logout(context.Context, *LogoutRequest) (*LogoutResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Logout not implemented")
+}
+func (UnimplementedControlServer) EndLogins(context.Context, *EndLoginsRequest) (*EndLoginsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EndLogins not implemented")
+}
+func (UnimplementedControlServer) CreateIssuer(context.Context, *CreateIssuerRequest) (*CreateIssuerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateIssuer not implemented")
+}
+func (UnimplementedControlServer) UpdateIssuer(context.Context, *UpdateIssuerRequest) (*UpdateIssuerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateIssuer not implemented")
+}
+func (UnimplementedControlServer) ListIssuers(context.Context, *ListIssuersRequest) (*ListIssuersResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListIssuers not implemented")
+}
+func (UnimplementedControlServer) GetIssuer(context.Context, *GetIssuerRequest) (*GetIssuerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetIssuer not implemented")
+}
+func (UnimplementedControlServer) RemoveIssuer(context.Context, *RemoveIssuerRequest) (*RemoveIssuerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveIssuer not implemented")
+}
+func (UnimplementedControlServer) AddLoginRule(context.Context, *AddLoginRuleRequest) (*AddLoginRuleResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AddLoginRule not implemented")
+}
+func (UnimplementedControlServer) RemoveLoginRule(context.Context, *RemoveLoginRuleRequest) (*RemoveLoginRuleResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveLoginRule not implemented")
 }
 func (UnimplementedControlServer) mustEmbedUnimplementedControlServer() {}
 func (UnimplementedControlServer) testEmbeddedByValue()                 {}
@@ -3010,6 +3220,222 @@ func _Control_RemoveTeam_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Control_GetRootChain_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetRootChainRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetRootChain(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetRootChain_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetRootChain(ctx, req.(*GetRootChainRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_GetLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetLoginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetLogin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetLogin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetLogin(ctx, req.(*GetLoginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_Login_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LoginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).Login(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_Login_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).Login(ctx, req.(*LoginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_Logout_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LogoutRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).Logout(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_Logout_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).Logout(ctx, req.(*LogoutRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_EndLogins_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EndLoginsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).EndLogins(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_EndLogins_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).EndLogins(ctx, req.(*EndLoginsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CreateIssuer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateIssuerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CreateIssuer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CreateIssuer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CreateIssuer(ctx, req.(*CreateIssuerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_UpdateIssuer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateIssuerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).UpdateIssuer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_UpdateIssuer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).UpdateIssuer(ctx, req.(*UpdateIssuerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ListIssuers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListIssuersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ListIssuers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ListIssuers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ListIssuers(ctx, req.(*ListIssuersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_GetIssuer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetIssuerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).GetIssuer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_GetIssuer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).GetIssuer(ctx, req.(*GetIssuerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RemoveIssuer_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveIssuerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RemoveIssuer(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RemoveIssuer_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RemoveIssuer(ctx, req.(*RemoveIssuerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_AddLoginRule_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AddLoginRuleRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).AddLoginRule(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_AddLoginRule_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).AddLoginRule(ctx, req.(*AddLoginRuleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RemoveLoginRule_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RemoveLoginRuleRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RemoveLoginRule(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RemoveLoginRule_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RemoveLoginRule(ctx, req.(*RemoveLoginRuleRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Control_ServiceDesc is the grpc.ServiceDesc for Control service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -3300,6 +3726,54 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveTeam",
 			Handler:    _Control_RemoveTeam_Handler,
+		},
+		{
+			MethodName: "GetRootChain",
+			Handler:    _Control_GetRootChain_Handler,
+		},
+		{
+			MethodName: "GetLogin",
+			Handler:    _Control_GetLogin_Handler,
+		},
+		{
+			MethodName: "Login",
+			Handler:    _Control_Login_Handler,
+		},
+		{
+			MethodName: "Logout",
+			Handler:    _Control_Logout_Handler,
+		},
+		{
+			MethodName: "EndLogins",
+			Handler:    _Control_EndLogins_Handler,
+		},
+		{
+			MethodName: "CreateIssuer",
+			Handler:    _Control_CreateIssuer_Handler,
+		},
+		{
+			MethodName: "UpdateIssuer",
+			Handler:    _Control_UpdateIssuer_Handler,
+		},
+		{
+			MethodName: "ListIssuers",
+			Handler:    _Control_ListIssuers_Handler,
+		},
+		{
+			MethodName: "GetIssuer",
+			Handler:    _Control_GetIssuer_Handler,
+		},
+		{
+			MethodName: "RemoveIssuer",
+			Handler:    _Control_RemoveIssuer_Handler,
+		},
+		{
+			MethodName: "AddLoginRule",
+			Handler:    _Control_AddLoginRule_Handler,
+		},
+		{
+			MethodName: "RemoveLoginRule",
+			Handler:    _Control_RemoveLoginRule_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

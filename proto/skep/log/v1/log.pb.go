@@ -45,6 +45,7 @@ const (
 	Kind_KIND_VOLUME       Kind = 13
 	Kind_KIND_NODE_FAILURE Kind = 14
 	Kind_KIND_TEAM         Kind = 15 // from feature level 4
+	Kind_KIND_ISSUER       Kind = 16 // from feature level 4
 	// Not an object in the state: watches use this kind for an Event.
 	Kind_KIND_NOTE Kind = 30
 	// Not an object in the state: watches use this kind for new records in the audit trail.
@@ -70,6 +71,7 @@ var (
 		13: "KIND_VOLUME",
 		14: "KIND_NODE_FAILURE",
 		15: "KIND_TEAM",
+		16: "KIND_ISSUER",
 		30: "KIND_NOTE",
 		31: "KIND_AUDIT",
 	}
@@ -90,6 +92,7 @@ var (
 		"KIND_VOLUME":       13,
 		"KIND_NODE_FAILURE": 14,
 		"KIND_TEAM":         15,
+		"KIND_ISSUER":       16,
 		"KIND_NOTE":         30,
 		"KIND_AUDIT":        31,
 	}
@@ -1387,6 +1390,7 @@ type Operation struct {
 	//	*Operation_PutVolume
 	//	*Operation_PutNodeFailure
 	//	*Operation_PutTeam
+	//	*Operation_PutIssuer
 	//	*Operation_Event
 	//	*Operation_LeaseEnded
 	Op            isOperation_Op `protobuf_oneof:"op"`
@@ -1647,6 +1651,15 @@ func (x *Operation) GetPutTeam() *v1.Team {
 	return nil
 }
 
+func (x *Operation) GetPutIssuer() *v1.Issuer {
+	if x != nil {
+		if x, ok := x.Op.(*Operation_PutIssuer); ok {
+			return x.PutIssuer
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetEvent() *Event {
 	if x != nil {
 		if x, ok := x.Op.(*Operation_Event); ok {
@@ -1768,6 +1781,10 @@ type Operation_PutTeam struct {
 	PutTeam *v1.Team `protobuf:"bytes,24,opt,name=put_team,json=putTeam,proto3,oneof"`
 }
 
+type Operation_PutIssuer struct {
+	PutIssuer *v1.Issuer `protobuf:"bytes,25,opt,name=put_issuer,json=putIssuer,proto3,oneof"`
+}
+
 type Operation_Event struct {
 	Event *Event `protobuf:"bytes,30,opt,name=event,proto3,oneof"`
 }
@@ -1823,6 +1840,8 @@ func (*Operation_PutVolume) isOperation_Op() {}
 func (*Operation_PutNodeFailure) isOperation_Op() {}
 
 func (*Operation_PutTeam) isOperation_Op() {}
+
+func (*Operation_PutIssuer) isOperation_Op() {}
 
 func (*Operation_Event) isOperation_Op() {}
 
@@ -2538,6 +2557,7 @@ type Record struct {
 	//	*Record_Volume
 	//	*Record_NodeFailure
 	//	*Record_Team
+	//	*Record_Issuer
 	Record        isRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2751,6 +2771,15 @@ func (x *Record) GetTeam() *v1.Team {
 	return nil
 }
 
+func (x *Record) GetIssuer() *v1.Issuer {
+	if x != nil {
+		if x, ok := x.Record.(*Record_Issuer); ok {
+			return x.Issuer
+		}
+	}
+	return nil
+}
+
 type isRecord_Record interface {
 	isRecord_Record()
 }
@@ -2832,6 +2861,10 @@ type Record_Team struct {
 	Team *v1.Team `protobuf:"bytes,19,opt,name=team,proto3,oneof"`
 }
 
+type Record_Issuer struct {
+	Issuer *v1.Issuer `protobuf:"bytes,20,opt,name=issuer,proto3,oneof"`
+}
+
 func (*Record_Header) isRecord_Record() {}
 
 func (*Record_Cluster) isRecord_Record() {}
@@ -2869,6 +2902,8 @@ func (*Record_Volume) isRecord_Record() {}
 func (*Record_NodeFailure) isRecord_Record() {}
 
 func (*Record_Team) isRecord_Record() {}
+
+func (*Record_Issuer) isRecord_Record() {}
 
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
@@ -3489,7 +3524,7 @@ var File_skep_log_v1_log_proto protoreflect.FileDescriptor
 
 const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
+	"\x15skep/log/v1/log.proto\x12\vskep.log.v1\x1a\x17skep/log/v1/audit.proto\x1a\x1bskep/log/v1/exclusive.proto\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/slot.proto\x1a\x18skep/model/v1/team.proto\x1a\x1askep/model/v1/volume.proto\"\x8d\x01\n" +
 	"\x06Sealed\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x15\n" +
 	"\x06key_id\x18\x02 \x01(\rR\x05keyId\x12\x12\n" +
@@ -3592,7 +3627,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x06Expect\x12%\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x11.skep.log.v1.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\x04R\aversion\"\xc0\v\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xf8\v\n" +
 	"\tOperation\x129\n" +
 	"\vput_cluster\x18\x01 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\n" +
 	"putCluster\x120\n" +
@@ -3626,7 +3661,9 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"put_volume\x18\x16 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\tputVolume\x12F\n" +
 	"\x10put_node_failure\x18\x17 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\x0eputNodeFailure\x120\n" +
-	"\bput_team\x18\x18 \x01(\v2\x13.skep.model.v1.TeamH\x00R\aputTeam\x12*\n" +
+	"\bput_team\x18\x18 \x01(\v2\x13.skep.model.v1.TeamH\x00R\aputTeam\x126\n" +
+	"\n" +
+	"put_issuer\x18\x19 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\tputIssuer\x12*\n" +
 	"\x05event\x18\x1e \x01(\v2\x12.skep.log.v1.EventH\x00R\x05event\x12:\n" +
 	"\vlease_ended\x18\x1f \x01(\v2\x17.skep.log.v1.LeaseEndedH\x00R\n" +
 	"leaseEndedB\x04\n" +
@@ -3681,7 +3718,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"attributes\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x86\b\n" +
 	"\x06Record\x125\n" +
 	"\x06header\x18\x01 \x01(\v2\x1b.skep.log.v1.SnapshotHeaderH\x00R\x06header\x122\n" +
 	"\acluster\x18\x02 \x01(\v2\x16.skep.model.v1.ClusterH\x00R\acluster\x12)\n" +
@@ -3702,7 +3739,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\x04file\x18\x10 \x01(\v2\x13.skep.model.v1.FileH\x00R\x04file\x12/\n" +
 	"\x06volume\x18\x11 \x01(\v2\x15.skep.model.v1.VolumeH\x00R\x06volume\x12?\n" +
 	"\fnode_failure\x18\x12 \x01(\v2\x1a.skep.model.v1.NodeFailureH\x00R\vnodeFailure\x12)\n" +
-	"\x04team\x18\x13 \x01(\v2\x13.skep.model.v1.TeamH\x00R\x04teamB\b\n" +
+	"\x04team\x18\x13 \x01(\v2\x13.skep.model.v1.TeamH\x00R\x04team\x12/\n" +
+	"\x06issuer\x18\x14 \x01(\v2\x15.skep.model.v1.IssuerH\x00R\x06issuerB\b\n" +
 	"\x06record\"Y\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x14\n" +
@@ -3748,7 +3786,7 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\araft_id\x18\x01 \x01(\x04R\x06raftId\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1c\n" +
 	"\tcommitted\x18\x03 \x01(\x04R\tcommitted\x12\x12\n" +
-	"\x04last\x18\x04 \x01(\x04R\x04last*\xbb\x02\n" +
+	"\x04last\x18\x04 \x01(\x04R\x04last*\xcc\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_CLUSTER\x10\x01\x12\r\n" +
@@ -3768,7 +3806,8 @@ const file_skep_log_v1_log_proto_rawDesc = "" +
 	"\vKIND_CONFIG\x10\f\x12\x0f\n" +
 	"\vKIND_VOLUME\x10\r\x12\x15\n" +
 	"\x11KIND_NODE_FAILURE\x10\x0e\x12\r\n" +
-	"\tKIND_TEAM\x10\x0f\x12\r\n" +
+	"\tKIND_TEAM\x10\x0f\x12\x0f\n" +
+	"\vKIND_ISSUER\x10\x10\x12\r\n" +
 	"\tKIND_NOTE\x10\x1e\x12\x0e\n" +
 	"\n" +
 	"KIND_AUDIT\x10\x1fB6Z4github.com/skep-project/skep/proto/skep/log/v1;logv1b\x06proto3"
@@ -3845,11 +3884,12 @@ var file_skep_log_v1_log_proto_goTypes = []any{
 	(*v1.File)(nil),            // 54: skep.model.v1.File
 	(*v1.NodeFailure)(nil),     // 55: skep.model.v1.NodeFailure
 	(*v1.Team)(nil),            // 56: skep.model.v1.Team
-	(*LeaseEnded)(nil),         // 57: skep.log.v1.LeaseEnded
-	(*v1.TaskStatus)(nil),      // 58: skep.model.v1.TaskStatus
-	(*v1.NodeStatus)(nil),      // 59: skep.model.v1.NodeStatus
-	(*v1.NodeDescription)(nil), // 60: skep.model.v1.NodeDescription
-	(v1.Role)(0),               // 61: skep.model.v1.Role
+	(*v1.Issuer)(nil),          // 57: skep.model.v1.Issuer
+	(*LeaseEnded)(nil),         // 58: skep.log.v1.LeaseEnded
+	(*v1.TaskStatus)(nil),      // 59: skep.model.v1.TaskStatus
+	(*v1.NodeStatus)(nil),      // 60: skep.model.v1.NodeStatus
+	(*v1.NodeDescription)(nil), // 61: skep.model.v1.NodeDescription
+	(v1.Role)(0),               // 62: skep.model.v1.Role
 }
 var file_skep_log_v1_log_proto_depIdxs = []int32{
 	7,  // 0: skep.log.v1.Transaction.request:type_name -> skep.log.v1.Request
@@ -3898,44 +3938,46 @@ var file_skep_log_v1_log_proto_depIdxs = []int32{
 	41, // 43: skep.log.v1.Operation.put_volume:type_name -> skep.model.v1.Volume
 	55, // 44: skep.log.v1.Operation.put_node_failure:type_name -> skep.model.v1.NodeFailure
 	56, // 45: skep.log.v1.Operation.put_team:type_name -> skep.model.v1.Team
-	26, // 46: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
-	57, // 47: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
-	0,  // 48: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
-	39, // 49: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
-	58, // 50: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
-	22, // 51: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
-	39, // 52: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
-	58, // 53: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
-	59, // 54: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
-	60, // 55: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
-	61, // 56: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
-	37, // 57: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
-	28, // 58: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
-	44, // 59: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
-	45, // 60: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
-	46, // 61: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
-	47, // 62: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
-	48, // 63: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
-	49, // 64: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
-	50, // 65: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
-	31, // 66: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
-	30, // 67: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
-	51, // 68: skep.log.v1.Record.user:type_name -> skep.model.v1.User
-	52, // 69: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
-	53, // 70: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
-	29, // 71: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
-	54, // 72: skep.log.v1.Record.file:type_name -> skep.model.v1.File
-	41, // 73: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
-	55, // 74: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
-	56, // 75: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
-	40, // 76: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
-	7,  // 77: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
-	34, // 78: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
-	79, // [79:79] is the sub-list for method output_type
-	79, // [79:79] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	57, // 46: skep.log.v1.Operation.put_issuer:type_name -> skep.model.v1.Issuer
+	26, // 47: skep.log.v1.Operation.event:type_name -> skep.log.v1.Event
+	58, // 48: skep.log.v1.Operation.lease_ended:type_name -> skep.log.v1.LeaseEnded
+	0,  // 49: skep.log.v1.Delete.kind:type_name -> skep.log.v1.Kind
+	39, // 50: skep.log.v1.Decide.desired:type_name -> skep.model.v1.TaskState
+	59, // 51: skep.log.v1.Report.status:type_name -> skep.model.v1.TaskStatus
+	22, // 52: skep.log.v1.Reports.observations:type_name -> skep.log.v1.TaskObservation
+	39, // 53: skep.log.v1.TaskObservation.state:type_name -> skep.model.v1.TaskState
+	59, // 54: skep.log.v1.TaskObservation.status:type_name -> skep.model.v1.TaskStatus
+	60, // 55: skep.log.v1.NodeObservation.status:type_name -> skep.model.v1.NodeStatus
+	61, // 56: skep.log.v1.NodeObservation.description:type_name -> skep.model.v1.NodeDescription
+	62, // 57: skep.log.v1.NodeRole.role:type_name -> skep.model.v1.Role
+	37, // 58: skep.log.v1.Event.attributes:type_name -> skep.log.v1.Event.AttributesEntry
+	28, // 59: skep.log.v1.Record.header:type_name -> skep.log.v1.SnapshotHeader
+	44, // 60: skep.log.v1.Record.cluster:type_name -> skep.model.v1.Cluster
+	45, // 61: skep.log.v1.Record.node:type_name -> skep.model.v1.Node
+	46, // 62: skep.log.v1.Record.member:type_name -> skep.model.v1.Member
+	47, // 63: skep.log.v1.Record.service:type_name -> skep.model.v1.Service
+	48, // 64: skep.log.v1.Record.revision:type_name -> skep.model.v1.Revision
+	49, // 65: skep.log.v1.Record.task:type_name -> skep.model.v1.Task
+	50, // 66: skep.log.v1.Record.claim:type_name -> skep.model.v1.Claim
+	31, // 67: skep.log.v1.Record.completed_request:type_name -> skep.log.v1.CompletedRequest
+	30, // 68: skep.log.v1.Record.end:type_name -> skep.log.v1.SnapshotEnd
+	51, // 69: skep.log.v1.Record.user:type_name -> skep.model.v1.User
+	52, // 70: skep.log.v1.Record.token:type_name -> skep.model.v1.JoinToken
+	53, // 71: skep.log.v1.Record.network:type_name -> skep.model.v1.Network
+	29, // 72: skep.log.v1.Record.released_address:type_name -> skep.log.v1.ReleasedAddress
+	54, // 73: skep.log.v1.Record.file:type_name -> skep.model.v1.File
+	41, // 74: skep.log.v1.Record.volume:type_name -> skep.model.v1.Volume
+	55, // 75: skep.log.v1.Record.node_failure:type_name -> skep.model.v1.NodeFailure
+	56, // 76: skep.log.v1.Record.team:type_name -> skep.model.v1.Team
+	57, // 77: skep.log.v1.Record.issuer:type_name -> skep.model.v1.Issuer
+	40, // 78: skep.log.v1.ReleasedAddress.attachment:type_name -> skep.model.v1.Attachment
+	7,  // 79: skep.log.v1.CompletedRequest.request:type_name -> skep.log.v1.Request
+	34, // 80: skep.log.v1.Keyring.keys:type_name -> skep.log.v1.KeyringEntry
+	81, // [81:81] is the sub-list for method output_type
+	81, // [81:81] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_skep_log_v1_log_proto_init() }
@@ -3971,6 +4013,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Operation_PutVolume)(nil),
 		(*Operation_PutNodeFailure)(nil),
 		(*Operation_PutTeam)(nil),
+		(*Operation_PutIssuer)(nil),
 		(*Operation_Event)(nil),
 		(*Operation_LeaseEnded)(nil),
 	}
@@ -3996,6 +4039,7 @@ func file_skep_log_v1_log_proto_init() {
 		(*Record_Volume)(nil),
 		(*Record_NodeFailure)(nil),
 		(*Record_Team)(nil),
+		(*Record_Issuer)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

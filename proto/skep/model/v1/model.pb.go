@@ -1566,7 +1566,7 @@ func (x RenewalWait_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RenewalWait_Verdict.Descriptor instead.
 func (RenewalWait_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -2426,6 +2426,8 @@ type ClusterSpec struct {
 	Backup *BackupSchedule `protobuf:"bytes,34,opt,name=backup,proto3" json:"backup,omitempty"`
 	// UpdateNodeRequest.deadline for requests without one, in nanoseconds. From feature level 4.
 	DrainDeadline int64 `protobuf:"varint,35,opt,name=drain_deadline,json=drainDeadline,proto3" json:"drain_deadline,omitempty"`
+	// Age of the root CA at which the leader starts a rotation, in nanoseconds. 0: it starts none. From feature level 4.
+	RootRotation  int64 `protobuf:"varint,36,opt,name=root_rotation,json=rootRotation,proto3" json:"root_rotation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2621,6 +2623,13 @@ func (x *ClusterSpec) GetDrainDeadline() int64 {
 	return 0
 }
 
+func (x *ClusterSpec) GetRootRotation() int64 {
+	if x != nil {
+		return x.RootRotation
+	}
+	return 0
+}
+
 // NetworkSettings contains the settings that all networks share.
 type NetworkSettings struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2742,8 +2751,11 @@ type RootCA struct {
 	External []*ExternalCA `protobuf:"bytes,20,rep,name=external,proto3" json:"external,omitempty"`
 	// State of the external CAs, as last seen by the leader. Only the leader writes it.
 	ExternalHealth []*ExternalHealth `protobuf:"bytes,21,rep,name=external_health,json=externalHealth,proto3" json:"external_health,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The roots before the last rotations, oldest first. They are not trusted: they lead from the root in a login address to
+	// the current one. From feature level 4.
+	Ancestors     []*RootLink `protobuf:"bytes,22,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RootCA) Reset() {
@@ -2846,6 +2858,68 @@ func (x *RootCA) GetExternalHealth() []*ExternalHealth {
 	return nil
 }
 
+func (x *RootCA) GetAncestors() []*RootLink {
+	if x != nil {
+		return x.Ancestors
+	}
+	return nil
+}
+
+// RootLink leads from a root to the next one.
+type RootLink struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Root certificate, DER.
+	Certificate []byte `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// Certificate of the next root, signed by this one, DER.
+	Cross         []byte `protobuf:"bytes,2,opt,name=cross,proto3" json:"cross,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RootLink) Reset() {
+	*x = RootLink{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RootLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RootLink) ProtoMessage() {}
+
+func (x *RootLink) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RootLink.ProtoReflect.Descriptor instead.
+func (*RootLink) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RootLink) GetCertificate() []byte {
+	if x != nil {
+		return x.Certificate
+	}
+	return nil
+}
+
+func (x *RootLink) GetCross() []byte {
+	if x != nil {
+		return x.Cross
+	}
+	return nil
+}
+
 // ExternalCA is a server with the cfssl API that signs certificates for a root.
 type ExternalCA struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2865,7 +2939,7 @@ type ExternalCA struct {
 
 func (x *ExternalCA) Reset() {
 	*x = ExternalCA{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2877,7 +2951,7 @@ func (x *ExternalCA) String() string {
 func (*ExternalCA) ProtoMessage() {}
 
 func (x *ExternalCA) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2890,7 +2964,7 @@ func (x *ExternalCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalCA.ProtoReflect.Descriptor instead.
 func (*ExternalCA) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExternalCA) GetUrl() string {
@@ -2938,7 +3012,7 @@ type ExternalHealth struct {
 
 func (x *ExternalHealth) Reset() {
 	*x = ExternalHealth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3024,7 @@ func (x *ExternalHealth) String() string {
 func (*ExternalHealth) ProtoMessage() {}
 
 func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3037,7 @@ func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalHealth.ProtoReflect.Descriptor instead.
 func (*ExternalHealth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExternalHealth) GetUrl() string {
@@ -3032,7 +3106,7 @@ type RootRotation struct {
 
 func (x *RootRotation) Reset() {
 	*x = RootRotation{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3044,7 +3118,7 @@ func (x *RootRotation) String() string {
 func (*RootRotation) ProtoMessage() {}
 
 func (x *RootRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3057,7 +3131,7 @@ func (x *RootRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotation.ProtoReflect.Descriptor instead.
 func (*RootRotation) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RootRotation) GetId() []byte {
@@ -3162,7 +3236,7 @@ type RootKey struct {
 
 func (x *RootKey) Reset() {
 	*x = RootKey{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3248,7 @@ func (x *RootKey) String() string {
 func (*RootKey) ProtoMessage() {}
 
 func (x *RootKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3261,7 @@ func (x *RootKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootKey.ProtoReflect.Descriptor instead.
 func (*RootKey) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RootKey) GetCertificate() []byte {
@@ -3240,7 +3314,7 @@ type FormerRoot struct {
 
 func (x *FormerRoot) Reset() {
 	*x = FormerRoot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3326,7 @@ func (x *FormerRoot) String() string {
 func (*FormerRoot) ProtoMessage() {}
 
 func (x *FormerRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3339,7 @@ func (x *FormerRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerRoot.ProtoReflect.Descriptor instead.
 func (*FormerRoot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FormerRoot) GetCertificate() []byte {
@@ -3306,7 +3380,7 @@ type RootRotationEnd struct {
 
 func (x *RootRotationEnd) Reset() {
 	*x = RootRotationEnd{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3318,7 +3392,7 @@ func (x *RootRotationEnd) String() string {
 func (*RootRotationEnd) ProtoMessage() {}
 
 func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3331,7 +3405,7 @@ func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotationEnd.ProtoReflect.Descriptor instead.
 func (*RootRotationEnd) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RootRotationEnd) GetId() []byte {
@@ -3393,7 +3467,7 @@ type RootStraggler struct {
 
 func (x *RootStraggler) Reset() {
 	*x = RootStraggler{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3405,7 +3479,7 @@ func (x *RootStraggler) String() string {
 func (*RootStraggler) ProtoMessage() {}
 
 func (x *RootStraggler) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3418,7 +3492,7 @@ func (x *RootStraggler) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootStraggler.ProtoReflect.Descriptor instead.
 func (*RootStraggler) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RootStraggler) GetNode() []byte {
@@ -3503,7 +3577,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3515,7 +3589,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3528,7 +3602,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Node) GetMeta() *Meta {
@@ -3697,7 +3771,7 @@ type RenewalWait struct {
 
 func (x *RenewalWait) Reset() {
 	*x = RenewalWait{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3709,7 +3783,7 @@ func (x *RenewalWait) String() string {
 func (*RenewalWait) ProtoMessage() {}
 
 func (x *RenewalWait) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3722,7 +3796,7 @@ func (x *RenewalWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewalWait.ProtoReflect.Descriptor instead.
 func (*RenewalWait) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RenewalWait) GetKey() []byte {
@@ -3783,7 +3857,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3869,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3882,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeSpec) GetName() string {
@@ -3903,7 +3977,7 @@ type NodeDescription struct {
 
 func (x *NodeDescription) Reset() {
 	*x = NodeDescription{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +3989,7 @@ func (x *NodeDescription) String() string {
 func (*NodeDescription) ProtoMessage() {}
 
 func (x *NodeDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4002,7 @@ func (x *NodeDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDescription.ProtoReflect.Descriptor instead.
 func (*NodeDescription) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeDescription) GetHostname() string {
@@ -4106,7 +4180,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4192,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4205,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -4202,7 +4276,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4214,7 +4288,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4227,7 +4301,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -4358,7 +4432,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4370,7 +4444,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4383,7 +4457,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -4433,7 +4507,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4445,7 +4519,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4458,7 +4532,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -4557,7 +4631,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4643,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4656,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -4663,7 +4737,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4749,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4762,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Claim) GetKind() string {
@@ -4746,7 +4820,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4832,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4845,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -4858,7 +4932,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +4944,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +4957,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FileSpec) GetName() string {
@@ -4929,7 +5003,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4941,7 +5015,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +5028,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5023,7 +5097,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5035,7 +5109,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5048,7 +5122,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5110,7 +5184,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5122,7 +5196,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5135,7 +5209,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -5206,7 +5280,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5218,7 +5292,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5231,7 +5305,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -5301,7 +5375,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5313,7 +5387,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5326,7 +5400,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -5474,7 +5548,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5486,7 +5560,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5499,7 +5573,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -5567,7 +5641,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5579,7 +5653,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5592,7 +5666,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -5744,7 +5818,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5756,7 +5830,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5769,7 +5843,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -5803,7 +5877,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5815,7 +5889,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5828,7 +5902,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -5847,7 +5921,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5859,7 +5933,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5872,7 +5946,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -5899,7 +5973,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5911,7 +5985,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5924,7 +5998,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6005,7 +6079,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6017,7 +6091,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6030,7 +6104,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6082,7 +6156,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6094,7 +6168,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6107,7 +6181,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6161,7 +6235,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6173,7 +6247,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6186,7 +6260,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6256,7 +6330,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6342,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6355,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -6373,7 +6447,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6385,7 +6459,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +6472,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -6431,7 +6505,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6517,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6530,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -6513,7 +6587,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6525,7 +6599,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6538,7 +6612,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -6614,7 +6688,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6626,7 +6700,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6639,7 +6713,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -6834,7 +6908,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6846,7 +6920,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6859,7 +6933,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -6894,7 +6968,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6906,7 +6980,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6919,7 +6993,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Ulimit) GetName() string {
@@ -6984,7 +7058,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7070,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7083,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7174,7 +7248,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7186,7 +7260,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7273,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Task) GetId() []byte {
@@ -7360,7 +7434,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7446,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7459,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -7441,14 +7515,16 @@ type User struct {
 	// The caller that created the user, for example "user:alice".
 	CreatedBy string `protobuf:"bytes,8,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// Roles in teams, by the name of the team. They never change. From feature level 4.
-	Grants        []*Grant `protobuf:"bytes,20,rep,name=grants,proto3" json:"grants,omitempty"`
+	Grants []*Grant `protobuf:"bytes,20,rep,name=grants,proto3" json:"grants,omitempty"`
+	// Absent: an admin has created the user. It never changes. From feature level 4.
+	Login         *Login `protobuf:"bytes,21,opt,name=login,proto3" json:"login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7460,7 +7536,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7473,7 +7549,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -7539,6 +7615,95 @@ func (x *User) GetGrants() []*Grant {
 	return nil
 }
 
+func (x *User) GetLogin() *Login {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+// Login is the origin of a user who has shown an ID token. Apply deletes the user with its issuer or with one of its rules.
+type Login struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id of the issuer.
+	Issuer []byte `protobuf:"bytes,1,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// The claim "sub" of the token.
+	Subject string `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// Ids of the rules that have matched.
+	Rules [][]byte `protobuf:"bytes,3,rep,name=rules,proto3" json:"rules,omitempty"`
+	// For the audit trail: the claims of these rules, and those that name a person, a run or a commit.
+	Claims map[string]string `protobuf:"bytes,4,rep,name=claims,proto3" json:"claims,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Clock of the leader at which the login ends, in Unix nanoseconds. No renewal moves it.
+	EndsAt        int64 `protobuf:"varint,5,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Login) Reset() {
+	*x = Login{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Login) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Login) ProtoMessage() {}
+
+func (x *Login) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Login.ProtoReflect.Descriptor instead.
+func (*Login) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *Login) GetIssuer() []byte {
+	if x != nil {
+		return x.Issuer
+	}
+	return nil
+}
+
+func (x *Login) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *Login) GetRules() [][]byte {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *Login) GetClaims() map[string]string {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *Login) GetEndsAt() int64 {
+	if x != nil {
+		return x.EndsAt
+	}
+	return 0
+}
+
 // Grant is a role in one team.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7552,7 +7717,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7564,7 +7729,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7577,7 +7742,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Grant) GetTeam() string {
@@ -7641,7 +7806,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7818,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7831,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -7822,7 +7987,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +7999,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8012,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -7982,7 +8147,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xbd\b\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xe2\b\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -8008,7 +8173,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\fauto_balance\x18  \x01(\bR\vautoBalance\x12-\n" +
 	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
 	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
-	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x1a9\n" +
+	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x12#\n" +
+	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -8020,7 +8186,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rsubnet_length\x18\x03 \x01(\rR\fsubnetLength\x12$\n" +
 	"\x0edata_path_port\x18\x04 \x01(\rR\fdataPathPort\x12F\n" +
 	"\x0fdefault_network\x18\x05 \x01(\x0e2\x1d.skep.model.v1.DefaultNetworkR\x0edefaultNetwork\x12\"\n" +
-	"\rdata_path_mtu\x18\x06 \x01(\rR\vdataPathMtu\"\xa1\x03\n" +
+	"\rdata_path_mtu\x18\x06 \x01(\rR\vdataPathMtu\"\xd8\x03\n" +
 	"\x06RootCA\x12\"\n" +
 	"\fcertificates\x18\x01 \x03(\fR\fcertificates\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
@@ -8031,7 +8197,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05trust\x18\a \x01(\x04R\x05trust\x12\x14\n" +
 	"\x05given\x18\b \x01(\bR\x05given\x125\n" +
 	"\bexternal\x18\x14 \x03(\v2\x19.skep.model.v1.ExternalCAR\bexternal\x12F\n" +
-	"\x0fexternal_health\x18\x15 \x03(\v2\x1d.skep.model.v1.ExternalHealthR\x0eexternalHealthJ\x04\b\t\x10\x14\"e\n" +
+	"\x0fexternal_health\x18\x15 \x03(\v2\x1d.skep.model.v1.ExternalHealthR\x0eexternalHealth\x125\n" +
+	"\tancestors\x18\x16 \x03(\v2\x17.skep.model.v1.RootLinkR\tancestorsJ\x04\b\t\x10\x14\"B\n" +
+	"\bRootLink\x12 \n" +
+	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x14\n" +
+	"\x05cross\x18\x02 \x01(\fR\x05cross\"e\n" +
 	"\n" +
 	"ExternalCA\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x14\n" +
@@ -8516,7 +8686,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12 \n" +
 	"\texit_code\x18\x06 \x01(\x05H\x00R\bexitCode\x88\x01\x01B\f\n" +
 	"\n" +
-	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xd3\x02\n" +
+	"_exit_codeJ\x04\b\x04\x10\x05J\x04\b\a\x10\b\"\xff\x02\n" +
 	"\x04User\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x12\n" +
@@ -8527,7 +8697,17 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\bprevious\x18\a \x01(\v2\x1a.skep.model.v1.CertificateR\bprevious\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\b \x01(\tR\tcreatedBy\x12,\n" +
-	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grantsJ\x04\b\t\x10\x14\"H\n" +
+	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12*\n" +
+	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xdd\x01\n" +
+	"\x05Login\x12\x16\n" +
+	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
+	"\x05rules\x18\x03 \x03(\fR\x05rules\x128\n" +
+	"\x06claims\x18\x04 \x03(\v2 .skep.model.v1.Login.ClaimsEntryR\x06claims\x12\x17\n" +
+	"\aends_at\x18\x05 \x01(\x03R\x06endsAt\x1a9\n" +
+	"\vClaimsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12+\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xa2\x05\n" +
@@ -8727,7 +8907,7 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                 // 0: skep.model.v1.Role
 	(Availability)(0),         // 1: skep.model.v1.Availability
@@ -8767,83 +8947,86 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(*ClusterSpec)(nil),       // 35: skep.model.v1.ClusterSpec
 	(*NetworkSettings)(nil),   // 36: skep.model.v1.NetworkSettings
 	(*RootCA)(nil),            // 37: skep.model.v1.RootCA
-	(*ExternalCA)(nil),        // 38: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),    // 39: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),      // 40: skep.model.v1.RootRotation
-	(*RootKey)(nil),           // 41: skep.model.v1.RootKey
-	(*FormerRoot)(nil),        // 42: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),   // 43: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),     // 44: skep.model.v1.RootStraggler
-	(*Node)(nil),              // 45: skep.model.v1.Node
-	(*RenewalWait)(nil),       // 46: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),          // 47: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),   // 48: skep.model.v1.NodeDescription
-	(*Resources)(nil),         // 49: skep.model.v1.Resources
-	(*NodeStatus)(nil),        // 50: skep.model.v1.NodeStatus
-	(*NodeCondition)(nil),     // 51: skep.model.v1.NodeCondition
-	(*Certificate)(nil),       // 52: skep.model.v1.Certificate
-	(*Member)(nil),            // 53: skep.model.v1.Member
-	(*Claim)(nil),             // 54: skep.model.v1.Claim
-	(*File)(nil),              // 55: skep.model.v1.File
-	(*FileSpec)(nil),          // 56: skep.model.v1.FileSpec
-	(*FileReference)(nil),     // 57: skep.model.v1.FileReference
-	(*Network)(nil),           // 58: skep.model.v1.Network
-	(*NetworkSpec)(nil),       // 59: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),        // 60: skep.model.v1.Attachment
-	(*Service)(nil),           // 61: skep.model.v1.Service
-	(*RegistryAuth)(nil),      // 62: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),       // 63: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),     // 64: skep.model.v1.PublishedPort
-	(*Replicated)(nil),        // 65: skep.model.v1.Replicated
-	(*Global)(nil),            // 66: skep.model.v1.Global
-	(*UpdateConfig)(nil),      // 67: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),     // 68: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),      // 69: skep.model.v1.UpdateStatus
-	(*Revision)(nil),          // 70: skep.model.v1.Revision
-	(*TaskTemplate)(nil),      // 71: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil), // 72: skep.model.v1.NetworkMembership
-	(*Limits)(nil),            // 73: skep.model.v1.Limits
-	(*Placement)(nil),         // 74: skep.model.v1.Placement
-	(*ContainerSpec)(nil),     // 75: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),         // 76: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),            // 77: skep.model.v1.Ulimit
-	(*Mount)(nil),             // 78: skep.model.v1.Mount
-	(*Task)(nil),              // 79: skep.model.v1.Task
-	(*TaskStatus)(nil),        // 80: skep.model.v1.TaskStatus
-	(*User)(nil),              // 81: skep.model.v1.User
-	(*Grant)(nil),             // 82: skep.model.v1.Grant
-	(*JoinToken)(nil),         // 83: skep.model.v1.JoinToken
-	(*TokenUse)(nil),          // 84: skep.model.v1.TokenUse
-	nil,                       // 85: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                       // 86: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                       // 87: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                       // 88: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                       // 89: skep.model.v1.Resources.GenericEntry
-	nil,                       // 90: skep.model.v1.FileSpec.LabelsEntry
-	nil,                       // 91: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                       // 92: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                       // 93: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                       // 94: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                       // 95: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                       // 96: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                       // 97: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                       // 98: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                       // 99: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),      // 100: skep.model.v1.BackupStatus
-	(WitnessMode)(0),          // 101: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),    // 102: skep.model.v1.BackupSchedule
-	(*FileRotation)(nil),      // 103: skep.model.v1.FileRotation
-	(*JobStatus)(nil),         // 104: skep.model.v1.JobStatus
-	(*TaskMove)(nil),          // 105: skep.model.v1.TaskMove
-	(*ReplicatedJob)(nil),     // 106: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),         // 107: skep.model.v1.GlobalJob
-	(*Schedule)(nil),          // 108: skep.model.v1.Schedule
-	(*LogDriver)(nil),         // 109: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),       // 110: skep.model.v1.HealthCheck
-	(*Device)(nil),            // 111: skep.model.v1.Device
-	(BindRecursion)(0),        // 112: skep.model.v1.BindRecursion
-	(TaskRole)(0),             // 113: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),        // 114: skep.model.v1.SlotMemory
+	(*RootLink)(nil),          // 38: skep.model.v1.RootLink
+	(*ExternalCA)(nil),        // 39: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),    // 40: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),      // 41: skep.model.v1.RootRotation
+	(*RootKey)(nil),           // 42: skep.model.v1.RootKey
+	(*FormerRoot)(nil),        // 43: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),   // 44: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),     // 45: skep.model.v1.RootStraggler
+	(*Node)(nil),              // 46: skep.model.v1.Node
+	(*RenewalWait)(nil),       // 47: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),          // 48: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),   // 49: skep.model.v1.NodeDescription
+	(*Resources)(nil),         // 50: skep.model.v1.Resources
+	(*NodeStatus)(nil),        // 51: skep.model.v1.NodeStatus
+	(*NodeCondition)(nil),     // 52: skep.model.v1.NodeCondition
+	(*Certificate)(nil),       // 53: skep.model.v1.Certificate
+	(*Member)(nil),            // 54: skep.model.v1.Member
+	(*Claim)(nil),             // 55: skep.model.v1.Claim
+	(*File)(nil),              // 56: skep.model.v1.File
+	(*FileSpec)(nil),          // 57: skep.model.v1.FileSpec
+	(*FileReference)(nil),     // 58: skep.model.v1.FileReference
+	(*Network)(nil),           // 59: skep.model.v1.Network
+	(*NetworkSpec)(nil),       // 60: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),        // 61: skep.model.v1.Attachment
+	(*Service)(nil),           // 62: skep.model.v1.Service
+	(*RegistryAuth)(nil),      // 63: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),       // 64: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),     // 65: skep.model.v1.PublishedPort
+	(*Replicated)(nil),        // 66: skep.model.v1.Replicated
+	(*Global)(nil),            // 67: skep.model.v1.Global
+	(*UpdateConfig)(nil),      // 68: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),     // 69: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),      // 70: skep.model.v1.UpdateStatus
+	(*Revision)(nil),          // 71: skep.model.v1.Revision
+	(*TaskTemplate)(nil),      // 72: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil), // 73: skep.model.v1.NetworkMembership
+	(*Limits)(nil),            // 74: skep.model.v1.Limits
+	(*Placement)(nil),         // 75: skep.model.v1.Placement
+	(*ContainerSpec)(nil),     // 76: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),         // 77: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),            // 78: skep.model.v1.Ulimit
+	(*Mount)(nil),             // 79: skep.model.v1.Mount
+	(*Task)(nil),              // 80: skep.model.v1.Task
+	(*TaskStatus)(nil),        // 81: skep.model.v1.TaskStatus
+	(*User)(nil),              // 82: skep.model.v1.User
+	(*Login)(nil),             // 83: skep.model.v1.Login
+	(*Grant)(nil),             // 84: skep.model.v1.Grant
+	(*JoinToken)(nil),         // 85: skep.model.v1.JoinToken
+	(*TokenUse)(nil),          // 86: skep.model.v1.TokenUse
+	nil,                       // 87: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                       // 88: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                       // 89: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                       // 90: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                       // 91: skep.model.v1.Resources.GenericEntry
+	nil,                       // 92: skep.model.v1.FileSpec.LabelsEntry
+	nil,                       // 93: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                       // 94: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                       // 95: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                       // 96: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                       // 97: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                       // 98: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                       // 99: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                       // 100: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                       // 101: skep.model.v1.Login.ClaimsEntry
+	nil,                       // 102: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),      // 103: skep.model.v1.BackupStatus
+	(WitnessMode)(0),          // 104: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),    // 105: skep.model.v1.BackupSchedule
+	(*FileRotation)(nil),      // 106: skep.model.v1.FileRotation
+	(*JobStatus)(nil),         // 107: skep.model.v1.JobStatus
+	(*TaskMove)(nil),          // 108: skep.model.v1.TaskMove
+	(*ReplicatedJob)(nil),     // 109: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),         // 110: skep.model.v1.GlobalJob
+	(*Schedule)(nil),          // 111: skep.model.v1.Schedule
+	(*LogDriver)(nil),         // 112: skep.model.v1.LogDriver
+	(*HealthCheck)(nil),       // 113: skep.model.v1.HealthCheck
+	(*Device)(nil),            // 114: skep.model.v1.Device
+	(BindRecursion)(0),        // 115: skep.model.v1.BindRecursion
+	(TaskRole)(0),             // 116: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),        // 117: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -8853,134 +9036,137 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	34,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
 	30,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
 	32,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	100, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	103, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	31,  // 8: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
 	3,   // 9: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
 	8,   // 10: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
 	31,  // 11: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	44,  // 12: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	85,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	45,  // 12: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	87,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
 	36,  // 14: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
 	6,   // 15: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	101, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	102, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	104, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	105, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
 	4,   // 18: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
 	5,   // 19: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	40,  // 20: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	42,  // 21: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	43,  // 22: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	38,  // 23: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	39,  // 24: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	7,   // 25: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	41,  // 26: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	41,  // 27: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 28: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	38,  // 29: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 30: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	44,  // 31: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	28,  // 32: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	47,  // 33: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 34: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 35: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	48,  // 36: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	50,  // 37: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	52,  // 38: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	52,  // 39: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	46,  // 40: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	27,  // 41: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	86,  // 42: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 43: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 44: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	49,  // 45: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	87,  // 46: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	88,  // 47: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	89,  // 48: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 49: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 50: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	51,  // 51: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 52: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 53: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	28,  // 54: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 55: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	28,  // 56: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 57: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	56,  // 58: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	103, // 59: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	90,  // 60: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	28,  // 61: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	59,  // 62: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	91,  // 63: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	92,  // 64: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	28,  // 65: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	63,  // 66: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	69,  // 67: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	62,  // 68: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	60,  // 69: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	104, // 70: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	105, // 71: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	93,  // 72: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	94,  // 73: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	65,  // 74: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	66,  // 75: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	106, // 76: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	107, // 77: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	67,  // 78: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	67,  // 79: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	68,  // 80: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 81: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	64,  // 82: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	108, // 83: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 84: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 85: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 86: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 87: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 88: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 89: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	28,  // 90: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	71,  // 91: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	75,  // 92: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	49,  // 93: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	73,  // 94: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	74,  // 95: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	72,  // 96: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	64,  // 97: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	57,  // 98: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	57,  // 99: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	109, // 100: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	95,  // 101: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	78,  // 102: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	96,  // 103: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	77,  // 104: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	76,  // 105: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	110, // 106: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	111, // 107: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 108: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	97,  // 109: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	98,  // 110: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	112, // 111: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	23,  // 112: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	80,  // 113: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	60,  // 114: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	113, // 115: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	114, // 116: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	23,  // 117: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	28,  // 118: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	24,  // 119: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	52,  // 120: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	52,  // 121: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	82,  // 122: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	24,  // 123: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	28,  // 124: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 125: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	99,  // 126: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	84,  // 127: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 128: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 129: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	130, // [130:130] is the sub-list for method output_type
-	130, // [130:130] is the sub-list for method input_type
-	130, // [130:130] is the sub-list for extension type_name
-	130, // [130:130] is the sub-list for extension extendee
-	0,   // [0:130] is the sub-list for field type_name
+	41,  // 20: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	43,  // 21: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	44,  // 22: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	39,  // 23: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	40,  // 24: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	38,  // 25: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 26: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	42,  // 27: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	42,  // 28: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 29: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	39,  // 30: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 31: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	45,  // 32: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	28,  // 33: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	48,  // 34: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 35: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 36: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	49,  // 37: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	51,  // 38: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	53,  // 39: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	53,  // 40: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	47,  // 41: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	27,  // 42: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	88,  // 43: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 44: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 45: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	50,  // 46: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	89,  // 47: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	90,  // 48: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	91,  // 49: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 50: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 51: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	52,  // 52: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	11,  // 53: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 54: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	28,  // 55: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 56: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	28,  // 57: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 58: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	57,  // 59: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	106, // 60: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	92,  // 61: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	28,  // 62: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	60,  // 63: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	93,  // 64: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	94,  // 65: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	28,  // 66: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	64,  // 67: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	70,  // 68: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	63,  // 69: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	61,  // 70: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	107, // 71: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	108, // 72: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	95,  // 73: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	96,  // 74: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	66,  // 75: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	67,  // 76: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	109, // 77: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	110, // 78: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	68,  // 79: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	68,  // 80: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	69,  // 81: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 82: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	65,  // 83: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	111, // 84: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 85: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 86: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 87: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 88: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 89: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 90: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	28,  // 91: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	72,  // 92: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	76,  // 93: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	50,  // 94: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	74,  // 95: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	75,  // 96: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	73,  // 97: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	65,  // 98: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	58,  // 99: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	58,  // 100: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	112, // 101: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	97,  // 102: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	79,  // 103: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	98,  // 104: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	78,  // 105: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	77,  // 106: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	113, // 107: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	114, // 108: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 109: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	99,  // 110: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	100, // 111: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	115, // 112: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	23,  // 113: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	81,  // 114: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	61,  // 115: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	116, // 116: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	117, // 117: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	23,  // 118: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	28,  // 119: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	24,  // 120: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	53,  // 121: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	53,  // 122: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	84,  // 123: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	83,  // 124: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	101, // 125: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	24,  // 126: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	28,  // 127: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 128: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	102, // 129: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	86,  // 130: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	25,  // 131: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	26,  // 132: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -8999,22 +9185,22 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_rotation_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[29].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[35].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[30].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[36].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[45].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[52].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[46].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   72,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
