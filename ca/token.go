@@ -58,7 +58,7 @@ func (t Token) format(secret string) string {
 	if t.FIPS {
 		format = fipsFormat
 	}
-	return strings.Join([]string{tokenPrefix, format, digestText(t.Digest), secret}, "-")
+	return strings.Join([]string{tokenPrefix, format, DigestText(t.Digest), secret}, "-")
 }
 
 // ParseToken parses a join token. No error quotes a secret.
@@ -77,7 +77,7 @@ func ParseToken(s string) (Token, error) {
 	if parts[1] != tokenFormat {
 		return Token{}, fmt.Errorf("token: format is not %s: another version created it", tokenFormat)
 	}
-	digest, ok := parseDigest(parts[2])
+	digest, ok := ParseDigest(parts[2])
 	if !ok {
 		return Token{}, fmt.Errorf("token: third part is not a digest of %d base-36 digits", digestDigits)
 	}
@@ -88,12 +88,14 @@ func ParseToken(s string) (Token, error) {
 	return Token{Digest: digest, Secret: sealed.NewSecret(secret[:]), FIPS: fips}, nil
 }
 
-func digestText(d Digest) string {
+// DigestText returns the 50 base-36 digits by which join tokens and login addresses name a root.
+func DigestText(d Digest) string {
 	text := new(big.Int).SetBytes(d[:]).Text(36)
 	return strings.Repeat("0", digestDigits-len(text)) + text
 }
 
-func parseDigest(s string) (Digest, bool) {
+// ParseDigest parses a result of DigestText.
+func ParseDigest(s string) (Digest, bool) {
 	if len(s) != digestDigits || strings.Trim(s, "0123456789abcdefghijklmnopqrstuvwxyz") != "" {
 		return Digest{}, false
 	}

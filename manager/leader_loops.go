@@ -8,6 +8,7 @@ import (
 
 	"github.com/skep-project/skep/manager/auditor"
 	"github.com/skep-project/skep/manager/control"
+	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/networks"
 	"github.com/skep-project/skep/manager/store"
@@ -98,10 +99,17 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "feature level", action: "RaiseFeatureLevel", watch: []store.Key{cluster, member, node}, pause: time.Minute, step: m.components.membership.UpdateFeatureLevel},
 		// No record shows which managers respond, so the step also runs every second.
 		{name: "data keys", action: "RotateDataKey", watch: []store.Key{cluster, member, node}, pause: time.Second, step: m.keys.Step},
-		{name: "compromised managers", action: "CondemnNode", watch: []store.Key{cluster, member, node, token}, pause: time.Minute, step: m.components.compromise.Step},
+		{name: "compromised managers", action: "CondemnNode", watch: []store.Key{cluster, member, node, token, {Kind: store.KindUser}}, pause: time.Minute, step: m.components.compromise.Step},
 		// The step reads all nodes, so it does not run after each change of a node: a rotation
 		// renews the certificates of all of them.
 		{name: "root CA", action: "RotateRoot", pause: 500 * time.Millisecond, step: func(ctx context.Context) error { return rootca.Step(ctx, m.db, m.cfg.Log) }},
+		{name: "root schedule", action: "RotateRoot", watch: []store.Key{cluster}, pause: time.Minute,
+			step: func(ctx context.Context) error {
+				return rootca.StartScheduled(ctx, m.db, m.cfg.Log, rootAdapter{m.components.authority}.Next)
+			}},
+		// The end of a login makes no audit record.
+		{name: "logins", pause: 2 * time.Second, step: m.components.control.EndExpiredLogins},
+		{name: "keys of issuers", pause: logins.FetchPause, step: m.refreshIssuerKeys},
 		// Addresses that were released become free without an event, so the step also runs
 		// every few seconds.
 		{name: "networks", action: "KeepNetworks", watch: []store.Key{node, {Kind: store.KindNetwork}}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.Step(ctx, m.db) }},
@@ -118,4 +126,10 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		{name: "audit trail", pause: checkpointInterval, step: m.addCheckpoint},
 		{name: "external CAs", action: "WatchExternalCA", signal: m.externalCA.Changed(), pause: probeInterval, step: m.checkExternalCAs},
 	}
+}
+
+// refreshIssuerKeys makes an audit record only if an issuer has other keys.
+func (m *Manager) refreshIssuerKeys(ctx context.Context) error {
+	audited := func(ctx context.Context) context.Context { return auditor.WithSystemAction(ctx, "FetchIssuerKeys") }
+	return m.components.control.RefreshIssuerKeys(ctx, audited, m.cfg.Log)
 }

@@ -67,7 +67,7 @@ type Config struct {
 	// IsRemoved reports whether another manager has told this node's agent that the node was removed. Raft does
 	// not tell a member that was off at that time. May be nil.
 	IsRemoved func() bool
-	// Dial opens connections to other managers. Nil means a net.Dialer.
+	// Dial opens connections to other managers, to external CAs and to issuers. Nil means a net.Dialer.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// ResolveImage asks an image's registry for its digest. If nil, the API does not
 	// offer this.

@@ -8,7 +8,9 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/manager/auditor"
 	"github.com/skep-project/skep/manager/consensus"
+	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/stats"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // Stats contains the counters of a manager since it was opened, and the size of its
@@ -31,6 +33,12 @@ type Stats struct {
 	// attempts that have failed since the last one.
 	BackupInterval, BackupAge time.Duration
 	BackupFailures            uint32
+	// RootRotation is the rotation of the root CA that is in progress, or nil.
+	RootRotation *controlv1.RotationView
+	// IssuerKeyAges has the age of the keys that the leader has fetched, by the name of the issuer.
+	IssuerKeyAges map[string]time.Duration
+	// Logins is the number of users who have logged in.
+	Logins int
 }
 
 // AuditStats contains the size of the audit trail and the counters of its recorder.
@@ -63,6 +71,12 @@ func (m *Manager) Stats() Stats {
 	snap := m.store.Snapshot()
 	out.BackupInterval, out.BackupAge = clusterspec.BackupInterval(snap.Cluster()), clusterspec.BackupAge(snap.Cluster(), snap.Now())
 	out.BackupFailures = snap.Cluster().GetBackups().GetFailures()
+	out.RootRotation, out.Logins, out.IssuerKeyAges = rootca.View(snap).GetRotation(), snap.CountLogins(), map[string]time.Duration{}
+	for i := range snap.Issuers() {
+		if i.GetFetched() != nil {
+			out.IssuerKeyAges[i.GetSpec().GetName()] = time.Since(time.Unix(0, i.GetFetched().GetAt()))
+		}
+	}
 	trail := snap.Trail()
 	out.Audit = AuditStats{Last: trail.Last(), Records: trail.Len(), Bytes: trail.Bytes(), Recorder: m.auditRecorder.Stats()}
 	s, a := out.Raft.Status, raftAdapter{m}

@@ -28,6 +28,7 @@ import (
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/manager"
+	"github.com/skep-project/skep/manager/keys/rootca"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -59,6 +60,9 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 	root, err := n.firstRoot(ctx, cluster, req, now)
 	if err != nil {
 		return fmt.Errorf("create swarm: %w", err)
+	}
+	if err := rootca.CheckSchedule(&modelv1.Cluster{Spec: req.GetSpec(), Root: root}); err != nil {
+		return err
 	}
 	me, record, err := n.ownIdentity(ctx, ca.Profile{
 		Cluster: cluster, Node: node, Role: modelv1.Role_ROLE_MANAGER, Generation: 1,

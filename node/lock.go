@@ -102,13 +102,17 @@ func (n *Node) auditUnlockCommand(err error) {
 	n.server.Record(c, "", "")
 }
 
-// unlock decrypts the node's keys with an unlock key in its text form.
+// unlock decrypts the node's keys with the first of the unlock keys in text that fits.
 func (n *Node) unlock(text sealed.Secret) error {
-	key, err := sealed.ParseUnlockKey(text)
+	keys, err := sealed.ParseUnlockKeys(text)
 	if err != nil {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err), `show the key on an unlocked manager with "ctl swarm unlock-key"`)
 	}
-	err = n.keys.Unlock(key)
+	for _, key := range keys {
+		if err = n.keys.Unlock(key); !errors.Is(err, keystore.ErrWrongUnlockKey) {
+			break
+		}
+	}
 	if number, since := n.keys.Number(); errors.Is(err, keystore.ErrWrongUnlockKey) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "invalid unlock key: this manager is locked with the swarm's unlock key number %d, since %s",
 			number, since.Local().Format("2006-01-02 15:04:05")),

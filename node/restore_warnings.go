@@ -28,6 +28,10 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	if len(users) > 0 {
 		warnings = append(warnings, fmt.Sprintf(`these users have access, even if they were removed after the backup: %s; remove such users again with "ctl user rm"`, strings.Join(users, ", ")))
 	}
+	for range snap.Issuers() {
+		warnings = append(warnings, `the rules for logins are those of the backup, even if they were removed after it: check them with "ctl issuer ls" and "ctl issuer inspect"`)
+		break
+	}
 	if snap.Cluster().GetSpec().GetBackup().GetEvery() > 0 && n.cfg.BackupCommand == "" {
 		warnings = append(warnings, "the scheduled backups fail until you start this daemon with --backup-command")
 	}

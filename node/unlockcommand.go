@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -60,7 +59,7 @@ func runUnlockCommand(ctx context.Context, line string, env []string) (sealed.Se
 	}
 	defer clear(text)
 	key := sealed.NewSecret([]byte(textfile.TrimToken(string(text))))
-	if _, err := sealed.ParseUnlockKey(key); err != nil {
+	if _, err := sealed.ParseUnlockKeys(key); err != nil {
 		return sealed.Secret{}, fmt.Errorf("unlock command: its output is not an unlock key: %w%s", err, errorLine(out.Stderr))
 	}
 	return key, nil
@@ -70,7 +69,7 @@ func runUnlockCommand(ctx context.Context, line string, env []string) (sealed.Se
 // returns "" if the output may contain the key.
 func errorLine(output []byte) string {
 	line := subprocess.LastLine(output)
-	if line == "" || bytes.Contains(bytes.ToUpper(output), []byte("SKEPKEY")) {
+	if line == "" || sealed.MayContainUnlockKey(output) {
 		return ""
 	}
 	return ": error output " + fmt.Sprintf("%q", line)

@@ -74,6 +74,15 @@ groups:
         expr: skep_node_certificate_expiry_timestamp_seconds - time() < 86400
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in less than a day.
+      - alert: SkepRootRotationWaits
+        expr: time() - max by (kind, name) (skep_ca_rotation_waiting_since_timestamp_seconds) > 86400
+        annotations:
+          summary: The root rotation has waited for {{ $labels.kind }} {{ $labels.name }} for more than a day. The command ctl swarm ca shows the reason.
+      - alert: SkepIssuerKeysOld
+        expr: min by (issuer) (skep_issuer_keys_age_seconds) > 86400
+        for: 5m
+        annotations:
+          summary: The leader has not fetched the keys of issuer {{ $labels.issuer }} for a day, and refuses its logins after seven. The command ctl issuer ls shows the reason.
       - alert: SkepBackupFails
         expr: max(skep_backup_failed_attempts) > 0
         for: 15m

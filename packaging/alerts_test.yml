@@ -69,3 +69,31 @@ tests:
         exp_samples:
           - {labels: '{alertname="SkepServiceLacksTasks",service="rejected"}', value: 1}
           - {labels: '{alertname="SkepServiceLacksTasks",service="crashing"}', value: 1}
+
+  - name: a root rotation waits for a node and a user
+    interval: 1h
+    input_series:
+      - {series: 'skep_ca_rotation_waiting_since_timestamp_seconds{instance="a",kind="node",name="w2"}', values: 0x30}
+      - {series: 'skep_ca_rotation_waiting_since_timestamp_seconds{instance="b",kind="node",name="w2"}', values: 0x30}
+      - {series: 'skep_ca_rotation_waiting_since_timestamp_seconds{instance="a",kind="user",name="anna"}', values: 0x30}
+    alert_rule_test:
+      - {eval_time: 24h, alertname: SkepRootRotationWaits, exp_alerts: []}
+      - eval_time: 25h
+        alertname: SkepRootRotationWaits
+        exp_alerts:
+          - exp_labels: {kind: node, name: w2}
+            exp_annotations: {summary: The root rotation has waited for node w2 for more than a day. The command ctl swarm ca shows the reason.}
+          - exp_labels: {kind: user, name: anna}
+            exp_annotations: {summary: The root rotation has waited for user anna for more than a day. The command ctl swarm ca shows the reason.}
+
+  - name: the leader does not reach one issuer, and a manager that was cut off has old keys of another
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_issuer_keys_age_seconds{job="skep",instance="a",issuer="corp"}', values: 85000+60x62}
+      - {series: 'skep_issuer_keys_age_seconds{job="skep",instance="a",issuer="github"}', values: 0+60x62}
+      - {series: 'skep_issuer_keys_age_seconds{job="skep",instance="b",issuer="github"}', values: 90000+60x62}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepIssuerKeysOld",issuer="corp"}', value: 1}

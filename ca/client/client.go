@@ -1,5 +1,5 @@
 // Package client is a node's client of the certificate authority: it joins the cluster
-// with a token and renews the certificate before it expires.
+// with a token and renews the certificate before it expires. A Login gets the certificate of a user in the same way.
 //
 // It never trusts an address. A joining node accepts a TLS handshake only if the chain
 // contains the root that the token pins and the leaf belongs to a manager. It sends the
@@ -11,6 +11,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/tls"
@@ -101,10 +102,6 @@ func Enroll(ctx context.Context, j Join) (*Result, error) {
 	}
 	if j.Token.FIPS && !j.FIPS { // managers would refuse too, so fail without a connection
 		return nil, rpc.RefuseFIPS("join")
-	}
-	if j.Dial == nil {
-		var d net.Dialer
-		j.Dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
 	}
 	var errs []error
 	for _, remote := range j.Remotes {
@@ -315,28 +312,43 @@ func ClockDifference(ctx context.Context, cc grpc.ClientConnInterface) (ahead ti
 func (j Join) dialTLS(ctx context.Context, remote string, p *pinVerifier) (*tls.Conn, *pinVerifier, error) {
 	ctx, stop := context.WithTimeout(ctx, dialTimeout)
 	defer stop()
-	raw, err := j.Dial(ctx, remote)
+	conn, err := dialTLS(ctx, j.Dial, remote, p.verify)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
+		return nil, nil, cmp.Or(p.err, err)
+	}
+	return conn, p, nil
+}
+
+// dialTLS returns a connection whose handshake verify has accepted. Its errors are of type dialError. dial may be nil.
+func dialTLS(ctx context.Context, dial func(context.Context, string) (net.Conn, error), remote string, verify func(tls.ConnectionState) error) (*tls.Conn, error) {
+	if dial == nil {
+		var d net.Dialer
+		dial = func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
+	}
+	raw, err := dial(ctx, remote)
+	if err != nil {
+		return nil, dialError{err}
 	}
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		NextProtos: []string{"h2"},
-		// The joining node has no trusted root yet, only the token's digest.
-		// VerifyConnection therefore does the whole verification.
+		// The caller has no trusted root yet, only its digest. VerifyConnection therefore does the whole verification.
 		InsecureSkipVerify:     true,
 		SessionTicketsDisabled: true,
-		VerifyConnection:       p.verify,
+		VerifyConnection:       verify,
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		_ = raw.Close()
-		if p.err != nil {
-			return nil, nil, p.err
-		}
-		return nil, nil, fmt.Errorf("%w: TLS: %w", ErrUnreachable, err)
+		return nil, dialError{fmt.Errorf("TLS: %w", err)}
 	}
-	return conn, p, nil
+	return conn, nil
 }
+
+// A dialError is an ErrUnreachable with its cause.
+type dialError struct{ cause error }
+
+func (e dialError) Error() string   { return ErrUnreachable.Error() + ": " + e.cause.Error() }
+func (e dialError) Unwrap() []error { return []error{ErrUnreachable, e.cause} }
 
 // clientOver returns a gRPC client that uses conn and never dials another connection.
 func clientOver(conn net.Conn) (*grpc.ClientConn, error) {

@@ -199,3 +199,17 @@ func kindOf(c codes.Code) error {
 	}
 	return errdefs.Resolve(kind)
 }
+
+// noDefaultTokens begins the message of RefuseNoDefaultTokens. Clients recognise the refusal by it, so it must not change.
+const noDefaultTokens = "the swarm has no default join tokens"
+
+// RefuseNoDefaultTokens returns the error for a request that needs default join tokens while they are off.
+func RefuseNoDefaultTokens() error {
+	return Refuse(Errorf(errdefs.ErrFailedPrecondition, noDefaultTokens+": they are disabled"),
+		`create a token with "ctl swarm token create", or enable default join tokens with "ctl swarm update --default-join-tokens on"`)
+}
+
+// IsNoDefaultTokens reports whether err is a result of RefuseNoDefaultTokens.
+func IsNoDefaultTokens(err error) bool {
+	return errdefs.IsFailedPrecondition(err) && strings.HasPrefix(err.Error(), noDefaultTokens)
+}

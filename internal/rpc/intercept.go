@@ -31,6 +31,8 @@ type call struct {
 	user        UserProof  // set if the caller is a User with a certificate
 	teams       []TeamRole // set if the caller is the user of a team
 	link        *connInfo
+	// seesOthers is true if the caller acts in teams, and is a viewer of the whole swarm.
+	seesOthers bool
 	// forwarded is true if another manager forwarded the call.
 	forwarded bool
 }

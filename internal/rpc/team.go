@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc"
@@ -52,9 +53,6 @@ type TeamServer interface {
 // authoriseTeamUser checks that the method is open to teams, and that the user has its permission in one of them.
 func (c *call) authoriseTeamUser() error {
 	p := c.method.policy
-	if judge, ok := c.managerSide.authorizer.(TeamAuthorizer); ok {
-		c.teams = judge.TeamRoles(c.caller.UserIdentity.User)
-	}
 	switch {
 	case !p.GetTeams() || len(c.teams) == 0:
 		return Refuse(Errorf(errdefs.ErrPermissionDenied, "the role %s of the whole swarm is required to %s, and user %s has roles only in teams",
@@ -79,7 +77,7 @@ func (c *call) errMissingTeamRole(t TeamRole) error {
 	least, team := leastRole(c.method.policy.GetNeeds()), t.Team.GetName()
 	return Refuse(Errorf(errdefs.ErrPermissionDenied, "the role %s is required to %s, and user %s is %s in team %s",
 		least, c.method.policy.GetDeed(), c.caller.User, withArticle(RoleName(t.Role)), team),
-		fmt.Sprintf("ask an admin for a user who has it: ctl user create NAME --team %s --role %s -o FILE", team, least))
+		roleHint(c.caller.UserIdentity, fmt.Sprintf("--team %s --role %s", team, least)))
 }
 
 // checkSameStacks returns an error if the stream of the call was may be connected to an object that its teams have lost.
@@ -115,6 +113,10 @@ func (c *call) serveTeams(ctx context.Context, impl any, serve func(impl any) (r
 		return err
 	}
 	request, err := serve(scoped)
+	if c.seesOthers && errdefs.IsNotFound(err) {
+		return Refuse(Errorf(errdefs.ErrNotFound, "%v in the teams in which user %s is an operator: %s", err, c.caller.User, strings.Join(c.permittedTeams(), ", ")),
+			roleHint(c.caller.UserIdentity, "--team TEAM --role operator"))
+	}
 	if m, ok := request.(proto.Message); ok && errdefs.IsNotFound(err) { // the caller may see the object as a viewer
 		for _, t := range c.teams {
 			if !Grants(t.Role, p.GetNeeds()) && server.TeamOwns(t.Team.GetName(), refOf(m.ProtoReflect())) {

@@ -47,6 +47,20 @@ func TestAMethodIsClosedToTeamsUntilItsPolicyOpensIt(t *testing.T) {
 	}
 }
 
+func TestAViewerOfTheSwarmReadsAllAndChangesOnlyItsTeams(t *testing.T) {
+	t.Parallel()
+	for name, m := range everyMethod(t) {
+		user := &fakeAuthorizer{role: viewer, teams: []TeamRole{inTeam("shop", operator)}}
+		c, err := authoriseAs(&Server{}, user, m, time.Now().Add(time.Hour))
+		roles := allowed[strings.TrimPrefix(name, "/skep.control.v1.")]
+		asViewer := slices.Contains(roles, viewer) || m.allows(rpcv1.Who_WHO_ANYONE)
+		inShop := !asViewer && slices.Contains(roles, operator) && !slices.Contains(closedToTeams, path.Base(name))
+		if (err == nil) != (asViewer || inShop) || err == nil && IsTeamRole(c.caller.UserRole) != inShop {
+			t.Errorf("%s: got %v as %v; want allowed in the swarm %v, in the team %v", name, err, c.caller.UserRole, asViewer, inShop)
+		}
+	}
+}
+
 // wholeServer answers with its teams, and does not find the services of bank.
 type wholeServer struct {
 	controlv1.UnimplementedControlServer

@@ -92,6 +92,8 @@ func (s *Server) authoriseUser(ctx context.Context, c *call) error {
 			"run the command on the node itself, as root")
 	case judge == nil:
 		return s.notManager()
+	case c.user.Expired && c.user.IsLogin():
+		return RefuseEndedLogin(c.user.UserIdentity)
 	case c.user.Expired:
 		return userExpired(c.user, s.self())
 	}
@@ -100,18 +102,24 @@ func (s *Server) authoriseUser(ctx context.Context, c *call) error {
 		return err
 	}
 	c.caller.UserRole = role
-	if IsTeamRole(role) {
+	if Grants(role, m.policy.GetNeeds()) {
+		return nil
+	}
+	if judge, ok := judge.(TeamAuthorizer); ok {
+		c.teams = judge.TeamRoles(c.caller.UserIdentity.User)
+	}
+	if m.policy.GetTeams() && len(c.teams) > 0 && !IsTeamRole(role) { // a viewer of the swarm whose login also operates teams
+		c.caller.UserRole, c.seesOthers = modelv1.UserRole_USER_ROLE_TEAM_OPERATOR, true
+	}
+	if IsTeamRole(c.caller.UserRole) {
 		return c.authoriseTeamUser()
 	}
-	if !Grants(role, m.policy.GetNeeds()) {
-		return errMissingRole(c.caller.User, role, m.policy)
-	}
-	return nil
+	return errMissingRole(c.caller.UserIdentity, role, m.policy)
 }
 
 // errMissingRole returns the error for a user whose role does not permit the action. A user's
-// role cannot change, so the hint suggests a new user.
-func errMissingRole(user string, role modelv1.UserRole, p *rpcv1.Policy) error {
+// role cannot change, so the hint suggests a new user or login.
+func errMissingRole(who ca.UserIdentity, role modelv1.UserRole, p *rpcv1.Policy) error {
 	least, has := leastRole(p.GetNeeds()), "has no role"
 	switch {
 	case role == modelv1.UserRole_USER_ROLE_DISCOVERY:
@@ -119,8 +127,8 @@ func errMissingRole(user string, role modelv1.UserRole, p *rpcv1.Policy) error {
 	case IsRole(role):
 		has = "is " + withArticle(RoleName(role))
 	}
-	return Refuse(Errorf(errdefs.ErrPermissionDenied, "the role %s is required to %s, and user %s %s", least, p.GetDeed(), user, has),
-		fmt.Sprintf("ask an admin for a user who has it: ctl user create NAME --role %s -o FILE", least))
+	return Refuse(Errorf(errdefs.ErrPermissionDenied, "the role %s is required to %s, and user %s %s", least, p.GetDeed(), who.Name, has),
+		roleHint(who, "--role "+least))
 }
 
 // leastRole names the role with the fewest permissions that satisfies need. It is never discovery,

@@ -46,7 +46,7 @@ var (
 // allowed lists the methods that remote users may call, with the roles that permit them.
 // Add every new method for users here.
 var allowed = map[string][]modelv1.UserRole{
-	"Control/RenewUser": anyRole, "Control/ListManagers": anyRole, "Control/GetRoot": anyRole, "Control/WatchRoot": anyRole,
+	"Control/RenewUser": anyRole, "Control/ListManagers": anyRole, "Control/GetRoot": anyRole, "Control/WatchRoot": anyRole, "Control/Logout": anyRole,
 
 	"Control/ListNodes": finders, "Control/GetNode": finders, "Control/ListServices": finders, "Control/GetService": finders, "Control/ListTasks": finders,
 	"Control/ListNetworks": finders, "Control/GetNetwork": finders,
@@ -75,10 +75,12 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/AcceptNode": admins, "Control/RejectNode": admins,
 	"Control/CreateTeam": admins, "Control/UpdateTeam": admins, "Control/RemoveTeam": admins, "Control/ListTeams": viewers, "Control/GetTeam": viewers,
 	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins, "Control/ReadNodeReport": admins,
+	"Control/CreateIssuer": admins, "Control/UpdateIssuer": admins, "Control/RemoveIssuer": admins, "Control/ListIssuers": admins, "Control/GetIssuer": admins,
+	"Control/AddLoginRule": admins, "Control/RemoveLoginRule": admins, "Control/EndLogins": admins,
 }
 
 // withoutCertificate lists the methods that need no certificate.
-var withoutCertificate = []string{"Authority/Enroll", "Control/FetchUserCertificate", "Raft/Ping"}
+var withoutCertificate = []string{"Authority/Enroll", "Control/FetchUserCertificate", "Control/GetRootChain", "Control/GetLogin", "Control/Login", "Raft/Ping"}
 
 // fakeAuthorizer is an Authorizer that knows one user and no nodes.
 type fakeAuthorizer struct {

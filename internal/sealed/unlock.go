@@ -61,6 +61,29 @@ func ParseUnlockKey(text Secret) (Secret, error) {
 	return Secret{b: raw[:KeyBytes:KeyBytes]}, nil
 }
 
+// ParseUnlockKeys parses one or more unlock keys, as ParseUnlockKey does. A rotation job stores two while the managers change
+// from one to the other.
+func ParseUnlockKeys(text Secret) (keys []Secret, err error) {
+	parts := bytes.Split(bytes.ToUpper(bytes.Join(bytes.Fields(text.b), nil)), []byte(unlockPrefix))
+	if text.Len() > MaxUnlockText || len(parts) < 2 || len(parts[0]) > 0 {
+		_, err := ParseUnlockKey(text)
+		return nil, err
+	}
+	for _, part := range parts[1:] {
+		key, err := ParseUnlockKey(Secret{b: append([]byte(unlockPrefix), part...)})
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// MayContainUnlockKey reports whether the output of a program must not be shown.
+func MayContainUnlockKey(output []byte) bool {
+	return bytes.Contains(bytes.ToUpper(output), []byte("SKEPKEY"))
+}
+
 // unlockChecksum returns the checksum of a key. It reveals too little of the 256 random bits to
 // help an attacker.
 func unlockChecksum(key []byte) []byte {

@@ -9,6 +9,7 @@ package subprocess
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,8 @@ type Program struct {
 	Args []string
 	// Env is the environment. It is empty by default.
 	Env []string
+	// Dir is the working directory. Empty means the root directory.
+	Dir string
 	// Stdin is the standard input, unless Input is set.
 	Stdin string
 	Input *os.File
@@ -58,7 +61,7 @@ func Run(ctx context.Context, p Program) (Output, error) {
 	defer stop()
 	out, errs := &limitedBuffer{max: p.MaxOutput, strict: true}, &limitedBuffer{max: maxErrors}
 	cmd := exec.CommandContext(limited, p.Args[0], p.Args[1:]...) //nolint:gosec // the operator's own program
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = p.Env, "/", out, errs, outputWait
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = p.Env, cmp.Or(p.Dir, "/"), out, errs, outputWait
 	if cmd.Env == nil {
 		cmd.Env = []string{} // nil would pass the daemon's environment
 	}

@@ -35,6 +35,7 @@ func (im *Image) Check(now time.Time) []string {
 	c.networks()
 	c.files()
 	c.teams()
+	c.issuers()
 	c.claims()
 	if c.omitted > 0 {
 		c.problems = append(c.problems, fmt.Sprintf("%d more problems", c.omitted))
@@ -238,6 +239,17 @@ func (c *checker) teams() {
 	}
 }
 
+// issuers checks the claims of the issuers, and that no login has outlived one of its rules.
+func (c *checker) issuers() {
+	for i := range c.snap.Issuers() {
+		c.checkVersions("issuer "+i.GetSpec().GetName(), i.GetMeta())
+		c.checkClaim(store.ClaimIssuerName, i.GetSpec().GetName(), asID(i.GetId()))
+	}
+	for u := range c.snap.Logins() {
+		c.require(c.snap.HasRules(u.GetLogin()), "user %s has logged in by a rule that does not exist", u.GetName())
+	}
+}
+
 // overlaps reports whether a subnet of n overlaps with a range of addresses.
 func overlaps(n *modelv1.Network, text string) bool {
 	block, err := netip.ParsePrefix(text)
@@ -287,7 +299,10 @@ func (c *checker) claims() {
 				owner.Short(), strings.TrimSuffix(cl.GetKind(), "-in-use"), used)
 		case store.ClaimTeamStack, store.ClaimTeamUse: // the name of a team is one of its stacks
 			c.require(slices.Contains(c.snap.Team(owner).GetSpec().GetStacks(), cl.GetKey()), "the stack %q belongs to team %s, which does not exist or has other stacks", cl.GetKey(), owner.Short())
+		case store.ClaimIssuerName, store.ClaimIssuerClient:
+			c.require(c.snap.Issuer(owner) != nil, "%q belongs to issuer %s, which does not exist", cl.GetKey(), owner.Short())
 		case store.ClaimTeamRules: // only its version matters
+		case store.ClaimUsedToken: // it outlives its owner
 		case store.ClaimPort:
 			c.require(c.publishes(owner, cl.GetKey()), "the port %s belongs to service %s, which does not exist or does not publish it", cl.GetKey(), owner.Short())
 		default:

@@ -25,6 +25,9 @@ const (
 	// interval of the schedule.
 	firstRetry = time.Minute
 	lastRetry  = time.Hour
+	// longRotation is the time after which a root rotation that still waits gets a backup. The nodes already have certificates of the
+	// next root, and an absent one can delay the end for weeks.
+	longRotation = 15 * time.Minute
 	// askTimeout limits the wait for one manager. Then the leader asks the next one.
 	askTimeout = CommandTimeout + time.Minute
 	// maxReason limits the stored reason why one manager has failed, in bytes.
@@ -105,6 +108,9 @@ func isDue(c *modelv1.Cluster, b *modelv1.BackupStatus, now time.Time) bool {
 	}
 	// A backup from before a rotation restores a root that the nodes do not trust any more.
 	outdatedAt := max(b.GetScheduledAt(), c.GetRoot().GetLast().GetEndedAt(), c.GetCondemned().GetEndedAt())
+	if r := c.GetRoot().GetRotation(); r.GetPhase() == modelv1.RootPhase_ROOT_PHASE_RENEW && now.Sub(time.Unix(0, r.GetPhaseAt())) >= longRotation {
+		outdatedAt = max(outdatedAt, r.GetPhaseAt())
+	}
 	return b.GetSavedAt() < outdatedAt || now.Sub(time.Unix(0, b.GetSavedAt())) >= every
 }
 

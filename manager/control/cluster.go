@@ -82,7 +82,7 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 			return err
 		}
 		if have := c.GetMeta().GetVersion(); have != msg.GetVersion() && msg.GetVersion() != 0 {
-			return outOfSequence("the swarm", have, msg.GetVersion())
+			return request.OutOfSequence("the swarm", have, msg.GetVersion())
 		}
 		if err := checkNetworkChange(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
@@ -99,8 +99,14 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if has := tx.FeatureLevel(); msg.GetSpec().GetDrainDeadline() != 0 && has < featurelevel.Fourth {
 			return request.RefuseLevel("a deadline for drains needs", featurelevel.Fourth, has)
 		}
+		if has := tx.FeatureLevel(); msg.GetSpec().GetRootRotation() != 0 && has < featurelevel.Fourth {
+			return request.RefuseLevel("a schedule for root rotations needs", featurelevel.Fourth, has)
+		}
 		c = proto.CloneOf(c)
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
+			return err
+		}
+		if err := rootca.CheckSchedule(c); err != nil {
 			return err
 		}
 		if err := s.rescheduleBackups(tx.Snapshot, c, msg.GetRetryBackup(), now(tx.Base())); err != nil {
@@ -149,12 +155,6 @@ func (s *Server) checkExternal(ctx context.Context, snap *store.Snapshot, msg *c
 	return s.cfg.Roots.VerifyExternal(ctx, c, c.GetRoot().GetExternal())
 }
 
-// outOfSequence returns the error for a change that is based on an old version.
-func outOfSequence(thing string, have, from uint64) error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "update out of sequence: %s is at version %d, the change is based on version %d", thing, have, from),
-		"read it again and repeat the change")
-}
-
 // CheckSettings returns an error that names all invalid settings of a swarm.
 func CheckSettings(spec *modelv1.ClusterSpec) error {
 	var f faults.List
@@ -169,6 +169,9 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	f.Check(dead == 0 || dead >= clusterspec.MinDeadManagerRemoval, "dead manager removal %v: at least %v, or 0 for never", dead, clusterspec.MinDeadManagerRemoval)
 	rotation := time.Duration(spec.GetTokenRotation())
 	f.Check(rotation == 0 || rotation >= clusterspec.MinTokenRotation, "token rotation %v: at least %v, or 0 for never", rotation, clusterspec.MinTokenRotation)
+	roots := time.Duration(spec.GetRootRotation())
+	f.Check(roots == 0 || roots >= clusterspec.MinRootRotation && roots <= clusterspec.MaxRootRotation,
+		"root rotation %v: want %v to %v, or 0 for never", roots, clusterspec.MinRootRotation, clusterspec.MaxRootRotation)
 	_, known := modelv1.ExpiredRenewal_name[int32(spec.GetExpiredRenewal())]
 	f.Check(known, "expired renewal: want auto, approve or never")
 	_, known = modelv1.WitnessMode_name[int32(spec.GetWitness())]
@@ -211,13 +214,6 @@ func checkNetworkChange(snap *store.Snapshot, spec *modelv1.ClusterSpec) error {
 	return nil
 }
 
-// errNoStandingTokens returns the error for a request that needs default join tokens while they are
-// off.
-func errNoStandingTokens() error {
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the swarm has no default join tokens: they are disabled"),
-		`create a token with "ctl swarm token create", or enable default join tokens with "ctl swarm update --default-join-tokens on"`)
-}
-
 // ensureDefaultTokens sets or removes the default join tokens of c, as its spec demands. It keeps existing
 // tokens. During the recovery from a compromised manager, the cluster has none.
 func ensureDefaultTokens(c *modelv1.Cluster, worker, manager sealed.Secret) {
@@ -250,7 +246,7 @@ func joinToken(c *modelv1.Cluster, role modelv1.Role) (string, error) {
 		return "", err
 	}
 	if c.GetSpec().GetNoStandingTokens() {
-		return "", errNoStandingTokens()
+		return "", rpc.RefuseNoDefaultTokens()
 	}
 	t, ok := store.DefaultJoinToken(c, role)
 	if !ok {
@@ -307,7 +303,7 @@ func (s *Server) RotateJoinToken(ctx context.Context, msg *controlv1.RotateJoinT
 		}
 		c = proto.CloneOf(c)
 		if c.GetSpec().GetNoStandingTokens() {
-			return errNoStandingTokens()
+			return rpc.RefuseNoDefaultTokens()
 		}
 		if err := refuseTokens(c); err != nil {
 			return err

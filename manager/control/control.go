@@ -6,7 +6,7 @@
 // reconcile creates and places tasks, and membership changes the raft group. Package rpc
 // authorizes the callers and selects the manager.
 //
-// The Server embeds those of the packages nodes, volumes and explain. They and this package find objects with package
+// The Server embeds those of the packages nodes, volumes, logins and explain. They and this package find objects with package
 // lookup, show them with package display and commit changes with package request. A service changes only through
 // admissionSteps. The user of a team reaches only the server of ForTeams.
 //
@@ -29,10 +29,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/oidc"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/audit"
 	"github.com/skep-project/skep/manager/control/events"
 	"github.com/skep-project/skep/manager/control/explain"
+	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/control/nodes"
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
@@ -101,6 +103,8 @@ type Config struct {
 	RecordUse request.UseRecorder
 	// CheckRecipients returns an error unless backups can be encrypted for the keys. If nil, only their form is checked.
 	CheckRecipients func(keys []string) error
+	// DialIssuer opens the connections to issuers. Nil means a net.Dialer.
+	DialIssuer oidc.Dial
 }
 
 func (c Config) check() error {
@@ -116,6 +120,7 @@ type Server struct {
 	controlv1.UnsafeControlServer
 	*nodeServer
 	*volumeServer
+	*loginServer
 	*explainServer
 
 	cfg       Config
@@ -127,6 +132,7 @@ type Server struct {
 type (
 	nodeServer    = nodes.Server
 	volumeServer  = volumes.Server
+	loginServer   = logins.Server
 	explainServer = explain.Server
 )
 
@@ -144,6 +150,7 @@ func newServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, fetches: rate.NewLimiter(fetchRate, fetchBurst)}
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
+	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer})
 	s.explainServer = explain.New(explain.Config{Self: cfg.Self, DB: cfg.DB, Group: cfg.Group, Nodes: s.nodeServer, ManagerStatus: s.managerStatus})
 	return s
 }

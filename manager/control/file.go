@@ -179,7 +179,7 @@ func (s *Server) updateFile(ctx context.Context, ft fileType, msg request.Messag
 		case f == nil || f.GetRemoving():
 			return lookup.NotFound(ft.name, ref)
 		case f.GetMeta().GetVersion() != version:
-			return outOfSequence(ft.name+" "+ref, f.GetMeta().GetVersion(), version)
+			return request.OutOfSequence(ft.name+" "+ref, f.GetMeta().GetVersion(), version)
 		case len(f.GetReplaces()) > 0:
 			return ft.refuseRotating(f)
 		case len(sameData) > 0 && subtle.ConstantTimeCompare(sameData, f.GetData()) == 0:

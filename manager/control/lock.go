@@ -57,14 +57,21 @@ func (s *Server) GetUnlockKey(context.Context, *controlv1.GetUnlockKeyRequest) (
 // RotateUnlockKey replaces the unlock key. Each manager encrypts its keys with the new
 // one when it applies the entry. A manager that is down does so when it returns.
 func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnlockKeyRequest) (*controlv1.RotateUnlockKeyResponse, error) {
-	key, noObject := sealed.NewUnlockKey(), func(*store.Snapshot) (id.ID, error) { return id.ID{}, nil }
-	_, err := s.change(ctx, msg, noObject, func(tx *store.Tx, _ id.ID) error {
+	key, err := nextUnlockKey(msg)
+	if err != nil {
+		return nil, err
+	}
+	noObject := func(*store.Snapshot) (id.ID, error) { return id.ID{}, nil }
+	_, err = s.change(ctx, msg, noObject, func(tx *store.Tx, _ id.ID) error {
 		c, err := cluster(tx.Snapshot)
 		if err != nil {
 			return err
 		}
 		if len(c.GetUnlockKey()) == 0 {
 			return errAutolockOff(tx.Snapshot)
+		}
+		if msg.GetUnlockKey() != "" && (c.GetUnlockNumber() != msg.GetReplaces() || len(outdatedUnlockKeys(tx.Snapshot, c)) > 0) {
+			return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "rotate the unlock key: not all managers use key %d", msg.GetReplaces()), "read the key again, and repeat the change")
 		}
 		c = proto.CloneOf(c)
 		c.UnlockKey, c.UnlockNumber = key.Reveal(), c.GetUnlockNumber()+1
@@ -75,6 +82,18 @@ func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnloc
 	}
 	c := s.snapshot().Cluster()
 	return &controlv1.RotateUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber()}, nil
+}
+
+// nextUnlockKey returns the key of a request, or a new one. A caller who may rotate the key may also read it.
+func nextUnlockKey(msg *controlv1.RotateUnlockKeyRequest) (sealed.Secret, error) {
+	if msg.GetUnlockKey() == "" {
+		return sealed.NewUnlockKey(), nil
+	}
+	key, err := sealed.ParseUnlockKey(sealed.NewSecret([]byte(msg.GetUnlockKey())))
+	if err != nil {
+		return key, rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err)
+	}
+	return key, nil
 }
 
 func formatUnlockKey(c *modelv1.Cluster) string {

@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/volumes"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -156,7 +157,7 @@ func (s *Server) editNode(tx *store.Tx, x id.ID, msg *controlv1.UpdateNodeReques
 		return nil, false, lookup.NotFound("node", msg.GetRef())
 	}
 	if have := old.GetMeta().GetVersion(); msg.GetVersion() != 0 && msg.GetVersion() != have {
-		return nil, false, outOfSequence("node "+msg.GetRef(), have, msg.GetVersion())
+		return nil, false, request.OutOfSequence("node "+msg.GetRef(), have, msg.GetVersion())
 	}
 	n := proto.CloneOf(old)
 	if n.Spec == nil {

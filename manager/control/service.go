@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -146,7 +147,7 @@ func checkEditable(svc *modelv1.Service, msg *controlv1.UpdateServiceRequest) er
 	case msg.GetVersion() == 0 && !msg.GetRollback():
 		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: the version that the change is based on is missing", msg.GetRef())
 	case msg.GetVersion() != 0 && !hasSettingsOf(svc, msg.GetVersion()):
-		return outOfSequence("service "+msg.GetRef(), have, msg.GetVersion())
+		return request.OutOfSequence("service "+msg.GetRef(), have, msg.GetVersion())
 	}
 	return nil
 }

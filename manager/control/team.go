@@ -21,8 +21,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// maxTeams limits the teams of a swarm, and maxGrants those of a user. The leader refuses more.
-const maxTeams, maxGrants = 1000, 100
+// maxTeams limits the teams of a swarm. The leader refuses more.
+const maxTeams = 1000
 
 // findTeam returns the team with a name or a whole id.
 func findTeam(snap *store.Snapshot, ref string) (*modelv1.Team, error) {
@@ -91,7 +91,7 @@ func teamObjects(part *store.Snapshot, onNodes []*controlv1.VolumeView) (all []*
 
 func teamUsers(snap *store.Snapshot, t *modelv1.Team) (names []string) {
 	for u := range snap.Users() {
-		if slices.ContainsFunc(u.GetGrants(), func(g *modelv1.Grant) bool { return g.GetTeam() == t.GetSpec().GetName() }) {
+		if teams.HasGrant(u.GetGrants(), t) {
 			names = append(names, u.GetName())
 		}
 	}
@@ -123,7 +123,7 @@ func (s *Server) UpdateTeam(ctx context.Context, msg *controlv1.UpdateTeamReques
 		case err != nil:
 			return nil, err
 		case t.GetMeta().GetVersion() != msg.GetVersion():
-			return nil, outOfSequence("team "+msg.GetRef(), t.GetMeta().GetVersion(), msg.GetVersion())
+			return nil, request.OutOfSequence("team "+msg.GetRef(), t.GetMeta().GetVersion(), msg.GetVersion())
 		case t.GetSpec().GetName() != msg.GetSpec().GetName():
 			return nil, rpc.Errorf(errdefs.ErrNotImplemented, "team %s: its name cannot change", msg.GetRef())
 		default:
@@ -133,48 +133,38 @@ func (s *Server) UpdateTeam(ctx context.Context, msg *controlv1.UpdateTeamReques
 	return &controlv1.UpdateTeamResponse{Change: change}, err
 }
 
-// RemoveTeam deletes a team without users.
+// checkNoRules returns an error if a rule gives logins a role in a team. A later team with its name would get them.
+func checkNoRules(snap *store.Snapshot, t *modelv1.Team) error {
+	var commands []string
+	for i := range snap.Issuers() {
+		var rules []string
+		for _, r := range i.GetRules() {
+			if teams.HasGrant(r.GetGrants(), t) {
+				rules = append(rules, idOf(r.GetId()).Short())
+			}
+		}
+		if len(rules) > 0 {
+			commands = append(commands, "ctl issuer disallow "+i.GetSpec().GetName()+" "+strings.Join(rules, " "))
+		}
+	}
+	if len(commands) == 0 {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has rules for logins", t.GetSpec().GetName()), "remove them first: "+strings.Join(commands, "; "))
+}
+
+// RemoveTeam deletes a team without users and without rules for logins.
 func (s *Server) RemoveTeam(ctx context.Context, msg *controlv1.RemoveTeamRequest) (*controlv1.RemoveTeamResponse, error) {
 	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(findTeam(snap, msg.GetRef())) }
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
+		if err := checkNoRules(tx.Snapshot, tx.Team(x)); err != nil {
+			return err
+		}
 		if users := teamUsers(tx.Snapshot, tx.Team(x)); len(users) > 0 {
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", msg.GetRef()),
-				"remove them first: ctl user rm "+strings.Join(users[:min(len(users), maxGrants)], " "))
+				"remove them first: ctl user rm "+strings.Join(users[:min(len(users), teams.MaxGrants)], " "))
 		}
 		return errors.Join(tx.Delete(store.KindTeam, x.Bytes()), tx.RenewTeamRules())
 	})
 	return &controlv1.RemoveTeamResponse{Id: a.Object.Bytes()}, err
-}
-
-// validateRole checks the role of a new user, and its roles in teams.
-func validateRole(f *faults.List, role modelv1.UserRole, grants []*modelv1.Grant) {
-	if len(grants) == 0 {
-		f.Check(rpc.IsRole(role), "role %v: want discovery, viewer, operator, rotator or admin", role)
-		return
-	}
-	f.Check(len(grants) <= maxGrants, "%d teams: at most %d", len(grants), maxGrants)
-	want, named := modelv1.UserRole_USER_ROLE_TEAM_VIEWER, map[string]bool{}
-	for _, g := range grants[:min(len(grants), maxGrants)] {
-		if g.GetRole() == modelv1.UserRole_USER_ROLE_OPERATOR {
-			want = modelv1.UserRole_USER_ROLE_TEAM_OPERATOR
-		} else {
-			f.Check(g.GetRole() == modelv1.UserRole_USER_ROLE_VIEWER, "team %.70s: role %s: want viewer or operator", g.GetTeam(), rpc.RoleName(g.GetRole()))
-		}
-		f.Check(!named[g.GetTeam()], "team %.70s is named twice", g.GetTeam())
-		named[g.GetTeam()] = true
-	}
-	f.Check(role == want, "role %v: with these teams, want %v", role, want)
-}
-
-// holdTeams returns an error if a team of a new user does not exist. The transaction then conflicts with the removal of one.
-func holdTeams(tx *store.Tx, grants []*modelv1.Grant) error {
-	if len(grants) == 0 {
-		return nil
-	}
-	for _, g := range grants {
-		if tx.TeamByName(g.GetTeam()) == nil {
-			return lookup.NotFound("team", faults.Truncate(g.GetTeam()))
-		}
-	}
-	return tx.RenewTeamRules()
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -33,7 +34,7 @@ type UserCA interface {
 	SignUser(ctx context.Context, p ca.UserProfile, record *modelv1.Certificate, csr []byte) (chain, roots [][]byte, err error)
 }
 
-// maxUsers is the maximum number of users in a swarm.
+// maxUsers is the maximum number of users in a swarm. Logins have limits of their own.
 const maxUsers = 10_000
 
 // user returns the user to whom ref refers.
@@ -101,7 +102,7 @@ func (s *Server) CreateUser(ctx context.Context, msg *controlv1.CreateUserReques
 func checkNewUser(msg *controlv1.CreateUserRequest) (ca.PublicKey, error) {
 	var f faults.List
 	f.AddError("name", ca.CheckUserName(msg.GetName()))
-	validateRole(&f, msg.GetRole(), msg.GetGrants())
+	teams.ValidateRole(&f, msg.GetRole(), msg.GetGrants())
 	validateLifetime(&f, msg.GetTtl())
 	key, err := ca.ParseCSR(msg.GetCsr())
 	f.AddError("key", err)
@@ -126,14 +127,14 @@ func sameUser(u *modelv1.User, msg *controlv1.CreateUserRequest, key ca.PublicKe
 }
 
 func (s *Server) createUser(ctx context.Context, tx *store.Tx, x id.ID, msg *controlv1.CreateUserRequest, key ca.PublicKey, by string) error {
-	if tx.CountUsers() >= maxUsers {
+	if tx.CountUsers()-tx.CountLogins() >= maxUsers {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "the swarm has reached the limit of %d users", maxUsers),
 			"remove users that are not needed: ctl user rm USER")
 	}
 	if has := tx.FeatureLevel(); has < featurelevel.Second && msg.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
 		return request.RefuseLevel("the role discovery needs", featurelevel.Second, has)
 	}
-	if err := holdTeams(tx, msg.GetGrants()); err != nil {
+	if err := teams.Hold(tx, msg.GetGrants()); err != nil {
 		return err
 	}
 	u := &modelv1.User{Id: x.Bytes(), Name: msg.GetName(), Role: msg.GetRole(), Grants: msg.GetGrants(), Ttl: msg.GetTtl(), CreatedBy: by}
@@ -155,8 +156,12 @@ func (s *Server) recordCertificate(ctx context.Context, tx *store.Tx, u *modelv1
 	if err != nil {
 		return err
 	}
-	p.Generation, p.Lifetime = u.GetCurrent().GetGeneration()+1, time.Duration(u.GetTtl())
-	next, err := s.cfg.Users.PrepareUser(ctx, p, key, time.Now()) // peers check the certificate against their clocks, not against log time
+	clock := time.Now() // peers check the certificate against their clocks, not against log time
+	p.Generation, p.Lifetime = u.GetCurrent().GetGeneration()+1, lifetime(tx.Snapshot, u, clock)
+	if p.Lifetime < ca.MinLifetime && u.GetLogin() != nil {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the login %s ends in less than a minute", u.GetName()), "start a new one: ctl login")
+	}
+	next, err := s.cfg.Users.PrepareUser(ctx, p, key, clock)
 	if err != nil {
 		return err
 	}
@@ -165,6 +170,19 @@ func (s *Server) recordCertificate(ctx context.Context, tx *store.Tx, u *modelv1
 	}
 	u.Current = next
 	return nil
+}
+
+// lifetime returns that of the next certificate of u. The certificates of a login end with it, unless an external CA chooses
+// their lifetime: then only the record ends the login.
+func lifetime(snap *store.Snapshot, u *modelv1.User, now time.Time) time.Duration {
+	switch ttl := time.Duration(u.GetTtl()); {
+	case u.GetLogin() != nil && len(snap.Cluster().GetRoot().GetExternal()) > 0:
+		return max(ttl, ca.UserLifetime)
+	case u.GetLogin().GetEndsAt() != 0:
+		return time.Unix(0, u.GetLogin().GetEndsAt()).Sub(now)
+	default:
+		return ttl
+	}
 }
 
 // profile returns the identity for a certificate of u.
@@ -207,7 +225,13 @@ func (s *Server) ReissueUser(ctx context.Context, msg *controlv1.ReissueUserRequ
 	if err := f.Err("user " + msg.GetRef()); err != nil {
 		return nil, err
 	}
-	find := func(snap *store.Snapshot) (id.ID, error) { return idOrError(user(snap, msg.GetRef())) }
+	find := func(snap *store.Snapshot) (id.ID, error) {
+		u, err := user(snap, msg.GetRef())
+		if u.GetLogin() != nil {
+			err = rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "user %s has logged in, and gets no certificate from an admin", u.GetName()), "the user can log in again: ctl login")
+		}
+		return idOrError(u, err)
+	}
 	a, err := s.change(ctx, msg, find, func(tx *store.Tx, x id.ID) error {
 		return s.editUser(ctx, tx, x, key, func(u *modelv1.User) error {
 			if msg.GetTtl() != 0 {
@@ -318,6 +342,9 @@ func (s *Server) FetchUserCertificate(ctx context.Context, msg *controlv1.FetchU
 func checkRenewal(tx *store.Tx, u *modelv1.User, who ca.UserIdentity) error {
 	current := u.GetCurrent()
 	if !bytes.Equal(current.GetKeySha256(), who.KeySHA256[:]) {
+		if who.IsLogin() {
+			return rpc.RefuseEndedLogin(who)
+		}
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrUnauthenticated, "certificate of user %s, generation %d: replaced by a newer one", who.Name, who.Generation),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", who.Name))
 	}

@@ -3,6 +3,7 @@ package identity
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/containerd/errdefs"
 
@@ -35,13 +36,17 @@ func (a *Authorizer) User(ctx context.Context, p rpc.UserProof) (modelv1.UserRol
 		}
 		u, status = a.findUser(p)
 	}
-	return u.GetRole(), userResult(u, status, p)
+	err := userResult(u, status, p)
+	if err != nil && p.IsLogin() {
+		err = rpc.RefuseEndedLogin(p.UserIdentity)
+	}
+	return u.GetRole(), err
 }
 
 func (a *Authorizer) findUser(p rpc.UserProof) (*modelv1.User, certStatus) {
 	snap := a.Store.Snapshot()
 	u := snap.User(p.UserIdentity.User)
-	if u == nil {
+	if u == nil || u.GetLogin() != nil && time.Now().UnixNano() > u.GetLogin().GetEndsAt() {
 		return nil, certUnknown
 	}
 	return u, compare(snap.Cluster().GetRoot(), u, p.Generation, p.KeySHA256)

@@ -89,12 +89,12 @@ const maxObjectsPerRecord = 16
 // changedObjects returns the changed objects with their current or previous names. more is the
 // number of objects beyond maxObjectsPerRecord.
 func (s *state) changedObjects(before *state, changes []Change) (out []audit.Object, more int) {
-	for i, c := range changes {
-		if !known(c.Kind) || kinds[c.Kind].describe == nil ||
-			slices.ContainsFunc(changes[:i], func(d Change) bool { return d.Kind == c.Kind && slices.Equal(d.Key, c.Key) }) {
+	seen := map[string]bool{} // the removal of an issuer changes thousands of users
+	for _, c := range changes {
+		if !known(c.Kind) || kinds[c.Kind].describe == nil || seen[objectKey(c.Kind, c.Key)] {
 			continue
 		}
-		if len(out) == maxObjectsPerRecord {
+		if seen[objectKey(c.Kind, c.Key)] = true; len(out) >= maxObjectsPerRecord {
 			more++
 			continue
 		}
@@ -104,6 +104,9 @@ func (s *state) changedObjects(before *state, changes []Change) (out []audit.Obj
 		}
 		name, words := kinds[c.Kind].describe(before, s, c.Key)
 		out = append(out, audit.Object{Kind: kinds[c.Kind].name, ID: text, Name: name, Became: strings.Join(words, ", ")})
+		if c.Kind == KindUser && before.user(c.Key) == nil && s.user(c.Key).GetLogin() != nil {
+			out = append(out, s.loginOrigin(s.user(c.Key).GetLogin())...)
+		}
 	}
 	return out, more
 }

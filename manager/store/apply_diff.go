@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -53,6 +54,10 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
 	if featurelevel.OfCluster(b) >= featurelevel.Third {
 		t.backups(a, b)
+	}
+	if every := b.GetSpec().GetRootRotation(); every != old.GetRootRotation() && featurelevel.OfCluster(b) >= featurelevel.Fourth {
+		t.addIf(every != 0, "root rotation every %v", time.Duration(every))
+		t.addIf(every == 0, "no scheduled root rotation")
 	}
 	t.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())
 	t.standingToken("manager", a.GetManagerToken(), b.GetManagerToken())

@@ -7,11 +7,12 @@ import (
 	"io"
 	"iter"
 
+	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-	"google.golang.org/protobuf/encoding/protodelim"
-	"google.golang.org/protobuf/proto"
 )
 
 // The snapshot formats differ only in their number. The number stops older programs,
@@ -187,6 +188,8 @@ func (s *state) addRecord(rec *logv1.Record) bool {
 		s.failures.set(r.NodeFailure)
 	case *logv1.Record_Team:
 		s.teams.set(r.Team)
+	case *logv1.Record_Issuer:
+		s.issuers.set(r.Issuer)
 	case *logv1.Record_ReleasedAddress:
 		for _, a := range AttachmentsFromProto([]*modelv1.Attachment{r.ReleasedAddress.GetAttachment()}) {
 			s.addresses.set(&AddressHolder{Attachment: a, Owner: asID(r.ReleasedAddress.GetOwner()), ReleasedAt: r.ReleasedAddress.GetAt()})

@@ -68,6 +68,7 @@ func full(t testing.TB) *Store {
 	must(t, s, opVolume(data1, "db", node2))
 	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutNodeFailure{PutNodeFailure: &modelv1.NodeFailure{Id: num(800).Bytes(), Name: "dev09", LostAt: 7}}})
 	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: &modelv1.Team{Id: num(801).Bytes(), Spec: &modelv1.TeamSpec{Name: "shop"}}}})
+	must(t, s, &logv1.Operation{Op: &logv1.Operation_PutIssuer{PutIssuer: &modelv1.Issuer{Id: num(802).Bytes(), Spec: &modelv1.IssuerSpec{Name: "corp"}}}})
 	must(t, s, opSecret(secret1, "key", "hunter2"), opNetwork(net1, "back"), attached(num(20), 11, net1, 5), attached(num(21), 12, net1, 6))
 	must(t, s, opDelete(KindTask, num(21).Bytes())) // its address is released
 	tx := transaction(unit(opNode(num(3))))

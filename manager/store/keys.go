@@ -30,6 +30,8 @@ const (
 	KindNodeFailure = logv1.Kind_KIND_NODE_FAILURE
 	// KindTeam exists from feature level 4.
 	KindTeam = logv1.Kind_KIND_TEAM
+	// KindIssuer exists from feature level 4.
+	KindIssuer = logv1.Kind_KIND_ISSUER
 	// KindNote is the kind of a Change that carries a Note.
 	KindNote = logv1.Kind_KIND_NOTE
 	// KindAudit is the kind of a Change that reports new audit records.

@@ -215,6 +215,18 @@ var kinds = [...]kind{
 			each(e, s.teams.all(), func(v *modelv1.Team) *logv1.Record { return &logv1.Record{Record: &logv1.Record_Team{Team: v}} })
 		},
 	},
+	KindIssuer: {
+		name:    "issuer",
+		version: func(s *state, key []byte) uint64 { return s.issuer(key).GetMeta().GetVersion() },
+		describe: func(old, now *state, key []byte) (name string, w changeText) {
+			a, b := old.issuer(key), now.issuer(key)
+			w.issuer(a, b)
+			return cmp.Or(b, a).GetSpec().GetName(), w
+		},
+		encode: func(e *encoder, s *state) {
+			each(e, s.issuers.all(), func(v *modelv1.Issuer) *logv1.Record { return &logv1.Record{Record: &logv1.Record_Issuer{Issuer: v}} })
+		},
+	},
 }
 
 // fileKind returns the description of secrets or configs.

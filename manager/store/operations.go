@@ -6,10 +6,11 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-	"google.golang.org/protobuf/proto"
 )
 
 // operate applies one operation. Its messages become part of the state.
@@ -64,6 +65,8 @@ func (s *state) operate(op *logv1.Operation) *Conflict {
 		return s.putNodeFailure(op.PutNodeFailure)
 	case *logv1.Operation_PutTeam:
 		return s.putTeam(op.PutTeam)
+	case *logv1.Operation_PutIssuer:
+		return s.putIssuer(op.PutIssuer)
 	case *logv1.Operation_NodeNumber:
 		return s.setNodeNumber(op.NodeNumber)
 	case *logv1.Operation_RaiseFeatureLevel:
@@ -260,6 +263,9 @@ func (s *state) remove(d *logv1.Delete) *Conflict {
 		return nil
 	case KindTeam:
 		s.removeTeam(asID(d.GetKey()))
+		return nil
+	case KindIssuer:
+		s.removeIssuer(asID(d.GetKey()))
 		return nil
 	case KindNode, KindService:
 		return s.removeOwner(d)

@@ -15,6 +15,9 @@ func (s *state) putUser(u *modelv1.User) *Conflict {
 	if had && old.GetName() != u.GetName() {
 		return conflictf(KindUser, u.GetId(), "has the name %s, which cannot change", old.GetName())
 	}
+	if l := u.GetLogin(); l != nil && !(&Snapshot{state: s}).HasRules(l) {
+		return conflictf(KindUser, u.GetId(), "has logged in by a rule that was removed")
+	}
 	u.Meta = s.newMeta(old.GetMeta())
 	put(s, &s.users, u, userChange(u))
 	return nil

@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/sealed"
@@ -55,4 +56,29 @@ func Trusted(r *modelv1.RootCA, issuer []byte) bool {
 		}
 	}
 	return false
+}
+
+// TrustedIssuers returns the digests of the roots that r trusts, for callers that check many certificates.
+func TrustedIssuers(r *modelv1.RootCA) map[string]bool {
+	trusted := map[string]bool{}
+	for _, der := range r.GetCertificates() {
+		d := ca.RootDigest(der)
+		trusted[string(d[:])] = true
+	}
+	return trusted
+}
+
+// RootChain returns the roots from the one with a digest to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.
+func RootChain(r *modelv1.RootCA, digest []byte) []*modelv1.RootLink {
+	rotation := r.GetRotation()
+	chain := append(slices.Clone(r.GetAncestors()), &modelv1.RootLink{Certificate: PinnedRoot(r), Cross: rotation.GetCross()})
+	if rotation != nil {
+		chain = append(chain, &modelv1.RootLink{Certificate: rotation.GetTo().GetCertificate()})
+	}
+	for i, link := range chain {
+		if d := ca.RootDigest(link.GetCertificate()); bytes.Equal(d[:], digest) {
+			return chain[i:]
+		}
+	}
+	return nil
 }

@@ -162,7 +162,7 @@ func (s *Snapshot) User(x id.ID) *modelv1.User { return s.state.user(x[:]) }
 // Users walks all users by id.
 func (s *Snapshot) Users() iter.Seq[*modelv1.User] { return s.state.users.all() }
 
-// CountUsers returns the number of users.
+// CountUsers returns the number of users, with those who have logged in.
 func (s *Snapshot) CountUsers() int { return s.state.users.len() }
 
 // Token returns the join token with the id.

@@ -30,6 +30,8 @@ const (
 	volumeByNode     = 2
 	// addressByRelease has only the released addresses.
 	addressByRelease = 1
+	// userLogins has only the users who have logged in.
+	userLogins = 1
 )
 
 // state contains all objects at one index. A published state is read-only. One goroutine
@@ -52,6 +54,7 @@ type state struct {
 	volumes    table[*modelv1.Volume]
 	failures   table[*modelv1.NodeFailure]
 	teams      table[*modelv1.Team]
+	issuers    table[*modelv1.Issuer]
 	addresses  table[*AddressHolder]
 	answered   table[*logv1.CompletedRequest]
 	taskCounts table[*serviceTasks]
@@ -78,17 +81,16 @@ func newState() *state {
 			less: revisionLess,
 			rank: func(r *modelv1.Revision) uint64 { return rankOf(r.GetService()) },
 		}),
-		tasks:  newTable(taskOrders()...),
-		claims: newTable(claimOrders()...),
-		users: newTable(order[*modelv1.User]{less: func(a, b *modelv1.User) bool {
-			return bytes.Compare(a.GetId(), b.GetId()) < 0
-		}}),
+		tasks:      newTable(taskOrders()...),
+		claims:     newTable(claimOrders()...),
+		users:      newTable(userOrders()...),
 		tokens:     newTable(tokenOrders()...),
 		networks:   newTable(networkOrders()...),
 		files:      newTable(fileOrders()...),
 		volumes:    newTable(volumeOrders()...),
 		failures:   newTable(nodeFailureOrder),
 		teams:      newTable(teamOrder),
+		issuers:    newTable(issuerOrder),
 		addresses:  newTable(addressOrders()...),
 		answered:   newTable(answeredOrders()...),
 		taskCounts: newTable(serviceTaskOrders()...),
@@ -102,7 +104,7 @@ func (s *state) fork() *state {
 		nodes: s.nodes.fork(), members: s.members.fork(), services: s.services.fork(),
 		revisions: s.revisions.fork(), tasks: s.tasks.fork(), claims: s.claims.fork(),
 		users: s.users.fork(), tokens: s.tokens.fork(), networks: s.networks.fork(), files: s.files.fork(), volumes: s.volumes.fork(), addresses: s.addresses.fork(), answered: s.answered.fork(),
-		failures: s.failures.fork(), teams: s.teams.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
+		failures: s.failures.fork(), teams: s.teams.fork(), issuers: s.issuers.fork(), taskCounts: s.taskCounts.fork(), trail: s.trail, underWay: s.underWay,
 	}
 }
 

@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skep-project/skep/internal/meter"
@@ -39,6 +41,36 @@ var clusterMetrics = []metric{
 	gauge("backup_age_seconds", "Age of the last scheduled backup, or of the schedule if none was saved; 0 without a schedule.",
 		ofManager(func(m *manager.Stats) float64 { return m.BackupAge.Seconds() })),
 	gauge("backup_failed_attempts", "Attempts that have failed since the last scheduled backup.", ofManager(func(m *manager.Stats) float64 { return float64(m.BackupFailures) })),
+	values(prometheus.GaugeValue, "ca_rotation_waiting_since_timestamp_seconds", "Start of the root rotation, for the first 20 nodes and users for which it waits.", []string{"kind", "name"}, rootStragglers),
+	gauge("logins", "People and jobs that are logged in.", ofManager(func(m *manager.Stats) float64 { return float64(m.Logins) })),
+	values(prometheus.GaugeValue, "issuer_keys_age_seconds", "Time since the leader fetched the keys of an issuer; absent for given keys.", []string{"issuer"}, func(f *Sample, send emit) {
+		if f.Manager == nil {
+			return
+		}
+		for name, age := range f.Manager.IssuerKeyAges {
+			send(age.Seconds(), name)
+		}
+	}),
+}
+
+// maxStragglers limits the series of rootStragglers. Further nodes and users appear when the first ones have renewed.
+const maxStragglers = 20
+
+func rootStragglers(f *Sample, send emit) {
+	if f.Manager == nil {
+		return
+	}
+	sent := map[[2]string]bool{} // nodes can have the same name
+	for _, s := range f.Manager.RootRotation.GetStragglers() {
+		labels := [2]string{"node", s.GetName()}
+		if len(s.GetUser()) > 0 {
+			labels[0] = "user"
+		}
+		if !sent[labels] && len(sent) < maxStragglers {
+			sent[labels] = true
+			send(unixSeconds(time.Unix(0, f.Manager.RootRotation.GetStartedAt())), labels[:]...)
+		}
+	}
 }
 
 // managerMetrics are the metrics of a manager's work for nodes and, on the leader, for the

@@ -26,6 +26,8 @@ const (
 	TypeUser = "user"
 	// TypeToken events are visible only to callers who may list join tokens.
 	TypeToken = "token"
+	// TypeIssuer events are visible only to callers who may list issuers.
+	TypeIssuer = "issuer"
 )
 
 // Leaders write these actions to the log as notes, because no object contains them.
@@ -70,7 +72,7 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 		case store.KindMember:
 			eb.member(c)
 			continue
-		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume, store.KindTeam:
+		case store.KindCluster, store.KindNode, store.KindService, store.KindTask, store.KindUser, store.KindToken, store.KindNetwork, store.KindSecret, store.KindConfig, store.KindVolume, store.KindTeam, store.KindIssuer:
 		default:
 			continue
 		}
@@ -102,6 +104,8 @@ func derive(before, after *store.Snapshot, changes []store.Change) []bufferedEve
 			eb.volume(x, before.Volume(x), after.Volume(x))
 		case store.KindTeam:
 			eb.team(x, before.Team(x), after.Team(x))
+		case store.KindIssuer:
+			eb.issuer(x, before.Issuer(x), after.Issuer(x))
 		}
 	}
 	return eb.out

@@ -140,6 +140,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	length("deadmanagerremoval", old.GetDeadManagerRemoval(), now.GetDeadManagerRemoval())
 	addChange(out, "witness", witnessMode(old), witnessMode(now))
 	length("tokenrotation", old.GetTokenRotation(), now.GetTokenRotation())
+	length("rootrotation", old.GetRootRotation(), now.GetRootRotation())
 	length("backupevery", old.GetBackup().GetEvery(), now.GetBackup().GetEvery())
 	addChange(out, "backuprecipients", strings.Join(old.GetBackup().GetRecipients(), " "), strings.Join(now.GetBackup().GetRecipients(), " "))
 	addChange(out, "standingtokens", onOff(!old.GetNoStandingTokens()), onOff(!now.GetNoStandingTokens()))

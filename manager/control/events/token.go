@@ -10,7 +10,7 @@ import (
 )
 
 // ForAdmins reports whether only admins may see events of the type.
-func ForAdmins(kind string) bool { return kind == TypeUser || kind == TypeToken }
+func ForAdmins(kind string) bool { return kind == TypeUser || kind == TypeToken || kind == TypeIssuer }
 
 func tokenEntry(x id.ID, t *modelv1.JoinToken) Entry {
 	name := t.GetDescription()

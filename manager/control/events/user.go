@@ -1,7 +1,10 @@
 package events
 
 import (
+	"cmp"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -31,6 +34,20 @@ func (eb *eventBuilder) user(x id.ID, old, u *modelv1.User) {
 		if len(attributes) > 0 {
 			eb.add(userEntry(x, u), "update", "", attributes)
 		}
+	}
+}
+
+// issuer adds the events of a changed issuer, but not for its fetched keys. The audit trail has the details.
+func (eb *eventBuilder) issuer(x id.ID, old, i *modelv1.Issuer) {
+	e := Entry{Event: &controlv1.Event{Type: TypeIssuer, Id: x.Bytes(), Name: cmp.Or(i, old).GetSpec().GetName()}}
+	switch {
+	case old == nil && i == nil: // created and removed at the same index
+	case old == nil:
+		eb.add(e, "create", "", nil)
+	case i == nil:
+		eb.add(e, "remove", "", nil)
+	case !proto.Equal(&modelv1.Issuer{Spec: old.GetSpec(), Rules: old.GetRules()}, &modelv1.Issuer{Spec: i.GetSpec(), Rules: i.GetRules()}):
+		eb.add(e, "update", "", nil)
 	}
 }
 

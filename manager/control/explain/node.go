@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/schedule"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -60,6 +61,9 @@ func (e *explainer) node(n *modelv1.Node, manager *controlv1.ManagerStatus) {
 	if has, needs := featurelevel.OfNode(n.GetDescription()), e.snap.FeatureLevel(); has < needs {
 		e.add(rankDegraded, fmt.Sprintf("%s: it runs an older version, and gets no tasks that need feature level %d", name, needs), "ctl node ls",
 			"version "+n.GetDescription().GetVersion())
+	}
+	if reason := rootca.WaitsFor(e.snap.Cluster().GetRoot(), n); reason != "" {
+		e.add(rankWaiting, name+": the rotation of the root CA waits for it", "ctl swarm ca", reason, "the previous root stays trusted until the node renews its certificate or is removed")
 	}
 	e.withoutTasks(n)
 }

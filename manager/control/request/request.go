@@ -117,3 +117,9 @@ func update(ctx context.Context, db *store.DB, req *logv1.Request, fn func(*stor
 func RefuseLevel(what string, needs, has uint32) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s feature level %d, and the swarm is at level %d", what, needs, has), rpc.FeatureLevelHint)
 }
+
+// OutOfSequence returns the error for a change that is based on an old version.
+func OutOfSequence(thing string, have, from uint64) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "update out of sequence: %s is at version %d, the change is based on version %d", thing, have, from),
+		"read it again and repeat the change")
+}

@@ -116,7 +116,7 @@ func TestEachMethodOfASnapshotHidesOthers(t *testing.T) {
 		task := slices.Collect(bank.Tasks())[0]
 		pool := []any{
 			task, task.Node, swarmtest.Num(2), bank.Node(task.Node), swarmtest.ID(bank.NetworkByName("front").GetId()), uint64(1), store.KindService, store.KindTask,
-			modelv1.FileKind_FILE_KIND_SECRET, store.ClaimServiceName, "", &modelv1.PublishedPort{},
+			modelv1.FileKind_FILE_KIND_SECRET, store.ClaimServiceName, "", &modelv1.PublishedPort{}, &modelv1.Login{},
 		}
 		for _, v := range foreignValues(bank) {
 			if pool = append(pool, v.Interface()); reflect.TypeOf(v.Interface()) == reflect.TypeFor[[]byte]() {

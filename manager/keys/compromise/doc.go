@@ -8,7 +8,7 @@
 //     the next root CA. Package rootca rotates the root.
 //  4. When no node trusts the old root, the package creates new default join tokens.
 //
-// Until the last step there are no join tokens. A node that joins with a token trusts the
+// Until the last step there are no join tokens and no logins. A node that joins with a token trusts the
 // root that the token pins, and the compromised managers have the key of that root.
 //
 // The package only starts these steps. It does not itself remove members, generate data

@@ -18,6 +18,8 @@ const (
 	wait action = iota
 	// endTokens: revoke some of the existing join tokens.
 	endTokens
+	// endLogins: delete some of the logins.
+	endLogins
 	// removeMembers: membership has removed the compromised managers. Delete the nodes that are to
 	// be deleted, and request a new data key.
 	removeMembers
@@ -36,6 +38,8 @@ func plan(snap *store.Snapshot) action {
 		return wait
 	case len(validTokens(snap, 1)) > 0:
 		return endTokens
+	case snap.CountLogins() > 0:
+		return endLogins
 	case slices.ContainsFunc(condemnation.GetNodes(), func(n *modelv1.Condemned) bool { return isManager(snap, n.GetNode()) }):
 		return wait
 	case condemnation.GetStep() < stepDataKey:

@@ -47,6 +47,8 @@ func (r *Responder) Step(ctx context.Context) error {
 		return nil
 	case endTokens:
 		next.Description, next.Change = "join tokens revoked", r.endTokens
+	case endLogins:
+		next.Description, next.Change = "logins ended", deleteLogins
 	case removeMembers:
 		next.Description, next.Change = "compromised managers removed, replacing the data key", removeNodes
 	case replace:
@@ -76,6 +78,12 @@ func (r *Responder) endTokens(tx *store.Tx) error {
 		}
 	}
 	return nil
+}
+
+// deleteLogins ends logins, because the compromised managers may have created them or seen their tokens.
+func deleteLogins(tx *store.Tx) error {
+	_, err := tx.EndLogins(func(*modelv1.User) bool { return true })
+	return err
 }
 
 // removeNodes deletes the nodes that are to be removed. It marks all data keys for
@@ -147,14 +155,14 @@ func (r *Responder) rotate(ctx context.Context, c *modelv1.Cluster, msg *control
 }
 
 // finish creates new default join tokens, unless the settings disable them. It deletes
-// the previous roots, because no token pins them.
+// the previous roots, because no token pins them and no login address may lead from them to the new one.
 func finish(tx *store.Tx, worker, manager sealed.Secret) error {
 	c := proto.CloneOf(tx.Cluster())
 	condemnation, last := c.GetCondemnation(), c.GetRoot().GetLast()
 	if len(condemnation.GetRotation()) == 0 {
 		last = nil // the last rotation is unrelated
 	}
-	c.Root.Former, c.Root.Via = nil, nil
+	c.Root.Former, c.Root.Via, c.Root.Ancestors = nil, nil, nil
 	if !c.GetSpec().GetNoStandingTokens() {
 		c.WorkerToken, c.ManagerToken = worker.Reveal(), manager.Reveal()
 	}

@@ -11,6 +11,8 @@
 //     tokens that pin the old root stay valid, because managers still send its certificate.
 //   - Back: an aborted rotation runs the steps in reverse.
 //
+// With a schedule in the cluster's settings, the leader starts each rotation itself.
+//
 // A node has renewed when it opened its newest session with a new certificate, which its
 // manager saw. That a node trusts the new root is its own statement. If it is false, it
 // harms only that node.

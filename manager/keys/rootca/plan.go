@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -17,6 +18,9 @@ const (
 	trustTimeout = time.Minute
 	// renewalSpread is the time over which renewals are spread, for each node.
 	renewalSpread = 5 * time.Millisecond
+	// loginTimeout is the longest time for which a rotation waits for a login. Then the login ends with the previous root, and its
+	// holder logs in again.
+	loginTimeout = 10 * time.Minute
 	// tokenOverlap is the time for which the old default join tokens stay valid after a
 	// rotation.
 	tokenOverlap = time.Hour
@@ -71,6 +75,10 @@ func finish(snap *store.Snapshot, r *modelv1.RootRotation, c count, now time.Tim
 			// Keep as many previous roots as the cross-signed chain covers.
 			former := append([]*modelv1.FormerRoot{{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross(), Until: until}}, root.GetFormer()...)
 			root.Former = former[:min(len(former), len(root.GetVia())/2)]
+			if featurelevel.OfCluster(cl) >= featurelevel.Fourth {
+				all := append(root.GetAncestors(), &modelv1.RootLink{Certificate: r.GetFrom().GetCertificate(), Cross: r.GetCross()})
+				root.Ancestors = all[max(0, len(all)-ca.MaxAncestors):]
+			}
 		}
 		root.Certificates = root.GetCertificates()[:1]
 		root.Trust++

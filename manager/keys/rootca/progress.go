@@ -144,8 +144,11 @@ func withDetail(detail string) string {
 }
 
 // mustRenew reports whether the rotation waits for a user's certificate. It ignores expired
-// ones.
+// ones, and logins after loginTimeout.
 func mustRenew(root *modelv1.RootCA, u *modelv1.User, now time.Time) bool {
+	if r := root.GetRotation(); u.GetLogin() != nil && now.UnixNano() >= min(r.GetPhaseAt()+int64(loginTimeout), r.GetDeadline()) {
+		return false
+	}
 	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > now.UnixNano() && store.Trusted(root, u.GetCurrent().GetIssuer())
 }
 
@@ -218,6 +221,11 @@ func (c *count) user(g goal, u *modelv1.User) {
 		c.usersRenewed++
 		return
 	}
+	if u.GetLogin() != nil {
+		c.addStraggler(&modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(),
+			Reason: fmt.Sprintf("login with a certificate of the previous root: its next command renews it, and the rotation waits at most %.0f minutes", loginTimeout.Minutes())})
+		return
+	}
 	until := time.Unix(0, u.GetCurrent().GetNotAfter()).UTC().Format(time.RFC3339)
 	c.addStraggler(&modelv1.RootStraggler{User: u.GetId(), Name: u.GetName(),
 		Reason: fmt.Sprintf("certificate of the previous root, valid until %s: run ctl user renew as this user, or ctl user renew %s -o FILE as an admin", until, u.GetName())})
@@ -247,4 +255,15 @@ func View(snap *store.Snapshot) *controlv1.RootView {
 		Users: c.users, UsersRenewed: c.usersRenewed, Stragglers: c.stragglers, Behind: c.behind,
 	}
 	return out
+}
+
+// WaitsFor returns why a rotation that has begun to renew certificates waits for a node, or "".
+func WaitsFor(root *modelv1.RootCA, n *modelv1.Node) string {
+	if root.GetRotation() == nil || !hasTrustedCertificate(root, n) {
+		return ""
+	}
+	if g := goalOf(root); !g.unsigned && !g.reached(n) {
+		return g.reason(n)
+	}
+	return ""
 }

@@ -92,7 +92,7 @@ func Begin(c *modelv1.Cluster, msg *controlv1.RotateRootRequest, next Next, by s
 	updatePolicy(r, msg.GetDeadline(), msg.GetOnStraggler(), at)
 	root.Rotation = r
 	trust(root, root.GetCertificates()[0])
-	return nil
+	return CheckSchedule(c)
 }
 
 // updatePolicy changes the deadline and the policy of a rotation, if they are set.
