@@ -224,7 +224,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/daemon cli/dockerapi cli/install cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/browser cli/daemon cli/dockerapi cli/install cli/keys cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
 
 # These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
 REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state node/metrics
@@ -310,9 +310,9 @@ $(NODE_MODULES): integration/browser/package-lock.json
 	@tools/packages.sh npm=npm
 	cd integration/browser && npm ci --ignore-scripts --no-audit --no-fund
 
-browser: $(NODE_MODULES) $(GOTESTSUM) ## the web page in Chromium; leaves a picture of each page in bin/screens
+browser: build $(NODE_MODULES) $(GOTESTSUM) ## the web page and logins in Chromium; leaves a picture of each page in bin/screens
 	$(call phase,browser,tools/packages.sh $(BROWSER_PACKAGES) && mkdir -p bin/screens && \
-		SCREENS=$(CURDIR)/bin/screens $(call gotest,browser) -tags lab -count=1 -exec $(CURDIR)/tools/offline.sh ./integration/browser)
+		SKEP_BIN=$(CURDIR)/bin/ctl SCREENS=$(CURDIR)/bin/screens $(call gotest,browser) -tags lab -count=1 -exec $(CURDIR)/tools/offline.sh ./integration/browser)
 
 # The environment in which these tests find LAB_PROGRAMS.
 LAB = SKEP_BIN=$(CURDIR)/bin/ctl SKEP_BUNDLE=$(BUNDLE) SKEP_NFPM=$(NFPM) SKEP_DOCKER=$(DOCKER) SKEP_CLIENTS=$(CLIENTS)

@@ -183,6 +183,9 @@ type clusterInfo struct {
 	DataKeyRotation string `json:",omitempty"`
 	// RootRotation reports whether the root CA is being rotated.
 	RootRotation bool `json:",omitempty"`
+	// RootRotationInterval is that of scheduled root rotations, and NextRootRotation the start of the next one.
+	RootRotationInterval time.Duration `json:",omitempty"`
+	NextRootRotation     time.Time     `json:",omitzero"`
 	// ExternalCAs are the external CAs that sign if the swarm does not have the root's
 	// key.
 	ExternalCAs []externalCA `json:",omitempty"`
@@ -302,6 +305,7 @@ func newClusterInfo(c *modelv1.Cluster) *clusterInfo {
 		DrainDeadline:      time.Duration(s.GetDrainDeadline()),
 		Autolock:           s.GetAutolock(), DataKey: max(1, c.GetDataKey().GetActive()), DataKeyRotation: dataKeyRotation(c),
 		RootRotation: c.GetRoot().GetRotation() != nil, ExternalCAs: externalCAs(c.GetRoot()),
+		RootRotationInterval: time.Duration(s.GetRootRotation()), NextRootRotation: clusterspec.NextRootRotation(c).UTC(),
 	}
 }
 

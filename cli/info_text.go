@@ -164,6 +164,12 @@ func (s swarmInfo) managerSettingsText(b *strings.Builder, field func(depth int,
 	field(2, "Expiry Duration", formatter.FormatDuration(c.NodeCertExpiry))
 	field(2, "Expiry Duration of Managers", formatter.FormatDuration(c.ManagerCertExpiry))
 	field(2, "Renewal After Expiry", c.expiredRenewalText())
+	if c.RootRotationInterval != 0 {
+		field(2, "Root Rotation Interval", formatter.FormatDuration(c.RootRotationInterval))
+	}
+	if !c.NextRootRotation.IsZero() {
+		field(2, "Next Root Rotation", c.NextRootRotation.Format(time.RFC3339))
+	}
 	if len(c.ExternalCAs) > 0 {
 		b.WriteString("  External CAs:\n")
 	}

@@ -27,6 +27,8 @@ import (
 	"github.com/skep-project/skep/cli/explain"
 	"github.com/skep-project/skep/cli/image"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/issuer"
+	"github.com/skep-project/skep/cli/login"
 	"github.com/skep-project/skep/cli/machine"
 	"github.com/skep-project/skep/cli/man"
 	"github.com/skep-project/skep/cli/metrics"
@@ -111,7 +113,8 @@ func rootCommands(s *iostreams.Streams) []*cli.Command {
 	return slices.Concat([]*cli.Command{
 		swarm.Command(s), node.Command(s), service.Command(s), stack.Command(s), network.Command(s), secret.Command(s), secret.ConfigCommand(s), volume.Command(s),
 		exec.Command(s), cp.Command(s), stats.Command(s), top.Command(s), explain.Command(s), support.Command(s), metrics.Command(s), ui.Command(s),
-		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), team.Command(s), role.Command(s), contexts.Command(s), infoCommand(s), versionCommand(s),
+		container.Command(s), image.Command(s), events.Command(s), audit.Command(s), user.Command(s), team.Command(s), role.Command(s), issuer.Command(s), login.Command(s), login.LogoutCommand(s),
+		contexts.Command(s), infoCommand(s), versionCommand(s),
 	}, hostCommands(s), []*cli.Command{
 		machine.Command(s), labCommand(s),
 		completion.Command(s), completion.CompleteCommand(s, completer(s)), man.Command(s, func() *cli.App { return newApp(s) }),

@@ -16,7 +16,7 @@ var elsewhere = map[string]map[string]string{
 	"": {
 		"attach": followLogs, "build": buildImages, "builder": buildImages, "buildx": buildImages, "commit": buildImages, "compose": `"ctl stack deploy -c FILE STACK" runs a compose file`,
 		"create": createService, "diff": openShell, "history": listImages, "images": listImages, "import": buildImages, "inspect": `"ctl service inspect", "ctl node inspect" and others show details`,
-		"kill": stopTasks, "load": `"ctl image load FILE" stores images on the nodes`, "login": useLogin, "logout": useLogin, "logs": followLogs, "pause": stopTasks, "port": `"ctl service ls" shows the published ports`,
+		"kill": stopTasks, "load": `"ctl image load FILE" stores images on the nodes`, "logs": followLogs, "pause": stopTasks, "port": `"ctl service ls" shows the published ports`,
 		"ps": listTasks, "pull": pullImages, "push": buildImages, "rename": `services keep their names: create another one with "ctl service create"`, "restart": restartTasks,
 		"rm": `"ctl service rm SERVICE" removes a service with its containers`, "rmi": pruneImages, "run": createService, "save": buildImages, "search": "search on the website of the registry",
 		"start": startTasks, "stop": stopTasks, "system": `"ctl info" shows this node, and "ctl image prune" and "ctl volume prune" free space`, "tag": buildImages, "unpause": startTasks,
@@ -44,7 +44,6 @@ const (
 	restartTasks  = `"ctl service update --force SERVICE" replaces the tasks`
 	startTasks    = `"ctl service scale SERVICE=1" starts a task`
 	stopTasks     = `"ctl service scale SERVICE=0" stops the tasks, and keeps the service`
-	useLogin      = `"docker login" stores a login, which "ctl service create --with-registry-auth" sends to the nodes`
 )
 
 // addUnsupported adds the commands of Docker that Skep does not have, as hidden ones that return an error with

@@ -84,7 +84,7 @@ func (cur cursor) filter(usage, typed string) []Word {
 		if cur.place.Leaf.Name == "ls" {
 			return withPrefix("type=", words("custom", "builtin"))
 		}
-		return withPrefix("type=", words("swarm", "node", "service", "task", "user", "network", "secret", "config", "volume", "team"))
+		return withPrefix("type=", words("swarm", "node", "service", "task", "user", "network", "secret", "config", "volume", "team", "issuer"))
 	}
 	return withPrefix(key+"=", words(formatter.FilterValues(key)...))
 }

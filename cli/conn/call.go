@@ -168,6 +168,12 @@ func (c *Conn) retry(ctx context.Context, kind callKind, call func(controlv1.Con
 		stop := c.watchSilence(ctx, kind.patience)
 		err := call(controlv1.NewControlClient(c.cc))
 		stop()
+		if errdefs.IsUnauthorized(err) && c.adoptStoredCertificate() {
+			if err := c.open(ctx); err != nil {
+				return err
+			}
+			continue
+		}
 		result := classify(err)
 		if result == final {
 			return err
@@ -255,8 +261,11 @@ func Watch[Q, S any](ctx context.Context, c *Conn, method Method[Q, S], q Q, bro
 
 // recoverable reports whether a retry or another host may help after a stream ended with err. A
 // canceled stream counts, because a daemon that stops cancels its streams, unless the
-// caller canceled ctx.
+// caller canceled ctx. So does a refused certificate that another command has renewed.
 func (c *Conn) recoverable(ctx context.Context, err error) bool {
+	if ctx.Err() == nil && errdefs.IsUnauthorized(err) && c.adoptStoredCertificate() {
+		return true
+	}
 	return ctx.Err() == nil && (Retryable(err) || errors.Is(err, context.Canceled) || len(c.hosts) > 1 && classify(err) == notManager)
 }
 

@@ -29,20 +29,20 @@ const (
 
 // A Conn calls a daemon or a manager. It is not safe for concurrent use.
 type Conn struct {
-	streams        *iostreams.Streams
-	hosts          []Host
-	remote         Remote
-	current        int // index of the current host
-	cc             *grpc.ClientConn
-	attempt        *attempt // has made cc; nil for a socket
-	stopWatch      func()   // ends watchSilence for the last stream of Watch; may be nil
-	pinned         bool     // the caller has chosen the only host among several, and reports its errors itself
-	contact        bool     // false if the current host is a manager without contact to the quorum
-	unsure         bool     // the current change may have been made: switch only to hosts that see the same caller
-	warnedStale    bool     // the warning about stale answers was printed
-	warnedRotation bool     // the warning about the root rotation was printed
-	waiting        string
-	hint           string
+	streams     *iostreams.Streams
+	hosts       []Host
+	remote      Remote
+	current     int // index of the current host
+	cc          *grpc.ClientConn
+	attempt     *attempt // has made cc; nil for a socket
+	stopWatch   func()   // ends watchSilence for the last stream of Watch; may be nil
+	pinned      bool     // the caller has chosen the only host among several, and reports its errors itself
+	contact     bool     // false if the current host is a manager without contact to the quorum
+	unsure      bool     // the current change may have been made: switch only to hosts that see the same caller
+	warnedStale bool     // the warning about stale answers was printed
+	sawRotation bool     // followRotation has nothing more to do
+	waiting     string
+	hint        string
 }
 
 // New returns a connection to the first of hosts that answers. The first call connects,

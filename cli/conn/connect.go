@@ -210,13 +210,17 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 		if err := c.finishRenewal(ctx, h, err); err != nil {
 			return nil, err
 		}
-		return c.connectTCP(ctx, at) // only once: the pending key is deleted
+		return c.connectTCP(ctx, at) // with a later certificate each time
 	}
 	if err != nil {
 		return nil, err
 	}
 	f, _ := rpc.FreshnessOf(header)
 	c.updateContext(resp, h.Address, f.InContact)
+	if f.InContact && c.followRotation(ctx, h, resp.GetRoots()) {
+		_ = cc.Close()               // no call is pending on it
+		return c.connectTCP(ctx, at) // only once, see followRotation
+	}
 	return &hostConn{at: at, cc: cc, attempt: a, contact: f.InContact}, nil
 }
 
@@ -224,10 +228,6 @@ func (c *Conn) connectTCP(ctx context.Context, at int) (*hostConn, error) {
 func (c *Conn) updateContext(resp *controlv1.ListManagersResponse, address string, certain bool) {
 	next, changed := c.remote.UserContext.WithManagers(resp, address, certain, time.Now())
 	c.remote.UserContext = next
-	if ders := resp.GetRoots(); certain && len(ders) > 1 && !c.warnedRotation && !next.Credential.SignedBy(ca.RootDigest(ders[0])) {
-		c.warnedRotation = true
-		c.streams.Warn("the swarm's root is being rotated, and your certificate was signed by the previous one: renew it with ctl user renew")
-	}
 	if changed && c.remote.Keep != nil {
 		c.remote.Keep(next)
 	}
@@ -382,6 +382,9 @@ var errRejected = errors.New("certificate rejected")
 func (a *attempt) explainRejection() error {
 	who := a.who.Credential.Identity
 	if time.Now().After(who.NotAfter) {
+		if who.IsLogin() {
+			return rpc.RefuseEndedLogin(who)
+		}
 		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "certificate of user %s expired at %s", who.Name, who.NotAfter.UTC().Format(time.RFC3339)),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", who.Name))
 	}
@@ -394,7 +397,7 @@ func (a *attempt) unreachable(why string, err error) error {
 
 // allFailedError returns the error for hosts that all failed, with the reason of each.
 func (c *Conn) allFailedError(errs []error) error {
-	if c.pinned {
+	if c.pinned && (!isOtherRoot(errs[0]) || c.remote.UserContext.Login == nil) {
 		return errs[0]
 	}
 	if c.remote.UserContext == nil {
@@ -408,12 +411,20 @@ func (c *Conn) allFailedError(errs []error) error {
 		}
 		why = append(why, err.Error())
 	}
-	// Either side can lack the root of the other: the client after a restore from before a rotation.
-	if all := errors.Join(errs...); errors.Is(all, errRejected) || errors.As(all, new(x509.UnknownAuthorityError)) {
+	if isOtherRoot(errors.Join(errs...)) {
+		if who := c.remote.UserContext.Credential.Identity; who.IsLogin() {
+			return rpc.RefuseEndedLogin(who)
+		}
 		name := c.remote.UserContext.Name()
 		return iostreams.WithHint(rpc.Errorf(errdefs.ErrUnauthenticated, "no manager accepts the certificate, probably because the swarm has another root CA: %s", strings.Join(why, "; ")),
 			fmt.Sprintf("ask an admin for a new one: ctl user renew %s -o FILE", name))
 	}
 	return iostreams.UnreachableError("select another manager with --host tcp://ADDRESS:2377, or run ctl on the host of a manager",
 		"no manager of the swarm answers: %s", strings.Join(why, "; "))
+}
+
+// isOtherRoot reports whether a handshake has failed because one side lacks the root of the other. That is the client after a
+// restore from before a rotation.
+func isOtherRoot(err error) bool {
+	return errors.Is(err, errRejected) || errors.As(err, new(x509.UnknownAuthorityError))
 }

@@ -2,8 +2,10 @@ package conn
 
 import (
 	"context"
+	"crypto/ecdsa"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io/fs"
 	"time"
 
@@ -20,10 +22,57 @@ import (
 // finishTimeout limits the calls that finish an interrupted renewal at one manager. Then the next manager is tried.
 const finishTimeout = 10 * time.Second
 
+// LeaveRenewalToCaller keeps c from renewing a certificate during a root rotation, and from asking the user to do so.
+func (c *Conn) LeaveRenewalToCaller() { c.sawRotation = true }
+
+// followRotation acts once if the roots from the manager h show that the context's certificate is of the previous root. It renews
+// that of a login, and reports whether it has. Other contexts get a warning, because a renewal makes their copies invalid.
+func (c *Conn) followRotation(ctx context.Context, h Host, roots [][]byte) (renewed bool) {
+	who := c.remote.UserContext
+	if c.sawRotation || len(roots) < 2 || who.Credential.SignedBy(ca.RootDigest(roots[0])) {
+		return false
+	}
+	c.sawRotation = true
+	if who.Login == nil || c.remote.Name == "" {
+		c.streams.Warn("the swarm's root is being rotated, and your certificate was signed by the previous one: renew it with ctl user renew")
+		return false
+	}
+	if c.adoptStoredCertificate() {
+		return true
+	}
+	key, err := contextstore.Open(c.streams.Getenv).PendingKey(c.remote.Name)
+	if err == nil {
+		err = c.storeIssued(ctx, h, key)
+	}
+	if err != nil && !c.adoptStoredCertificate() {
+		c.streams.Warn("the swarm's root is being rotated, and this login ends with the previous one, because its renewal has failed: " + err.Error())
+		return false
+	}
+	return true
+}
+
+// adoptStoredCertificate changes to a later certificate of the same user, which another command has stored, and reports
+// whether there is one.
+func (c *Conn) adoptStoredCertificate() bool {
+	if c.remote.Name == "" {
+		return false
+	}
+	stored, err := contextstore.Open(c.streams.Getenv).Get(c.remote.Name)
+	if err != nil {
+		return false
+	}
+	have, next := c.remote.UserContext.Credential.Identity, stored.Credential.Identity
+	if next.User != have.User || next.Generation <= have.Generation {
+		return false
+	}
+	c.SwitchContext(stored)
+	return true
+}
+
 // PrepareRenewal stores the current roots and managers in the context. If the renewal is interrupted, a root rotation can end
 // before the next command runs, and that command must still be able to verify the managers.
 func PrepareRenewal(ctx context.Context, c *Conn) error {
-	c.warnedRotation = true // the warning asks for this renewal
+	c.LeaveRenewalToCaller()
 	return c.retry(ctx, reading, func(api controlv1.ControlClient) error {
 		address := c.hosts[c.current].Address
 		if address == "" {
@@ -39,41 +88,53 @@ func PrepareRenewal(ctx context.Context, c *Conn) error {
 	})
 }
 
-// finishRenewal handles the refusal of the context's certificate by the manager h. An interrupted renewal may have replaced
-// that certificate: then finishRenewal stores the new one, uses it from now on, and returns nil. It returns refusal if the
-// managers have no certificate for the context's pending key.
+// finishRenewal handles the refusal of the context's certificate by the manager h. Another command or an interrupted renewal may have
+// replaced that certificate: then finishRenewal uses the new one from now on, and returns nil. Otherwise it returns refusal.
 func (c *Conn) finishRenewal(ctx context.Context, h Host, refusal error) error {
 	if c.remote.Name == "" {
 		return refusal
 	}
-	store := contextstore.Open(c.streams.Getenv)
-	key, err := store.StoredPendingKey(c.remote.Name)
+	key, err := contextstore.Open(c.streams.Getenv).StoredPendingKey(c.remote.Name)
 	switch {
+	case c.adoptStoredCertificate(): // after the key was read: a command deletes it when it has stored the certificate
+		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		return refusal
 	case err != nil:
 		return err
 	}
+	err = c.storeIssued(ctx, h, key)
+	switch {
+	case errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errors.Is(err, context.DeadlineExceeded):
+		return &unreachableError{path: h.String(), why: "finish the renewal of the certificate: " + err.Error(), err: err}
+	case errors.Is(err, errNotIssued):
+		return refusal
+	case err == nil:
+		c.streams.Info("context %s has received the certificate of an interrupted renewal", c.remote.Name)
+	}
+	return err
+}
+
+var errNotIssued = errors.New("no certificate")
+
+// storeIssued requests the certificate for the pending key, stores it, and uses it from now on.
+func (c *Conn) storeIssued(ctx context.Context, h Host, key *ecdsa.PrivateKey) error {
 	csr, err := ca.NewCSR(key)
 	if err != nil {
 		return err
 	}
 	issued, err := c.requestIssued(ctx, h, csr)
-	switch {
-	case errdefs.IsUnavailable(err) || errdefs.IsResourceExhausted(err) || errors.Is(err, context.DeadlineExceeded):
-		return &unreachableError{path: h.String(), why: "finish the renewal of the certificate: " + err.Error(), err: err}
-	case err != nil:
-		return refusal
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotIssued, err)
 	}
 	next, err := c.remote.UserContext.Renewed(issued, key, time.Now())
 	if err != nil {
 		return err
 	}
-	if err := store.Replace(c.remote.Name, next); err != nil {
+	if err := contextstore.Open(c.streams.Getenv).Replace(c.remote.Name, next); err != nil {
 		return err
 	}
 	c.remote.UserContext = next
-	c.streams.Info("context %s has received the certificate of an interrupted renewal", c.remote.Name)
 	return nil
 }
 

@@ -17,6 +17,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -44,8 +45,18 @@ type Context struct {
 	ListedAt time.Time
 	// Last is the address of the manager that answered last. It may be empty.
 	Last string
+	// Login is nil unless "ctl login" has created the context.
+	Login *Login
 
 	key *ecdsa.PrivateKey
+}
+
+// A Login has what "ctl login" needs to repeat a login.
+type Login struct {
+	// Address has the root of the swarm at the time of the login.
+	Address string `json:"address"`
+	// Issuer is the name of the issuer of a person; empty for a job.
+	Issuer string `json:"issuer,omitempty"`
 }
 
 // New creates a context from the certificate that a manager issued for key.
@@ -67,8 +78,13 @@ func New(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*C
 // Name returns the user's name.
 func (c *Context) Name() string { return c.Credential.Identity.Name }
 
-// HighestRole returns the role, or for the user of teams the highest role in one of them.
-func (c *Context) HighestRole() modelv1.UserRole { return rpc.RoleInTeam(c.Role) }
+// HighestRole returns the role, or the highest role in a team if that is higher.
+func (c *Context) HighestRole() modelv1.UserRole {
+	if slices.ContainsFunc(c.Grants, func(g *modelv1.Grant) bool { return g.GetRole() == modelv1.UserRole_USER_ROLE_OPERATOR }) {
+		return modelv1.UserRole_USER_ROLE_OPERATOR
+	}
+	return rpc.RoleInTeam(c.Role)
+}
 
 // Renewed returns a copy of c with the next certificate of the same user.
 func (c *Context) Renewed(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, now time.Time) (*Context, error) {
@@ -79,7 +95,7 @@ func (c *Context) Renewed(issued *controlv1.IssuedUser, key *ecdsa.PrivateKey, n
 	if who := next.Credential.Identity; who.Cluster != c.Credential.Identity.Cluster || who.User != c.Credential.Identity.User {
 		return nil, fmt.Errorf("response of the manager: the certificate is of another user, %s", who.Name)
 	}
-	next.Last = c.Last
+	next.Last, next.Login = c.Last, c.Login
 	if !newer(c.Managers, next.Managers, true) {
 		next.Managers, next.ListedAt = c.Managers, c.ListedAt
 	}

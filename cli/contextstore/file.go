@@ -35,6 +35,7 @@ type file struct {
 	Key         string      `json:"key"`
 	Managers    managerList `json:"managers"`
 	Last        string      `json:"last,omitempty"`
+	Login       *Login      `json:"login,omitempty"`
 }
 
 type grant struct {
@@ -66,7 +67,7 @@ func (c *Context) Marshal() ([]byte, error) {
 		Format: format, Cluster: who.Cluster, User: who.Name, Role: c.Role.String(), Expires: who.NotAfter.UTC(),
 		Roots: encodeCerts(c.Credential.Roots.DER()), Certificate: encodeCerts(c.Credential.Chain), Key: string(key),
 		Managers: managerList{Index: c.Managers.GetIndex(), History: hex.EncodeToString(c.Managers.GetHistory()), ListedAt: c.ListedAt.UTC()},
-		Last:     c.Last,
+		Last:     c.Last, Login: c.Login,
 	}
 	for _, g := range c.Grants {
 		f.Teams = append(f.Teams, grant{g.GetTeam(), g.GetRole().String()})
@@ -111,7 +112,7 @@ func Parse(data []byte) (*Context, error) {
 		return nil, fmt.Errorf("context: managers: %w", err)
 	}
 	return &Context{Credential: cred, Role: modelv1.UserRole(modelv1.UserRole_value[f.Role]), Grants: f.grants(),
-		Managers: list, ListedAt: f.Managers.ListedAt, Last: f.Last, key: key}, nil
+		Managers: list, ListedAt: f.Managers.ListedAt, Last: f.Last, Login: f.Login, key: key}, nil
 }
 
 func (f *file) grants() (all []*modelv1.Grant) {

@@ -131,6 +131,9 @@ func (s *Store) write(do func(dir *os.Root) error) error {
 	return errors.Join(do(dir), lock.Close(), dir.Close())
 }
 
+// CheckWritable returns an error if no context can be stored.
+func (s *Store) CheckWritable() error { return s.write(func(*os.Root) error { return nil }) }
+
 // List returns the names of all contexts, sorted.
 func (s *Store) List() (names []string, err error) {
 	err = s.read(func(dir *os.Root) error {

@@ -20,6 +20,9 @@ func TeamRoles(grants []*modelv1.Grant) map[string]string {
 // UserRole describes the role of a user: "admin", or with teams "operator in shop, viewer in bank".
 func UserRole(role modelv1.UserRole, grants []*modelv1.Grant) string {
 	parts := make([]string, 0, len(grants))
+	if len(grants) > 0 && !rpc.IsTeamRole(role) {
+		parts = append(parts, rpc.RoleName(role))
+	}
 	for _, g := range grants {
 		parts = append(parts, rpc.RoleName(g.GetRole())+" in "+g.GetTeam())
 	}

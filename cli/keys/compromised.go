@@ -116,8 +116,19 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	}
 	if iostreams.Code(err) != iostreams.ExitDeadline && !cc.json && !cc.quiet {
 		api.Streams().Info(NewBackupText)
+		showLoginAddress(ctx, api, limit)
 	}
 	return cmp.Or(err, r.showSecrets(ctx, p.last, limit))
+}
+
+// showLoginAddress prints the address that replaces all earlier ones, if the swarm has issuers.
+func showLoginAddress(ctx context.Context, api *conn.Conn, limit time.Duration) {
+	ctx, stop := context.WithTimeout(ctx, limit)
+	defer stop()
+	resp, err := conn.Read(ctx, api, controlv1.ControlClient.ListIssuers, &controlv1.ListIssuersRequest{})
+	if err == nil && len(resp.GetIssuers()) > 0 { // "ctl issuer ls" shows it too
+		api.Streams().Info("all logins have ended; check the issuers and their rules, and give people and pipelines the new address: ctl login %s", conn.FormatLoginAddress(resp.GetAddress()))
+	}
 }
 
 // followCommand returns the command that follows the same request.

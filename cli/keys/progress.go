@@ -1,7 +1,7 @@
 // Package keys replaces the keys of a swarm for the commands "ctl swarm" and "ctl node".
 //
 // It owns the progress output of root rotations and compromise recoveries, the flag
-// --compromised, and the output of the unlock key. The managers replace the keys, and
+// --compromised, the steps of "ctl swarm rotate", and the output of the unlock key. The managers replace the keys, and
 // continue if the command ends.
 package keys
 

@@ -20,8 +20,11 @@ type Rotation struct {
 	Abort bool
 	// JSON prints one line for each change. Quiet prints only errors.
 	JSON, Quiet bool
+	// Silent leaves the standard output to the caller, and shows only the progress.
+	Silent bool
 
-	id []byte
+	id   []byte
+	last *controlv1.RootView // that Follow has seen
 }
 
 func (rot *Rotation) view() *progressView { return newProgressView(rot.API, rot, rot.JSON, rot.Quiet) }
@@ -36,7 +39,10 @@ func (rot *Rotation) Follow(ctx context.Context, v *controlv1.RootView, limit ti
 	if v.GetRotation() == nil { // the rotation ended before the first view
 		rot.id = v.GetLast().GetId()
 	}
-	return watchRoot(ctx, rot.API, limit, rot.view())
+	p := rot.view()
+	err := watchRoot(ctx, rot.API, limit, p)
+	rot.last = p.last
+	return err
 }
 
 // Show prints the root and whether it is being rotated.
@@ -95,7 +101,7 @@ func (rot *Rotation) result(v *controlv1.RootView) error {
 	case l.Behind > 0:
 		return &iostreams.Error{Code: iostreams.ExitPartial, Hint: leftBehindHint,
 			Err: fmt.Errorf("the rotation ended, but these nodes or users have not renewed (%d): %s", l.Behind, l.names())}
-	case rot.Quiet || rot.JSON:
+	case rot.Quiet || rot.JSON || rot.Silent:
 		return nil
 	}
 	_, err := io.WriteString(rot.API.Streams().Out, pemOf(v.GetCertificates()))

@@ -64,7 +64,7 @@ func readUnlockKey(ctx context.Context, s *iostreams.Streams) (sealed.Secret, er
 		return text, err
 	}
 	text = sealed.NewSecret([]byte(textfile.TrimToken(string(text.Reveal()))))
-	if _, err := sealed.ParseUnlockKey(text); err != nil {
+	if _, err := sealed.ParseUnlockKeys(text); err != nil {
 		return text, iostreams.WithHint(iostreams.UsageError("%v", err), `"ctl swarm unlock-key" on an unlocked manager shows it`)
 	}
 	return text, nil

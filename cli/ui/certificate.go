@@ -17,7 +17,7 @@ const certificatePause = 20 * time.Second
 // comes when half of the remaining life is over.
 func keepCertificate(ctx context.Context, api *conn.Conn) {
 	who, name := api.Context()
-	if who == nil {
+	if who == nil || who.Login != nil { // a renewal does not move the end of a login
 		return
 	}
 	for awaitHalf(ctx, who.Credential.Identity.NotAfter) {

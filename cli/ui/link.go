@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"runtime"
 	"strings"
 
+	"github.com/skep-project/skep/cli/browser"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/ui/view"
 )
@@ -22,7 +22,7 @@ type links struct {
 
 func newLinks(s *iostreams.Streams, listener netip.AddrPort) links {
 	session := strings.Fields(s.Getenv("SSH_CONNECTION")) // address and port of the client, and of the server
-	if hasDisplay(s) || len(session) != 4 && s.Getenv("SUDO_USER") == "" {
+	if browser.HasDisplay(s.Getenv) || len(session) != 4 && s.Getenv("SUDO_USER") == "" {
 		return links{streams: s, origin: "http://" + listener.String()}
 	}
 	host, _ := os.Hostname() // sudo hides the session
@@ -41,13 +41,6 @@ func newLinks(s *iostreams.Streams, listener netip.AddrPort) links {
 	}
 }
 
-func hasDisplay(s *iostreams.Streams) bool {
-	if runtime.GOOS != "linux" {
-		return s.Getenv("SSH_CONNECTION") == ""
-	}
-	return s.Getenv("DISPLAY") != "" || s.Getenv("WAYLAND_DISPLAY") != ""
-}
-
 // first prints the first link, and opens it in a browser if open is true and there is a display.
 func (l links) first(ctx context.Context, path string, open bool) {
 	if l.forward != "" {
@@ -55,7 +48,7 @@ func (l links) first(ctx context.Context, path string, open bool) {
 	}
 	l.streams.Info("serving the page until this command is interrupted; this link works once, for one minute:")
 	l.print(path)
-	if open && hasDisplay(l.streams) {
+	if open && browser.HasDisplay(l.streams.Getenv) {
 		l.open(ctx, l.origin+path)
 	}
 }
@@ -74,7 +67,7 @@ func (l links) print(path string) {
 
 // open starts the user's browser.
 func (l links) open(ctx context.Context, link string) {
-	if err := startBrowser(ctx, link); err != nil {
+	if err := browser.Open(ctx, link); err != nil {
 		l.streams.Warn("open the link yourself, because no browser has started: " + err.Error())
 	}
 }

@@ -16,20 +16,16 @@ func create(s *iostreams.Streams) *cli.Command {
 		Name:      "create",
 		Usage:     "create a user with remote access, and write a context for it",
 		ArgsUsage: "NAME",
-		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), rotator (only replace keys) or admin (everything)"},
-			&cli.StringSliceFlag{Name: "team", Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
-			ttlFlag("8h"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
-		},
+		Flags:     append(RoleFlags(), ttlFlag("8h"), outputFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Before: func(c *cli.Context) error {
 			if c.Args().Len() != 1 {
 				return iostreams.WithHint(iostreams.UsageError("user create: want one user name"), objects.Usage(c))
 			}
-			_, _, err := parseRole(c)
+			_, _, err := ParseRole(c)
 			return err
 		},
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
-			role, grants, err := parseRole(c)
+			role, grants, err := ParseRole(c)
 			if err != nil {
 				return err
 			}

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -30,6 +31,25 @@ type object struct {
 	Teams       map[string]string `json:",omitempty"` // the role in each team
 	TTL         time.Duration
 	Certificate certificate
+	Login       *login `json:",omitempty"`
+}
+
+type login struct {
+	IssuerID, Subject string
+	Rules             []string
+	Claims            map[string]string
+	EndsAt            *time.Time
+}
+
+func newLogin(l *modelv1.Login) *login {
+	if l == nil {
+		return nil
+	}
+	out := &login{IssuerID: formatter.ID(l.GetIssuer()), Subject: l.GetSubject(), Claims: l.GetClaims(), EndsAt: formatter.Time(l.GetEndsAt())}
+	for _, rule := range l.GetRules() {
+		out.Rules = append(out.Rules, formatter.ID(rule))
+	}
+	return out
 }
 
 type version struct{ Index uint64 }
@@ -47,7 +67,7 @@ func newObject(u *modelv1.User) object {
 	return object{
 		ID: formatter.ID(u.GetId()), Version: version{u.GetMeta().GetVersion()},
 		CreatedAt: formatter.Time(u.GetMeta().GetCreatedAt()), UpdatedAt: formatter.Time(u.GetMeta().GetUpdatedAt()),
-		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()), TTL: time.Duration(u.GetTtl()),
+		CreatedBy: u.GetCreatedBy(), Name: u.GetName(), Role: rpc.RoleName(u.GetRole()), Teams: formatter.TeamRoles(u.GetGrants()), TTL: time.Duration(u.GetTtl()), Login: newLogin(u.GetLogin()),
 		Certificate: certificate{Generation: c.GetGeneration(), Serial: hex.EncodeToString(c.GetSerial()), KeySHA256: hex.EncodeToString(c.GetKeySha256()),
 			NotBefore: formatter.Time(c.GetNotBefore()), NotAfter: formatter.Time(c.GetNotAfter())},
 	}
@@ -74,6 +94,15 @@ func pretty(o object) *formatter.Details {
 		}
 	})
 	d.Field("Created by", o.CreatedBy)
+	if l := o.Login; l != nil {
+		d.Block("Login", func(det *formatter.Details) {
+			det.Field("Subject", l.Subject)
+			det.Field("Rules", strings.Join(l.Rules, ", "))
+			for _, name := range slices.Sorted(maps.Keys(l.Claims)) {
+				det.Field("Claim "+name, l.Claims[name])
+			}
+		})
+	}
 	d.Block("Certificate", func(det *formatter.Details) {
 		det.Field("Lifetime", o.TTL.String())
 		det.Field("Serial", o.Certificate.Serial)

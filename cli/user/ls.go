@@ -1,7 +1,9 @@
 package user
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"slices"
 	"time"
 
@@ -16,7 +18,7 @@ import (
 var table = formatter.Table{
 	Columns: []formatter.Column{
 		{Field: "ID", Header: "ID"}, {Field: "Name", Header: "NAME"}, {Field: "Role", Header: "ROLE"},
-		{Field: "Created", Header: "CREATED"}, {Field: "Expires", Header: "EXPIRES"},
+		{Field: "Created", Header: "CREATED"}, {Field: "Expires", Header: "EXPIRES"}, {Field: "Subject", Header: "SUBJECT"},
 	},
 	Default: []formatter.Cell{
 		{Text: "{{.ID}}", Short: "{{truncate .ID 12}}"},
@@ -32,7 +34,7 @@ func ls(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:    "ls",
 		Aliases: []string{"list"},
-		Usage:   "list the users",
+		Usage:   "list the users and the logins",
 		Flags:   append(formatter.ListFlags(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout)),
 		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
 			users, now, err := conn.ListUsers(ctx, api)
@@ -52,7 +54,7 @@ func rows(users []*modelv1.User, now time.Time) []formatter.Row {
 		out = append(out, formatter.Row{
 			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants()),
 			"Created": formatter.FormatDuration(max(0, now.Sub(time.Unix(0, u.GetMeta().GetCreatedAt())))) + " ago",
-			"Expires": expires(u.GetCurrent().GetNotAfter(), now),
+			"Expires": expires(min(u.GetCurrent().GetNotAfter(), cmp.Or(u.GetLogin().GetEndsAt(), math.MaxInt64)), now), "Subject": u.GetLogin().GetSubject(),
 		})
 	}
 	return out

@@ -2,6 +2,7 @@ package user
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/urfave/cli/v2"
 
@@ -12,12 +13,45 @@ import (
 )
 
 func rm(s *iostreams.Streams) *cli.Command {
-	return objects.Remove{
-		Usage: "remove users, and end their open calls at once", ArgsUsage: "USER...", Before: needUsers, Waiting: "user %s to be removed",
+	cmd := objects.Remove{
+		Usage: "remove users, and end their open calls at once", ArgsUsage: "USER...", Before: needUsersOrSubject, Waiting: "user %s to be removed",
 		Confirm: objects.ConfirmPrefix(objects.User, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveUser, &controlv1.RemoveUserRequest{RequestId: conn.RequestID(), Ref: ref})
 			return err
 		},
 	}.Command(s)
+	cmd.Flags = append(cmd.Flags, &cli.StringFlag{Name: "subject", Usage: "in place of users: end all logins whose token had `SUBJECT` as its claim sub or email"})
+	removeUsers := cmd.Action
+	cmd.Action = func(c *cli.Context) error {
+		if c.IsSet("subject") {
+			return conn.With(s, endLogins)(c)
+		}
+		return removeUsers(c)
+	}
+	return cmd
+}
+
+func needUsersOrSubject(c *cli.Context) error {
+	switch {
+	case !c.IsSet("subject"):
+		return needUsers(c)
+	case c.Args().Present() || c.String("subject") == "":
+		return iostreams.UsageError("user rm: want either users or one --subject")
+	}
+	return nil
+}
+
+func endLogins(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+	subject := c.String("subject")
+	api.Waiting("the logins of %s to end", subject)
+	resp, err := conn.Change(ctx, api, controlv1.ControlClient.EndLogins, &controlv1.EndLoginsRequest{Subject: subject})
+	switch {
+	case err != nil:
+		return objects.ExplainOldManager(err, "logins")
+	case resp.GetEnded() == 0:
+		return iostreams.WithHint(fmt.Errorf("subject %s has no login", subject), `"ctl user ls --format '{{.Name}} {{.Subject}}'" lists them`)
+	}
+	api.Streams().Info("ended logins: %d; only the provider or the removal of a rule prevents the next one", resp.GetEnded())
+	return api.Streams().Println("%s", subject)
 }

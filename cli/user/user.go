@@ -40,8 +40,16 @@ func Command(s *iostreams.Streams) *cli.Command {
 // needUsers refuses a command line without a user.
 var needUsers = objects.Required("user", `"ctl user ls" lists them`)
 
-// parseRole returns the role of a new user, and the user's roles in teams.
-func parseRole(c *cli.Context) (modelv1.UserRole, []*modelv1.Grant, error) {
+// RoleFlags returns --role and --team.
+func RoleFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "role", Value: "viewer", Usage: "discovery (find services), viewer (read), operator (read, manage services), rotator (only replace keys) or admin (everything)"},
+		&cli.StringSliceFlag{Name: "team", Usage: "give the role, viewer or operator, only in `TEAM`; TEAM=ROLE gives another role there"},
+	}
+}
+
+// ParseRole returns the role that RoleFlags give, and the roles in teams.
+func ParseRole(c *cli.Context) (modelv1.UserRole, []*modelv1.Grant, error) {
 	role, ok := rpc.RoleNamed(c.String("role"))
 	if !ok {
 		return 0, nil, iostreams.UsageError("--role %q: want discovery, viewer, operator, rotator or admin", c.String("role"))

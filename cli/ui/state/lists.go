@@ -20,6 +20,7 @@ type lists struct {
 	tasks    []*controlv1.TaskView
 	networks []*modelv1.Network
 	teams    []*controlv1.TeamView
+	rotation *controlv1.RotationView // nil unless the root is being rotated
 	// logTimeAhead is the difference between log time and the clock of the manager.
 	logTimeAhead int64
 }
@@ -79,6 +80,13 @@ func readLists(ctx context.Context, api controlv1.ControlClient) (l lists, err e
 		return l, err
 	}
 	l.cluster, l.logTimeAhead = cluster.GetCluster(), cluster.GetLogTimeAhead()
+	if l.cluster.GetRoot().GetRotation() != nil {
+		root, err := api.GetRoot(ctx, &controlv1.GetRootRequest{})
+		if err != nil {
+			return l, err
+		}
+		l.rotation = root.GetRoot().GetRotation()
+	}
 	if l.services, err = listServices(ctx, api, nil); err != nil {
 		return l, err
 	}

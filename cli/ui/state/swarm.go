@@ -51,6 +51,8 @@ type Swarm struct {
 	Now, AsOf int64
 	// Lease is the time after which the tasks of a silent node are replaced.
 	Lease time.Duration
+	// RootRotation is the rotation of the root CA that is in progress, or nil. It can be as old as listsPause.
+	RootRotation *controlv1.RotationView
 
 	// Nodes, Services and Stacks are sorted by name.
 	Nodes    []*Node
@@ -114,7 +116,7 @@ func newSwarm(f *facts) *Swarm {
 	s := &Swarm{
 		Name: f.cluster.GetSpec().GetName(), Contact: f.contact, Failures: f.failures, Now: f.now(), AsOf: f.now() - int64(f.silence),
 		Lease: clusterspec.Lease(f.cluster.GetSpec()), Networks: f.networks, Events: slices.Clip(f.events), EventsSince: f.eventsSince, NodeFailures: f.nodeFailures,
-		Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
+		RootRotation: f.rotation, Teams: f.teams, InTeams: f.inTeams, nodes: map[string]*Node{}, services: map[string]*Service{},
 	}
 	s.addNodes(f)
 	s.addServices(f)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/cli/ui/uitest"
@@ -34,6 +35,13 @@ func crashes(runs time.Duration) func() *uitest.Swarm {
 		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+10))
 		s.Replace("shop_web", 1, "w01", taskstate.Failed, ago(runs+5))
 		s.Replace("shop_web", 1, "w01", taskstate.Running, ago(runs))
+	})
+}
+
+// rotates returns a swarm whose root rotation has had its deadline some seconds ago.
+func rotates(overdue time.Duration, behind uint64, named ...*modelv1.RootStraggler) func() *uitest.Swarm {
+	return shop(func(s *uitest.Swarm) {
+		s.RootRotation = &controlv1.RotationView{Phase: modelv1.RootPhase_ROOT_PHASE_RENEW, Deadline: ago(overdue), Behind: behind, Stragglers: named}
 	})
 }
 
@@ -65,6 +73,16 @@ var swarms = []struct {
 		return s
 	}, "No manager with a quorum answers.",
 		"tcp://m1:2377: connection refused. tcp://m2:2377: out of contact for 6m0s. tcp://m3:2377: connection refused. Run ctl explain on the host of a manager."},
+	{"an ended login", shop(func(s *uitest.Swarm) {
+		for _, m := range s.Managers {
+			m.Err = rpc.RefuseEndedLogin(ca.UserIdentity{Name: "dev.1r4cw85b"})
+		}
+	}), "Your login has ended.", "Run ctl login, and this page continues."},
+	{"a root rotation that waits", rotates(-60, 2, &modelv1.RootStraggler{Name: "w01"}, &modelv1.RootStraggler{User: []byte{1}, Name: "anna"}),
+		running, nothing + " The root rotation waits for node w01 and user anna."},
+	{"an overdue root rotation, for a viewer", rotates(60, 3, &modelv1.RootStraggler{Name: "w01"}),
+		running, nothing + " The root rotation waits for node w01. It waits for 2 more; ctl swarm ca lists them. Its deadline has passed."},
+	{"a root rotation that waits only for users, for a viewer", rotates(-60, 1), running, nothing + " The root rotation waits for 1 user."},
 	{"no answer", uitest.NoAnswer, "No manager answers.", "tcp://m1:2377: connection refused. tcp://m2:2377: connection refused. tcp://m3:2377: connection refused."},
 	{"no leader", uitest.NoLeader, "The swarm has no leader.", "Running containers continue. Nothing can be changed and nothing is replaced until 2 of the 3 managers reach each other."},
 

@@ -43,9 +43,13 @@ type Lines struct {
 }
 
 // Swarm returns the first two lines about a swarm.
-func Swarm(s *state.Swarm) Lines {
+func Swarm(s *state.Swarm) Lines { return withRotation(worst(s), s) }
+
+func worst(s *state.Swarm) Lines {
 	missed, troubled := missedNodes(s), s.Troubled()
 	switch {
+	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, func(f state.Failure) bool { return rpc.IsEndedLogin(f.Err) }):
+		return Lines{Level: Alert, First: "Your login has ended.", Second: "Run ctl login, and this page continues."}
 	case s.Contact == state.NoAnswer && slices.ContainsFunc(s.Failures, isRefusalWithoutQuorum):
 		return Lines{Level: Alert, First: "No manager with a quorum answers.", Second: sentences(noAnswer(s.Failures), "Run ctl explain on the host of a manager.")}
 	case s.Contact == state.NoAnswer:

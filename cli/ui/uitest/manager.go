@@ -76,8 +76,19 @@ func (m *Manager) ListNodes(ctx context.Context, _ *controlv1.ListNodesRequest, 
 
 // GetCluster implements the Control service.
 func (m *Manager) GetCluster(ctx context.Context, _ *controlv1.GetClusterRequest, _ ...grpc.CallOption) (*controlv1.GetClusterResponse, error) {
-	return call(ctx, m, "GetCluster", func(*Swarm) *controlv1.GetClusterResponse {
-		return &controlv1.GetClusterResponse{Cluster: &modelv1.Cluster{Spec: &modelv1.ClusterSpec{Name: "prod"}}}
+	return call(ctx, m, "GetCluster", func(s *Swarm) *controlv1.GetClusterResponse {
+		c := &modelv1.Cluster{Spec: &modelv1.ClusterSpec{Name: "prod"}}
+		if s.RootRotation != nil {
+			c.Root = &modelv1.RootCA{Rotation: &modelv1.RootRotation{}}
+		}
+		return &controlv1.GetClusterResponse{Cluster: c}
+	})
+}
+
+// GetRoot implements the Control service.
+func (m *Manager) GetRoot(ctx context.Context, _ *controlv1.GetRootRequest, _ ...grpc.CallOption) (*controlv1.GetRootResponse, error) {
+	return call(ctx, m, "GetRoot", func(s *Swarm) *controlv1.GetRootResponse {
+		return &controlv1.GetRootResponse{Root: &controlv1.RootView{Rotation: s.RootRotation}}
 	})
 }
 

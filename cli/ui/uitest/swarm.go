@@ -41,6 +41,8 @@ type Swarm struct {
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
 	Teams    []*controlv1.TeamView
+	// RootRotation is the rotation of the root CA that is in progress, or nil.
+	RootRotation *controlv1.RotationView
 	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.
 	Grants []*modelv1.Grant
 	// Events has one message for each log entry.

@@ -1,4 +1,4 @@
-package ui
+package browser
 
 import (
 	"context"
@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// startBrowser passes a link to the user's default browser.
-func startBrowser(_ context.Context, link string) error {
+// Open passes a link to the user's default browser.
+func Open(_ context.Context, link string) error {
 	text, err := windows.UTF16PtrFromString(link)
 	if err != nil {
 		return err

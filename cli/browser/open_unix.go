@@ -1,6 +1,6 @@
 //go:build unix
 
-package ui
+package browser
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// startBrowser runs the system's program for links. That can become the browser, so it outlives ctl.
-func startBrowser(ctx context.Context, link string) error {
+// Open runs the system's program for links. That can become the browser, so it outlives ctl.
+func Open(ctx context.Context, link string) error {
 	program := "xdg-open"
 	if runtime.GOOS == "darwin" {
 		program = "open"

@@ -1,0 +1,108 @@
+package keys
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/sealed"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// relockTime is how long a job waits for the managers to use an unlock key. A manager that takes longer counts as down.
+const relockTime = 10 * time.Second
+
+// rotateUnlockKey replaces the unlock key so that the store has, at every moment, the key of each manager:
+//
+//  1. It waits until all managers use the current key. From then on no earlier key is needed.
+//  2. It stores that key together with the next one, which it has created itself.
+//  3. It lets the swarm change from the first to the second.
+//  4. When all managers use the second, it stores only that.
+func (j *Job) rotateUnlockKey(ctx context.Context) error {
+	release, err := j.UnlockKeys.Lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	current, err := j.awaitRelocked(ctx)
+	if err != nil {
+		return err
+	}
+	if behind := current.GetBehind(); len(behind) > 0 {
+		return &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New("the unlock key is not rotated, because " + FormerKeyText(behind)),
+			Hint: "start and unlock them, or demote them; then run the command again"}
+	}
+	stored := []string{current.GetUnlockKey(), string(sealed.FormatUnlockKey(sealed.NewUnlockKey()).Reveal())}
+	if err := j.UnlockKeys.Store(ctx, stored); err != nil {
+		return fmt.Errorf("the unlock key is not rotated: %w", err)
+	}
+	_, err = call(ctx, j, conn.Change, controlv1.ControlClient.RotateUnlockKey, &controlv1.RotateUnlockKeyRequest{RequestId: conn.RequestID(), UnlockKey: stored[1], Replaces: current.GetNumber()})
+	if err != nil && !errdefs.IsAborted(err) {
+		return err
+	}
+	last, settleErr := j.settleUnlockKeys(ctx, current.GetUnlockKey(), stored)
+	switch {
+	case settleErr != nil:
+		return settleErr
+	case last.GetNumber() == current.GetNumber(): // no other run has rotated it either
+		return err
+	}
+	j.done("unlock-key", "the unlock key is rotated and stored")
+	if behind := last.GetBehind(); len(behind) > 0 {
+		j.API.Streams().Warn("the previous key is stored too, because " + FormerKeyText(behind))
+	}
+	return nil
+}
+
+// settleUnlockKeys stores the keys that the managers use, until a read after the last write shows the same ones. Another run
+// without a common lock, or a leader of an older version, can have chosen the key. All managers have used previous.
+func (j *Job) settleUnlockKeys(ctx context.Context, previous string, stored []string) (*controlv1.GetUnlockKeyResponse, error) {
+	for waitUntil := time.Now().Add(relockTime); ; {
+		now, err := j.readUnlockKey(ctx)
+		if err != nil {
+			return nil, err
+		}
+		needed, relocked := []string{now.GetUnlockKey()}, len(now.GetBehind()) == 0
+		if relocked {
+			previous = now.GetUnlockKey()
+		} else if previous != now.GetUnlockKey() {
+			needed = []string{previous, now.GetUnlockKey()}
+		}
+		switch {
+		case !slices.Equal(needed, stored):
+			if err := j.UnlockKeys.Store(ctx, needed); err != nil {
+				return nil, iostreams.WithHint(fmt.Errorf("the unlock key is rotated, but: %w", err), `run the command again, or store the key of "ctl swarm unlock-key" yourself`)
+			}
+			stored = needed
+		case relocked || time.Now().After(waitUntil):
+			return now, nil
+		default:
+			if err := j.API.Pause(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+}
+
+// awaitRelocked returns the unlock key as soon as all managers use it, or after relockTime.
+func (j *Job) awaitRelocked(ctx context.Context) (*controlv1.GetUnlockKeyResponse, error) {
+	for waitUntil := time.Now().Add(relockTime); ; {
+		now, err := j.readUnlockKey(ctx)
+		if err != nil || len(now.GetBehind()) == 0 || time.Now().After(waitUntil) {
+			return now, err
+		}
+		if err := j.API.Pause(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (j *Job) readUnlockKey(ctx context.Context) (*controlv1.GetUnlockKeyResponse, error) {
+	return call(ctx, j, conn.ReadForChange, controlv1.ControlClient.GetUnlockKey, &controlv1.GetUnlockKeyRequest{})
+}

@@ -1,0 +1,97 @@
+package login
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/claims"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/oidc"
+	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/textfile"
+)
+
+const (
+	tokenVariable = "SKEP_ID_TOKEN" //nolint:gosec // the name of the variable
+	// The runner of GitHub Actions sets these for a job with the permission id-token.
+	runnerURLVariable, runnerSecretVariable = "ACTIONS_ID_TOKEN_REQUEST_URL", "ACTIONS_ID_TOKEN_REQUEST_TOKEN" //nolint:gosec // as above
+)
+
+// jobToken returns the token of a job, or a zero Secret if the command does not run in one.
+func (r *request) jobToken(ctx context.Context, cluster id.ID, key ca.Digest) (sealed.Secret, error) {
+	text, isSet := r.s.LookupEnv(tokenVariable)
+	switch {
+	case r.tokenFile != "":
+		data, err := r.s.ReadText(r.tokenFile, 2*claims.MaxToken)
+		if err != nil && looksLikeToken(r.tokenFile) {
+			return sealed.Secret{}, iostreams.UsageError("--token-file: want the name of a file, not the token")
+		}
+		if err != nil {
+			return sealed.Secret{}, iostreams.UsageError("--token-file: %v", err)
+		}
+		return givenToken("--token-file", string(data))
+	case isSet:
+		return givenToken(tokenVariable, text)
+	case r.s.Getenv(runnerURLVariable) != "":
+		token, err := r.askRunner(ctx, ca.BoundJobAudience(cluster, key))
+		if err != nil {
+			return token, fmt.Errorf("login: request a token from GitHub Actions: %w", err)
+		}
+		return token, nil
+	case r.s.Getenv("CI") == "true": // nobody would open the link
+		return sealed.Secret{}, iostreams.WithHint(errors.New("login: this job has no ID token"), jobHint(cluster))
+	}
+	return sealed.Secret{}, nil
+}
+
+func jobHint(cluster id.ID) string {
+	return fmt.Sprintf(`on GitHub, give the job the permission "id-token: write"; elsewhere, put a token with the audience %s into %s or --token-file`, ca.JobAudience(cluster), tokenVariable)
+}
+
+func looksLikeToken(text string) bool {
+	_, err := claims.OfToken(text)
+	return err == nil
+}
+
+// givenToken checks the form of a token, so that no other secret of the job is sent by mistake.
+func givenToken(source, text string) (sealed.Secret, error) {
+	text = textfile.TrimToken(text)
+	if _, err := claims.OfToken(text); err != nil {
+		return sealed.Secret{}, fmt.Errorf("login: the token in %s: %w", source, err)
+	}
+	return sealed.NewSecret([]byte(text)), nil
+}
+
+// askRunner requests a token for an audience from the runner of GitHub Actions.
+func (r *request) askRunner(ctx context.Context, audience string) (sealed.Secret, error) {
+	ctx, stop := context.WithTimeout(ctx, r.timeout)
+	defer stop()
+	address, err := url.Parse(r.s.Getenv(runnerURLVariable))
+	if err != nil {
+		return sealed.Secret{}, errors.New(runnerURLVariable + " is no URL")
+	}
+	query := address.Query()
+	query.Set("audience", audience)
+	address.RawQuery = query.Encode()
+	web, err := oidc.NewClient(nil, nil)
+	if err != nil {
+		return sealed.Secret{}, err
+	}
+	body, err := oidc.Get(ctx, web, address.String(), http.Header{"Authorization": {"Bearer " + r.s.Getenv(runnerSecretVariable)}})
+	if err != nil {
+		return sealed.Secret{}, err
+	}
+	var answer struct {
+		Value string `json:"value"`
+	}
+	if json.Unmarshal(body, &answer) != nil || !looksLikeToken(answer.Value) {
+		return sealed.Secret{}, errors.New("the answer has no token")
+	}
+	return sealed.NewSecret([]byte(answer.Value)), nil
+}
