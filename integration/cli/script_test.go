@@ -24,10 +24,10 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/skep-project/skep/agent/detached"
 	"github.com/skep-project/skep/cli"
 	"github.com/skep-project/skep/cli/clitest"
 	"github.com/skep-project/skep/integration/internal/freeport"
+	"github.com/skep-project/skep/integration/internal/rundir"
 )
 
 const (
@@ -92,7 +92,7 @@ func TestDaemon(t *testing.T) {
 				return err
 			}
 			env.Defer(func() {
-				if err := removeRunDir(run); err != nil {
+				if err := rundir.Remove(t.Context(), run); err != nil {
 					t.Errorf("after the daemons of a script: %v", err)
 				}
 			})
@@ -119,7 +119,7 @@ func TestDaemon(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"ready": ready, "small": mountSmall, "word": word, "until": until, "page": page, "documented": documented,
 			"cut": truncate, "absent": absent, "showcerts": showcerts,
-			"guide": writeGuide, "cfssl": theirs.cfssl, "listening": listening, "push": images.push,
+			"guide": writeGuide, "cfssl": theirs.cfssl, "listening": listening, "push": images.push, "issuer": issuer,
 		},
 	})
 }
@@ -252,27 +252,4 @@ func showcerts(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Check(pem.Encode(&b, &pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
 	}
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), b.Bytes(), 0o600))
-}
-
-// removeRunDir deletes the run directories of the daemons in dir. A daemon that ends leaves the processes and the namespace
-// of its networks for the next one, so the function ends and deletes them first.
-func removeRunDir(dir string) error {
-	daemons, err := filepath.Glob(filepath.Join(dir, "*"))
-	if err != nil {
-		return err
-	}
-	ctx, stop := context.WithTimeout(context.Background(), readyTimeout)
-	defer stop()
-	var errs []error
-	for _, daemon := range daemons {
-		errs = append(errs, detached.StopAll(ctx, daemon))
-		namespaces, err := filepath.Glob(filepath.Join(daemon, "netns", "*"))
-		errs = append(errs, err)
-		for _, file := range namespaces {
-			if err := syscall.Unmount(file, syscall.MNT_DETACH); err != nil && !errors.Is(err, syscall.EINVAL) { // no mount
-				errs = append(errs, err)
-			}
-		}
-	}
-	return errors.Join(append(errs, os.RemoveAll(dir))...)
 }

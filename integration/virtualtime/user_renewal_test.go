@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -22,16 +23,21 @@ type remoteJob struct {
 	c       *cluster
 	streams *iostreams.Streams
 	store   *contextstore.Store
+	dial    func(ctx context.Context, address string) (net.Conn, error)
 }
 
 const jobContext = "nightly"
 
 func (h *host) remoteJob() remoteJob {
-	home := h.c.t.TempDir()
+	return h.c.jobWith(h.user(jobContext, modelv1.UserRole_USER_ROLE_ROTATOR, 20*24*time.Hour))
+}
+
+func (c *cluster) jobWith(who *contextstore.Context) remoteJob {
+	home := c.t.TempDir()
 	streams := iostreams.Streams{Out: io.Discard, Err: io.Discard, LookupEnv: func(name string) (string, bool) { return map[string]string{"HOME": home}[name], name == "HOME" }}
-	j := remoteJob{c: h.c, streams: streams.WithDefaults(), store: contextstore.Open(streams.Getenv)}
-	if err := j.store.Add(jobContext, h.user(jobContext, modelv1.UserRole_USER_ROLE_ROTATOR, 20*24*time.Hour)); err != nil {
-		h.c.t.Fatal(err)
+	j := remoteJob{c: c, streams: streams.WithDefaults(), store: contextstore.Open(streams.Getenv), dial: c.net.stack("10.0.0.99").dial}
+	if err := j.store.Add(jobContext, who); err != nil {
+		c.t.Fatal(err)
 	}
 	return j
 }
@@ -44,7 +50,7 @@ func (j remoteJob) run(command func(context.Context, *ctl.Conn) error) error {
 	}
 	var keepErr error
 	api := ctl.New(j.streams, ctl.Managers(who)).WithRemote(ctl.Remote{
-		UserContext: who, Name: jobContext, Discover: true, Dial: j.c.net.stack("10.0.0.99").dial,
+		UserContext: who, Name: jobContext, Discover: true, Dial: j.dial,
 		Keep: func(who *contextstore.Context) { keepErr = j.store.UpdateManagers(jobContext, who) },
 	})
 	defer api.Close()

@@ -46,6 +46,7 @@ func TestTheProgramForWindowsOperatesASwarm(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { step(desk{wine.Desk{T: t, Host: d.Host}, d.manager}) })
 	}
+	d.logInAndRotate() // it changes the current context and the root
 }
 
 func (d desk) onManager(line string) string {

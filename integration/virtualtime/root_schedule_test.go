@@ -1,0 +1,135 @@
+package virtualtime
+
+import (
+	"bytes"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skep-project/skep/ca/issue/cfssltest"
+	"github.com/skep-project/skep/internal/rpc"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const month = 30 * 24 * time.Hour
+
+// Three years have two billion raft ticks. So the hosts run for a moment in each week, and are off in between.
+func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		const week, weeks = 7 * 24 * time.Hour, 3 * 52
+		m, backups := c.managers(1, nil)[0], t.TempDir()
+		ws := c.workers(2, m)
+		m.restartWithBackupCommand(`/bin/cat > "` + backups + `/$SKEP_BACKUP_NAME"`)
+		m.updateSettings(&modelv1.ClusterSpec{
+			RootRotation: int64(month), ManagerCertExpiry: int64(month), // it cannot renew while it is off
+			Backup: &modelv1.BackupSchedule{Every: int64(3 * month), Recipients: []string{backupRecipient}},
+		})
+		p, traveller := m.addPlatform(asViewer), c.jobWith(m.user(jobContext, asViewer, 3*month))
+		rotations, waitedFor, running := map[string]bool{}, map[string]bool{}, c.hosts
+		for n := range weeks {
+			for _, h := range running {
+				h.shutdown()
+			}
+			time.Sleep(week)
+			if running = []*host{m, ws[0]}; n%9 >= 4 { // w2 is away for four weeks in nine
+				running = append(running, ws[1])
+			}
+			for _, h := range running {
+				h.start()
+			}
+			time.Sleep(15 * time.Second)
+			if n%7 >= 4 { // the user is away for four weeks in seven
+				if err := traveller.run(renew); err != nil && !rpc.IsEarlyRenewal(err) {
+					t.Fatalf("week %d: the user is shut out: %v", n, err)
+				}
+			}
+			if err := p.login().run(readRoot); err != nil {
+				t.Fatalf("week %d: %v", n, err)
+			}
+			time.Sleep(15 * time.Second)
+			root := m.root()
+			for _, h := range running {
+				if m.state(h) != ready || root.GetLast().GetLeftBehind() != 0 {
+					t.Fatalf("week %d: %s is %v, and the last rotation was %v", n, h.name, m.state(h), root.GetLast())
+				}
+			}
+			for _, s := range root.GetRotation().GetStragglers() {
+				waitedFor[s.GetName()] = true
+				if s.GetName() == "w2" && !slices.ContainsFunc(m.explain("w2"), func(f *controlv1.Finding) bool { return strings.Contains(f.GetCause(), "root CA waits") }) {
+					t.Fatalf("week %d: explain does not name the rotation: %v", n, m.explain("w2"))
+				}
+			}
+			if last := root.GetLast(); last != nil {
+				rotations[string(last.GetId())] = true
+				if saved := m.record().GetBackups().GetSavedAt(); saved < last.GetEndedAt() {
+					t.Fatalf("week %d: the last backup is older than the end of the rotation", n)
+				}
+			}
+		}
+		if t.Logf("%d rotations", len(rotations)); len(rotations) < 24 || len(rotations) > 36 || len(waitedFor) != 2 || !waitedFor["w2"] || !waitedFor[jobContext] {
+			t.Errorf("%d rotations have waited for %v, want 24 to 36, and the absent node and user", len(rotations), waitedFor)
+		}
+
+		for _, h := range running {
+			h.kill()
+		}
+		files := must(filepath.Glob(backups + "/skep-*.backup"))
+		restored := c.host("r1")
+		restored.mustRestore(decryptBackup(t, files[0]), false)
+		if _, err := p.exchange("10.0.0.99", p.token(), newKey(), restored.port()); err != nil {
+			t.Errorf("a login after the restore of the oldest of %d backups: %v", len(files), err)
+		}
+	})
+}
+
+func TestAScheduledRotationKeepsItsPolicyAndGetsABackupWhileItWaits(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, nil)[0]
+		m.restartWithBackupCommand("/bin/cat >/dev/null")
+		m.user("absent", asViewer, 3*month)
+		m.updateSettings(&modelv1.ClusterSpec{RootRotation: int64(month), Backup: &modelv1.BackupSchedule{Every: int64(3 * month), Recipients: []string{backupRecipient}}})
+		j, skip := c.jobWith(m.user(jobContext, modelv1.UserRole_USER_ROLE_ADMIN, 3*month)), func(d time.Duration) {
+			time.Sleep(time.Minute)
+			m.shutdown()
+			time.Sleep(d)
+			m.start()
+			time.Sleep(30 * time.Second)
+		}
+		if skip(month - time.Hour); m.root().GetRotation() != nil {
+			t.Fatal("a rotation has begun before its time")
+		}
+		skip(time.Hour)
+		begun := m.root().GetRotation()
+		skip(48 * time.Hour)
+		got, now := j.rotate(nil, unharmed), m.root().GetRotation()
+		if got.ExitCode != 5 || !bytes.Equal(now.GetId(), begun.GetId()) || now.GetOnStraggler() != modelv1.StragglerPolicy_STRAGGLER_POLICY_WAIT || now.GetBehind() != 1 {
+			t.Errorf("an admin's job ends with %+v and leaves %v, want 5 and the rotation waiting for one user", got, now)
+		}
+		if saved := m.record().GetBackups().GetSavedAt(); saved < begun.GetStartedAt() {
+			t.Error("no backup has the next root")
+		}
+	})
+}
+
+func TestAScheduleAndAGivenRootExcludeEachOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		scheduled := &modelv1.ClusterSpec{RootRotation: int64(month)}
+		m, root := c.managers(1, scheduled)[0], cfssltest.NewRoot(t, "ours")
+		given := &controlv1.RotateRootRequest{RequestId: requestID(), Certificate: root.DER, Key: keyOf(t, root)}
+		_, refusedRoot := m.control().RotateRoot(t.Context(), given)
+		m.updateSettings(&modelv1.ClusterSpec{})
+		m.mustRotate(given, []*host{m})
+		_, refusedSchedule := m.control().UpdateCluster(t.Context(), &controlv1.UpdateClusterRequest{RequestId: requestID(), Spec: scheduled})
+		for _, err := range []error{refusedRoot, refusedSchedule} {
+			if err == nil || !strings.Contains(err.Error(), "both --root-rotation and a root of yours") {
+				t.Errorf("got %v, want a refusal", err)
+			}
+		}
+		m.rotate(&controlv1.RotateRootRequest{})
+		c.until(2*time.Minute, "a root of the swarm", func() bool { return m.rotated(done) })
+		m.updateSettings(scheduled)
+	})
+}
