@@ -59,11 +59,16 @@ func LoginNonce(cluster id.ID, key Digest) string {
 	return base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
-// FollowRootChain returns the newest roots of a chain that begins with the root first. It returns an error unless each root has
+// LoginPin returns the digest in an address for logins. It covers the cluster, because several can have the same root.
+func LoginPin(cluster id.ID, root []byte) Digest {
+	return sha256.Sum256(slices.Concat([]byte("skep login address v1\x00"), cluster[:], root))
+}
+
+// FollowRootChain returns the newest roots of a chain that begins with the root in pin. It returns an error unless each root has
 // certified the key of the next one. Unlike a handshake, it ignores the path lengths and the lifetimes of former roots.
-func FollowRootChain(first Digest, chain []*modelv1.RootLink) (*Bundle, error) {
+func FollowRootChain(pin Digest, cluster id.ID, chain []*modelv1.RootLink) (*Bundle, error) {
 	switch {
-	case len(chain) == 0 || RootDigest(chain[0].GetCertificate()) != first:
+	case len(chain) == 0 || LoginPin(cluster, chain[0].GetCertificate()) != pin:
 		return nil, errors.New("it does not know the root in the address")
 	case len(chain) > MaxAncestors+2: // a rotation in progress has two roots
 		return nil, fmt.Errorf("it has sent a chain of %d roots", len(chain))

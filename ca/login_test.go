@@ -19,7 +19,7 @@ func rootChain(t *testing.T, n int) (chain []*modelv1.RootLink, firstKey sealed.
 	t.Helper()
 	var lastKey sealed.Secret
 	for i := range n {
-		der, key, err := issue.NextRoot(id.ID{1}, time.Now())
+		der, key, err := issue.NextRoot(id.ID{1}, time.Now(), time.Now())
 		if err == nil && i > 0 {
 			chain[i-1].Cross, err = issue.Cross(chain[i-1].GetCertificate(), lastKey, der)
 		}
@@ -38,7 +38,11 @@ func TestOnlyCertifiedRootsFollowFromAnAddress(t *testing.T) {
 	chain, _ := rootChain(t, ca.MaxAncestors+3)
 	foreign, _ := rootChain(t, 2)
 	digest := func(l *modelv1.RootLink) ca.Digest { return ca.RootDigest(l.GetCertificate()) }
-	roots, err := ca.FollowRootChain(digest(chain[1]), chain[1:])
+	pin := func(l *modelv1.RootLink) ca.Digest { return ca.LoginPin(id.ID{1}, l.GetCertificate()) }
+	if _, err := ca.FollowRootChain(pin(chain[1]), id.ID{2}, chain[1:]); err == nil {
+		t.Error("another swarm with the same root is accepted")
+	}
+	roots, err := ca.FollowRootChain(pin(chain[1]), id.ID{1}, chain[1:])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +57,7 @@ func TestOnlyCertifiedRootsFollowFromAnAddress(t *testing.T) {
 		"with another root behind a true link": {chain[0], foreign[1]}, "with a link by another root": {withCross(foreign[0].GetCross()), foreign[1]},
 		"with a root that certifies itself": {withCross(foreign[1].GetCertificate()), foreign[1]}, "without a link": {withCross(nil), chain[1]},
 	} {
-		if _, err := ca.FollowRootChain(digest(chain[0]), wrong); err == nil {
+		if _, err := ca.FollowRootChain(pin(chain[0]), id.ID{1}, wrong); err == nil {
 			t.Errorf("a chain %s is accepted", name)
 		}
 	}
@@ -82,7 +86,7 @@ func TestTheCertificateOfANodeIsNoLinkBetweenRoots(t *testing.T) {
 		t.Fatal(err)
 	}
 	chain[0].Cross = leaf[0]
-	if _, err := ca.FollowRootChain(issuer.Root(), append(chain, &modelv1.RootLink{Certificate: forged})); err == nil {
+	if _, err := ca.FollowRootChain(ca.LoginPin(p.Cluster, chain[0].GetCertificate()), p.Cluster, append(chain, &modelv1.RootLink{Certificate: forged})); err == nil {
 		t.Error("the root of a worker follows")
 	}
 }

@@ -27,7 +27,7 @@ func TestRoleCommands(t *testing.T) {
 			t.Errorf("got limit %q for a rotator's RotateRoot", d.Limit)
 		}
 	}
-	if words := strings.Join(may, " "); words != "Logout ListManagers RenewUser RotateJoinToken RotateRoot RotateUnlockKey GetRoot GetUnlockKey WatchRoot" {
+	if words := strings.Join(may, " "); words != "Logout ListManagers RenewUser ReserveUnlockKey RotateJoinToken RotateRoot RotateUnlockKey GetRoot GetUnlockKey WatchRoot" {
 		t.Errorf("got permissions %s of a rotator", words)
 	}
 	for _, d := range got[1].Deeds {

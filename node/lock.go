@@ -116,7 +116,8 @@ func (n *Node) unlock(text sealed.Secret) error {
 	if number, since := n.keys.Number(); errors.Is(err, keystore.ErrWrongUnlockKey) {
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "invalid unlock key: this manager is locked with the swarm's unlock key number %d, since %s",
 			number, since.Local().Format("2006-01-02 15:04:05")),
-			"if the key was rotated while this manager was down, use the previous key, and the manager then gets the new one from the others; without that key, leave with --force and join again")
+			`try the key that "ctl swarm unlock-key" shows on an unlocked manager; if the key was rotated while this manager was down, use the previous key; `+
+				"if no key fits and other managers work, leave with --force and join again")
 	}
 	return err
 }

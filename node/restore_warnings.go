@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/store"
 )
@@ -31,6 +32,9 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 	for range snap.Issuers() {
 		warnings = append(warnings, `the rules for logins are those of the backup, even if they were removed after it: check them with "ctl issuer ls" and "ctl issuer inspect"`)
 		break
+	}
+	if next := clusterspec.NextRootRotation(snap.Cluster()); !next.IsZero() && !now.Before(next) {
+		warnings = append(warnings, `a scheduled root rotation begins now, and waits for each node of the backup: remove lost ones with "ctl node rm"`)
 	}
 	if snap.Cluster().GetSpec().GetBackup().GetEvery() > 0 && n.cfg.BackupCommand == "" {
 		warnings = append(warnings, "the scheduled backups fail until you start this daemon with --backup-command")

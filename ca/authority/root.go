@@ -2,6 +2,7 @@ package authority
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -33,7 +34,11 @@ type NextRootRequest struct {
 func (s *Server) NextRoot(ctx context.Context, n NextRootRequest, now time.Time) (to *modelv1.RootKey, cross []byte, err error) {
 	to = n.To
 	if to == nil {
-		der, key, err := issue.NextRoot(n.Cluster, now)
+		from, err := x509.ParseCertificate(n.From.GetCertificate())
+		if err != nil {
+			return nil, nil, fmt.Errorf("current root: %w", err)
+		}
+		der, key, err := issue.NextRoot(n.Cluster, from.NotBefore, now)
 		if err != nil {
 			return nil, nil, err
 		}

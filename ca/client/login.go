@@ -33,8 +33,8 @@ var ErrOtherRoot = errors.New("it does not belong to the swarm of this address")
 
 // A Login calls the managers of a login address. It is not safe for concurrent use.
 type Login struct {
-	// Root is the digest of the current root of the swarm, or of a former one.
-	Root ca.Digest
+	// Pin covers the swarm and its current root, or a former one.
+	Pin ca.Digest
 	// Managers contains addresses, "host:port". The one that answers moves to the front.
 	Managers []string
 	// Dial opens connections. Nil means a net.Dialer.
@@ -91,12 +91,11 @@ func (l *Login) call(ctx context.Context, do loginCall) error {
 	}
 }
 
-// callAt makes a call only on a connection whose certificate leads to l.Root. The chain for that check comes over a connection of its own.
+// callAt makes a call only on a connection whose certificate leads to l.Pin. The chain for that check comes over a connection of its own.
 func (l *Login) callAt(ctx context.Context, manager string, do loginCall) (verified bool, err error) {
-	var chain []*modelv1.RootLink
-	connected, err := l.callOver(ctx, manager, func(tls.ConnectionState) error { return nil }, func(ctx context.Context, api controlv1.ControlClient) error {
-		resp, err := api.GetRootChain(ctx, &controlv1.GetRootChainRequest{Root: l.Root[:]})
-		chain = resp.GetChain()
+	var answer *controlv1.GetRootChainResponse
+	connected, err := l.callOver(ctx, manager, func(tls.ConnectionState) error { return nil }, func(ctx context.Context, api controlv1.ControlClient) (err error) {
+		answer, err = api.GetRootChain(ctx, &controlv1.GetRootChainRequest{Pin: l.Pin[:]})
 		return err
 	})
 	switch {
@@ -107,22 +106,25 @@ func (l *Login) callAt(ctx context.Context, manager string, do loginCall) (verif
 	case err != nil: // without its kind and its hint, which anyone can have chosen
 		return false, dialError{errors.New(rpc.OneLine(err.Error(), maxForeignText))}
 	}
-	roots, err := ca.FollowRootChain(l.Root, chain)
+	cluster, _ := id.FromBytes(answer.GetCluster()) // a malformed one fits no pin
+	roots, err := ca.FollowRootChain(l.Pin, cluster, answer.GetChain())
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", ErrOtherRoot, err)
 	}
-	return l.callOver(ctx, manager, func(state tls.ConnectionState) error { return verifyManager(roots, state) }, do)
+	return l.callOver(ctx, manager, func(state tls.ConnectionState) error { return verifyManager(roots, cluster, state) }, do)
 }
 
 // maxForeignText limits the error of a server that is not verified, in bytes. A longer one is cut.
 const maxForeignText = 200
 
-func verifyManager(roots *ca.Bundle, state tls.ConnectionState) error {
+func verifyManager(roots *ca.Bundle, cluster id.ID, state tls.ConnectionState) error {
 	now := time.Now()
 	who, err := roots.Verify(state.PeerCertificates, now)
 	switch untimely := errors.Is(err, ca.ErrClock); {
 	case err != nil && !untimely:
 		return fmt.Errorf("%w: %w", ErrOtherRoot, err)
+	case who.Cluster != cluster:
+		return ErrOtherRoot
 	case who.Role != modelv1.Role_ROLE_MANAGER:
 		return fmt.Errorf("node %s answers: %w", who.Node, ErrNotManager)
 	case untimely && !now.Before(who.NotBefore):

@@ -33,7 +33,7 @@ func roots(t *testing.T, n int) []pair {
 	}
 	out := []pair{{der, key}}
 	for len(out) < n {
-		if der, key, err = issue.NextRoot(cluster, now.Add(time.Duration(len(out))*time.Minute)); err != nil {
+		if der, key, err = issue.NextRoot(cluster, now, now.Add(time.Duration(len(out))*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 		out = append(out, pair{der, key})

@@ -53,16 +53,20 @@ func init() { log.Level = log.LevelFatal + 1 }
 // NewRoot creates the root of a new cluster: a self-signed certificate and its private
 // key in PKCS#8.
 func NewRoot(cluster id.ID, now time.Time) (der []byte, key sealed.Secret, err error) {
-	return newRoot(cluster, "skep root "+cluster.Short(), now)
+	return newRoot(cluster, "skep root "+cluster.Short(), now.Add(-rootBackdate), now)
 }
 
 // NextRoot creates a root that replaces another one of the same cluster. Its name
-// contains the time, to differ from the names of the other roots.
-func NextRoot(cluster id.ID, now time.Time) (der []byte, key sealed.Secret, err error) {
-	return newRoot(cluster, "skep root "+cluster.Short()+" "+now.UTC().Format("20060102T150405"), now)
+// contains the time, to differ from the names of the other roots. It is valid from since at the latest,
+// so that it still signs if now proves to have been ahead.
+func NextRoot(cluster id.ID, since, now time.Time) (der []byte, key sealed.Secret, err error) {
+	if backdated := now.Add(-rootBackdate); backdated.Before(since) {
+		since = backdated
+	}
+	return newRoot(cluster, "skep root "+cluster.Short()+" "+now.UTC().Format("20060102T150405"), since, now)
 }
 
-func newRoot(cluster id.ID, name string, now time.Time) (der []byte, key sealed.Secret, err error) {
+func newRoot(cluster id.ID, name string, notBefore, now time.Time) (der []byte, key sealed.Secret, err error) {
 	priv, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, sealed.Secret{}, fmt.Errorf("make root key: %w", err)
@@ -80,7 +84,7 @@ func newRoot(cluster id.ID, name string, now time.Time) (der []byte, key sealed.
 		Subject: &signer.Subject{CN: name, Names: []csr.Name{{O: cluster.String()}}},
 		Hosts:   []string{},
 		// Certificates store times in seconds.
-		NotBefore: now.Add(-rootBackdate).Truncate(time.Second),
+		NotBefore: notBefore.Truncate(time.Second),
 		NotAfter:  now.Add(ca.RootLifetime).Truncate(time.Second),
 	})
 	if err != nil {

@@ -14,23 +14,23 @@ const maxLoginManagers = 100
 
 // FormatLoginAddress returns the address that users give to "ctl login": ROOT@HOST:PORT,HOST:PORT.
 func FormatLoginAddress(a *controlv1.LoginAddress) string {
-	root, _ := ca.DigestFromBytes(a.GetRoot()) // the managers send a digest
-	return ca.DigestText(root) + "@" + strings.Join(a.GetManagers(), ",")
+	pin, _ := ca.DigestFromBytes(a.GetPin()) // the managers send a digest
+	return ca.DigestText(pin) + "@" + strings.Join(a.GetManagers(), ",")
 }
 
 // ParseLoginAddress parses a result of FormatLoginAddress, in which ports are optional.
-func ParseLoginAddress(text string) (root ca.Digest, managers []string, err error) {
+func ParseLoginAddress(text string) (pin ca.Digest, managers []string, err error) {
 	digits, list, _ := strings.Cut(strings.TrimSpace(text), "@")
-	root, ok := ca.ParseDigest(digits)
+	pin, ok := ca.ParseDigest(digits)
 	if !ok {
-		return root, nil, errors.New("want the 50 letters and digits of a root before the @")
+		return pin, nil, errors.New("want the 50 letters and digits of a root before the @")
 	}
 	for host := range strings.SplitSeq(list, ",") {
 		address, err := parseAddress(host)
 		if err != nil || len(managers) == maxLoginManagers {
-			return root, nil, fmt.Errorf("want 1 to %d managers after the @, as HOST[:PORT] and separated by commas", maxLoginManagers)
+			return pin, nil, fmt.Errorf("want 1 to %d managers after the @, as HOST[:PORT] and separated by commas", maxLoginManagers)
 		}
 		managers = append(managers, address)
 	}
-	return root, managers, nil
+	return pin, managers, nil
 }

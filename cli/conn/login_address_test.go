@@ -26,12 +26,12 @@ func TestALoginAddressNamesARootAndManagers(t *testing.T) {
 func FuzzLoginAddress(f *testing.F) {
 	f.Add(someRoot + "@m1,[::1]:1")
 	f.Fuzz(func(t *testing.T, text string) {
-		root, managers, err := ParseLoginAddress(text)
+		pin, managers, err := ParseLoginAddress(text)
 		if err != nil {
 			return
 		}
-		printed := FormatLoginAddress(&controlv1.LoginAddress{Root: root[:], Managers: managers})
-		if again, same, err := ParseLoginAddress(printed); err != nil || again != root || !slices.Equal(same, managers) {
+		printed := FormatLoginAddress(&controlv1.LoginAddress{Pin: pin[:], Managers: managers})
+		if again, same, err := ParseLoginAddress(printed); err != nil || again != pin || !slices.Equal(same, managers) {
 			t.Errorf("%q is printed as %q, which gives %q, %v", text, printed, same, err)
 		}
 	})

@@ -57,6 +57,8 @@ type Login struct {
 	Address string `json:"address"`
 	// Issuer is the name of the issuer of a person; empty for a job.
 	Issuer string `json:"issuer,omitempty"`
+	// Provider describes where that issuer has sent the person. The next login accepts no other.
+	Provider string `json:"provider,omitempty"`
 }
 
 // New creates a context from the certificate that a manager issued for key.

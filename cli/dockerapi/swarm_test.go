@@ -75,7 +75,7 @@ func TestTheSwarmShowsItsNetworkSettings(t *testing.T) {
 func TestSettingsOfTheSwarmAreUpdated(t *testing.T) {
 	t.Parallel()
 	s := versioned()
-	s.Cluster.Cluster.Spec = &modelv1.ClusterSpec{Lease: int64(time.Minute), DeadManagerRemoval: int64(time.Hour), DrainDeadline: -1, Labels: map[string]string{"site": "seoul"}}
+	s.Cluster.Cluster.Spec = &modelv1.ClusterSpec{Lease: int64(time.Minute), DeadManagerRemoval: int64(time.Hour), DrainDeadline: -1, RootRotation: 1, Labels: map[string]string{"site": "seoul"}}
 	c := newClient(t, s)
 	update := func(query string, change func(*swarm.Spec)) int {
 		t.Helper()
@@ -103,7 +103,7 @@ func TestSettingsOfTheSwarmAreUpdated(t *testing.T) {
 	history := int64(9)
 	code := update("", func(spec *swarm.Spec) { spec.Orchestration.TaskHistoryRetentionLimit = &history })
 	if spec := s.Cluster.Cluster.Spec; code != 200 || spec.GetTaskHistory() != 9 || spec.GetLease() != int64(time.Minute) || spec.GetHeartbeatPeriod() != 0 ||
-		spec.GetDeadManagerRemoval() != int64(time.Hour) || spec.GetDrainDeadline() != -1 || spec.GetLabels()["site"] != "seoul" {
+		spec.GetDeadManagerRemoval() != int64(time.Hour) || spec.GetDrainDeadline() != -1 || spec.GetRootRotation() != 1 || spec.GetLabels()["site"] != "seoul" {
 		t.Errorf("%d and the settings %v, want only another history", code, spec)
 	}
 	code = update("", func(spec *swarm.Spec) { spec.Dispatcher.HeartbeatPeriod = 5 * time.Second })

@@ -157,7 +157,7 @@ func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *prog
 				late = nil
 			}
 			if d, ok := x.timeLeft(m.GetRoot()); ok {
-				late = time.AfterFunc(d, func() { stop(errOverdue) })
+				late = time.AfterFunc(max(d, self.patience(api, m.GetRoot())), func() { stop(errOverdue) })
 			}
 			if end := x.update(m.GetRoot()); end != nil {
 				if late != nil {
@@ -184,30 +184,44 @@ func watchRoot(ctx context.Context, api *conn.Conn, limit time.Duration, x *prog
 	}
 }
 
-// selfRenewal records whether renewing the user's own certificate failed.
-type selfRenewal struct{ failed bool }
+// selfRenewal records whether renewing the user's own certificate has failed or succeeded.
+type selfRenewal struct{ failed, renewed bool }
+
+// renewalPatience is the time in which the leader ends a rotation that has waited only for the user who watches.
+const renewalPatience = 10 * time.Second
+
+// patience returns for how long a rotation does not count as overdue, because the user's own renewal may end it.
+func (s *selfRenewal) patience(api *conn.Conn, v *controlv1.RootView) time.Duration {
+	if s.renewed || s.isDue(api, v) {
+		return renewalPatience
+	}
+	return 0
+}
+
+// isDue reports whether the next root signs, and has not signed the certificate of the current context.
+func (s *selfRenewal) isDue(api *conn.Conn, v *controlv1.RootView) bool {
+	who, name := api.Context()
+	r := v.GetRotation()
+	return !s.failed && name != "" && r != nil && r.GetPhase() != modelv1.RootPhase_ROOT_PHASE_TRUST && !who.Credential.SignedBy(ca.RootDigest(r.GetTarget()))
+}
 
 // follow renews the certificate of the current context once the next root signs, and then
 // uses it: all streams have to be opened again. It reports whether it did so. It reports a failure only once, because the
 // rotation also lists users that have not renewed.
 func (s *selfRenewal) follow(ctx context.Context, api *conn.Conn, v *controlv1.RootView, limit time.Duration) (switched bool) {
-	who, name := api.Context()
-	r := v.GetRotation()
-	if s.failed || name == "" || r == nil || r.GetPhase() == modelv1.RootPhase_ROOT_PHASE_TRUST {
+	if !s.isDue(api, v) {
 		return false
 	}
-	root := ca.RootDigest(r.GetTarget())
-	if who.Credential.SignedBy(root) {
-		return false
-	}
+	_, name := api.Context()
 	ctx, stop := context.WithTimeout(ctx, limit)
 	defer stop()
-	next, err := user.EnsureSignedBy(ctx, api, name, root)
+	next, err := user.EnsureSignedBy(ctx, api, name, ca.RootDigest(v.GetRotation().GetTarget()))
 	if err != nil {
 		s.failed = true
 		api.Streams().Warn("your certificate was signed by the previous root, and renewing it failed: " + err.Error())
 		return false
 	}
 	api.SwitchContext(next)
+	s.renewed = true
 	return true
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/user"
+	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -29,13 +30,17 @@ type Job struct {
 	// Root rotates the root with this request, unless it is nil. A rotation in progress is followed as it is.
 	Root *controlv1.RotateRootRequest
 
-	root    *controlv1.RootView // the newest one
-	rotated []string
+	root     *controlv1.RootView // the newest one
+	followed bool                // it shows the rotation of this run
+	rotated  []string
+	// id names this run in its reservation of the unlock key. writing is true if a write of the key may still arrive.
+	id      id.ID
+	writing bool
 }
 
 // jobLine is the last line of a Job. Fields are added but never removed.
 type jobLine struct {
-	*caLine // nil if no manager has answered
+	*caLine // nil unless the run has begun or followed a root rotation
 	// Rotated lists what this run has replaced or has seen replaced: tokens, unlock-key and root.
 	Rotated  []string `json:"rotated"`
 	ExitCode int      `json:"exit_code"`
@@ -50,10 +55,13 @@ func (j *Job) Run(ctx context.Context) error {
 		err = cmp.Or(err, j.renewCertificate(ctx))
 	}
 	line := jobLine{Rotated: append([]string{}, j.rotated...), ExitCode: iostreams.Code(err)}
-	if j.root != nil {
+	if j.followed {
 		line.caLine = new(newCALine(j.root))
 	}
-	if err != nil {
+	switch {
+	case err != nil && ctx.Err() != nil:
+		line.Error = "interrupted; a root rotation that has begun continues"
+	case err != nil:
 		line.Error = err.Error()
 	}
 	text, printErr := json.Marshal(line)
@@ -131,7 +139,7 @@ func (j *Job) beginRotation(ctx context.Context, atStart *controlv1.RootView) er
 			return err
 		}
 		if j.root.GetRotation() != nil || !bytes.Equal(j.root.GetLast().GetId(), atStart.GetLast().GetId()) {
-			j.API.Streams().Info("following the root rotation that has already begun")
+			j.API.Streams().Info("following the root rotation that has already begun, with its own deadline and policy")
 			return nil
 		}
 		resp, err := call(ctx, j, conn.Change, controlv1.ControlClient.RotateRoot, j.Root)
@@ -146,6 +154,7 @@ func (j *Job) rotateRoot(ctx context.Context, atStart *controlv1.RootView) error
 	if err := j.beginRotation(ctx, atStart); err != nil {
 		return err
 	}
+	j.followed = true
 	rotation := &Rotation{API: j.API, Silent: true}
 	err := rotation.Follow(ctx, j.root, j.Limit)
 	j.root = cmp.Or(rotation.last, j.root)

@@ -4,23 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/internal/subprocess"
-	"github.com/skep-project/skep/internal/wait"
 )
 
 // An UnlockKeyStore is the place where a job keeps the unlock key.
 type UnlockKeyStore interface {
-	// Lock waits for other runs that use the same place, as far as it can know them.
-	Lock(ctx context.Context) (release func(), err error)
+	// Check returns an error if the place is known to be unusable.
+	Check() error
+	// KeepOthers moves a content that lacks the current key to another place, which it returns, and stores the current key. That content
+	// can belong to a manager that is down, or to another swarm. It does nothing if it cannot read the place.
+	KeepOthers(current string) (kept string, err error)
 	// Store replaces the content by one key, or by two during a rotation. It survives a power failure when Store returns.
 	Store(ctx context.Context, keys []string) error
 }
@@ -31,62 +36,79 @@ func unlockKeyLine(keys []string) string { return strings.Join(keys, " ") + "\n"
 // An UnlockKeyFile is the path of a file that only its owner can read.
 type UnlockKeyFile string
 
-// lockPause is the time between two attempts to lock a file.
-const lockPause = 100 * time.Millisecond
-
-// Lock implements UnlockKeyStore with a file beside f. It refuses a file that has other content than unlock keys.
-func (f UnlockKeyFile) Lock(ctx context.Context) (release func(), err error) {
-	dir, err := os.OpenRoot(filepath.Dir(string(f)))
-	if err != nil {
-		return nil, fmt.Errorf("unlock key file: %w", err)
-	}
-	defer dir.Close()
-	if err := f.checkContent(dir); err != nil {
-		return nil, fmt.Errorf("unlock key file %s: %w", f, err)
-	}
-	for {
-		lock, err := durable.Lock(dir, filepath.Base(string(f))+".lock")
-		switch {
-		case err == nil:
-			return func() { _ = lock.Close() }, nil // the end of the process releases it too
-		case !durable.IsLocked(err):
-			return nil, fmt.Errorf("unlock key file: %w", err)
-		case !wait.Sleep(ctx, lockPause):
-			return nil, ctx.Err()
-		}
-	}
+// Check implements UnlockKeyStore. It refuses a file that has other content than unlock keys.
+func (f UnlockKeyFile) Check() error {
+	return f.inDir(func(dir *os.Root, name string) error {
+		_, err := readUnlockKeys(dir, name)
+		return err
+	})
 }
 
-func (f UnlockKeyFile) checkContent(dir *os.Root) error {
-	name := filepath.Base(string(f))
-	switch info, err := dir.Lstat(name); {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
-	case !info.Mode().IsRegular():
-		return errors.New("want a regular file; for other places, use --unlock-key-command")
-	case info.Size() == 0:
-		return nil
-	case info.Size() <= sealed.MaxUnlockText:
-		text, err := durable.ReadFile(dir, name)
-		if err != nil {
+// KeepOthers implements UnlockKeyStore with a file whose name ends with the time.
+func (f UnlockKeyFile) KeepOthers(current string) (kept string, err error) {
+	err = f.inDir(func(dir *os.Root, name string) error {
+		had, err := readUnlockKeys(dir, name)
+		if err != nil || slices.Contains(had, current) {
 			return err
 		}
-		if _, err := sealed.ParseUnlockKeys(sealed.NewSecret(text)); err == nil {
-			return nil
+		if len(had) > 0 {
+			suffix := time.Now().UTC().Format(".20060102T150405.000Z")
+			if err := durable.WriteFile(dir, name+suffix, []byte(unlockKeyLine(had))); err != nil {
+				return err
+			}
+			kept = string(f) + suffix
 		}
-	}
-	return errors.New("it contains something else than an unlock key, and is not replaced")
+		return durable.WriteFile(dir, name, []byte(unlockKeyLine([]string{current})))
+	})
+	return kept, err
 }
 
 // Store implements UnlockKeyStore.
 func (f UnlockKeyFile) Store(_ context.Context, keys []string) error {
-	dir, err := os.OpenRoot(filepath.Dir(string(f)))
-	if err != nil {
-		return fmt.Errorf("unlock key file: %w", err)
+	return f.inDir(func(dir *os.Root, name string) error {
+		return durable.WriteFile(dir, name, []byte(unlockKeyLine(keys)))
+	})
+}
+
+func (f UnlockKeyFile) inDir(do func(dir *os.Root, name string) error) error {
+	path := filepath.Clean(string(f))
+	dir, err := os.OpenRoot(filepath.Dir(path))
+	if err == nil {
+		err = errors.Join(do(dir, filepath.Base(path)), dir.Close())
 	}
-	return errors.Join(durable.WriteFile(dir, filepath.Base(string(f)), []byte(unlockKeyLine(keys))), dir.Close())
+	if err != nil {
+		return fmt.Errorf("unlock key file %s: %w", f, err)
+	}
+	return nil
+}
+
+// readUnlockKeys returns the keys in a file, which may be missing or empty.
+func readUnlockKeys(dir *os.Root, name string) (texts []string, err error) {
+	errForeign := errors.New("it contains something else than an unlock key, and is not replaced")
+	switch info, err := dir.Lstat(name); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, errors.New("want a regular file; for other places, use --unlock-key-command")
+	case info.Size() == 0:
+		return nil, nil
+	case info.Size() > sealed.MaxUnlockText:
+		return nil, errForeign
+	}
+	text, err := durable.ReadFile(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	keys, err := sealed.ParseUnlockKeys(sealed.NewSecret(text))
+	if err != nil {
+		return nil, errForeign
+	}
+	for _, key := range keys {
+		texts = append(texts, string(sealed.FormatUnlockKey(key).Reveal()))
+	}
+	return texts, nil
 }
 
 // An UnlockKeyCommand is a line for the shell that stores its standard input.
@@ -95,15 +117,14 @@ type UnlockKeyCommand struct {
 	Env  []string
 }
 
-const (
-	// commandTimeout limits one run of the command. Then it has failed.
-	commandTimeout = time.Minute
-	// maxCommandOutput limits what the command prints, which nobody reads, in bytes. With more it has failed.
-	maxCommandOutput = 1 << 20
-)
+// maxCommandOutput limits what the command prints, which nobody reads, in bytes. With more it has failed.
+const maxCommandOutput = 1 << 20
 
-// Lock implements UnlockKeyStore. Nothing shows which commands write to the same place.
-func (UnlockKeyCommand) Lock(context.Context) (release func(), err error) { return func() {}, nil }
+// Check implements UnlockKeyStore. Only a write shows whether the command works.
+func (UnlockKeyCommand) Check() error { return nil }
+
+// KeepOthers implements UnlockKeyStore. A command cannot be read from.
+func (UnlockKeyCommand) KeepOthers(string) (kept string, err error) { return "", nil }
 
 // Store implements UnlockKeyStore.
 func (c UnlockKeyCommand) Store(ctx context.Context, keys []string) error {
@@ -111,13 +132,34 @@ func (c UnlockKeyCommand) Store(ctx context.Context, keys []string) error {
 	if runtime.GOOS == "windows" {
 		args = []string{"powershell", "-NoProfile", "-NonInteractive", "-Command", c.Line}
 	}
-	out, err := subprocess.Run(ctx, subprocess.Program{Args: args, Env: c.Env, Dir: ".", Stdin: unlockKeyLine(keys), Timeout: commandTimeout, MaxOutput: maxCommandOutput})
+	input, err := pipeWith(unlockKeyLine(keys))
+	if err != nil {
+		return fmt.Errorf("--unlock-key-command: %w", err)
+	}
+	defer func() { _ = input.Close() }() // it was only read
+	out, err := subprocess.Run(ctx, subprocess.Program{Args: args, Env: c.Env, Dir: ".", Input: input, Timeout: clusterspec.UnlockKeyWrite, MaxOutput: maxCommandOutput})
 	clear(out.Stdout)
 	if err == nil {
-		return nil
+		if unread, _ := io.Copy(io.Discard, input); unread == 0 {
+			return nil
+		}
+		err = errors.New("it has not read all of its standard input, which has the key")
 	}
 	if line := subprocess.LastLine(out.Stderr); line != "" && !sealed.MayContainUnlockKey(out.Stderr) {
 		return fmt.Errorf("--unlock-key-command: %w: error output %q", err, line)
 	}
 	return fmt.Errorf("--unlock-key-command: %w", err)
+}
+
+// pipeWith returns a pipe that has a short text and no writer.
+func pipeWith(text string) (*os.File, error) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	_, err = w.WriteString(text)
+	if err := errors.Join(err, w.Close()); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
 }

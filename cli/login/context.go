@@ -28,11 +28,12 @@ func (r *request) repeatPrevious() (err error) {
 	if who == nil || who.Login == nil {
 		return iostreams.WithHint(iostreams.UsageError(`login: context %s has no login to repeat: want the address of a swarm, which "ctl issuer ls" shows to an admin`, r.name), registryHint)
 	}
-	root, named, err := conn.ParseLoginAddress(who.Login.Address)
+	pin, named, err := conn.ParseLoginAddress(who.Login.Address)
 	if err != nil {
 		return fmt.Errorf("context %s: address for logins: %w", r.name, err)
 	}
-	r.previous, r.swarm, r.named = who.Login, &client.Login{Root: root}, named
+	r.previous, r.swarm, r.named = who.Login, &client.Login{Pin: pin}, named
+	r.repeatsJob = who.Login.Issuer == ""
 	for _, h := range conn.Managers(who) {
 		r.swarm.Managers = append(r.swarm.Managers, h.Address)
 	}

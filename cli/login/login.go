@@ -26,12 +26,13 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/claims"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 )
 
 // registryHint is for users of Docker, where the command has another meaning.
-const registryHint = `"docker login" stores a login, which "ctl service create --with-registry-auth" sends to the nodes`
+const registryHint = `for a registry, "docker login" stores a login, which "ctl service create --with-registry-auth" sends to the nodes`
 
 // Command returns "ctl login".
 func Command(s *iostreams.Streams) *cli.Command {
@@ -74,6 +75,8 @@ type request struct {
 	// issuer is the name from the command line. previous is the login that is repeated, or nil.
 	issuer   string
 	previous *contextstore.Login
+	// repeatsJob is true if the command has no address, and the previous login was that of a job.
+	repeatsJob bool
 
 	tokenFile                     string
 	device, noBrowser, showClaims bool
@@ -88,6 +91,8 @@ func parseRequest(c *cli.Context, s *iostreams.Streams) (r *request, err error) 
 	switch address := c.Args().First(); {
 	case c.NArg() > 1:
 		return nil, iostreams.UsageError("login: want at most one address, got %d arguments", c.NArg())
+	case c.NArg() == 1 && address == "":
+		return nil, iostreams.WithHint(iostreams.UsageError("login: the address is empty"), "check the variable that should have it")
 	case address != "" && !strings.Contains(address, "@"): // it can be a token, so it is not quoted
 		return nil, iostreams.WithHint(iostreams.UsageError(`login: want the address of a swarm, ROOT@HOST, which "ctl issuer ls" shows to an admin`), registryHint)
 	case r.timeout <= 0:
@@ -104,11 +109,11 @@ func parseRequest(c *cli.Context, s *iostreams.Streams) (r *request, err error) 
 	if c.NArg() == 0 {
 		return r, r.repeatPrevious()
 	}
-	root, managers, err := conn.ParseLoginAddress(c.Args().First())
+	pin, managers, err := conn.ParseLoginAddress(c.Args().First())
 	if err != nil {
 		return nil, iostreams.WithHint(iostreams.UsageError("login: address: %v", err), `"ctl issuer ls" shows it to an admin`)
 	}
-	r.swarm, r.named = &client.Login{Root: root, Managers: managers}, managers
+	r.swarm, r.named = &client.Login{Pin: pin, Managers: managers}, managers
 	return r, nil
 }
 
@@ -154,7 +159,28 @@ func (r *request) run(ctx context.Context) error {
 		return err
 	}
 	who.Login = record
-	return r.save(who, time.Unix(0, issued.GetUser().GetLogin().GetEndsAt()))
+	replaced, _ := r.store.Get(r.name) // usually there is none
+	if err := r.save(who, time.Unix(0, issued.GetUser().GetLogin().GetEndsAt())); err != nil {
+		return err
+	}
+	if replaced != nil && replaced.Login != nil && time.Now().Before(replaced.Credential.Identity.NotAfter) {
+		r.endReplaced(ctx, replaced, who)
+	}
+	return nil
+}
+
+// endTimeout limits the attempt to end a replaced login.
+const endTimeout = 5 * time.Second
+
+// endReplaced ends the login that next has replaced, because "ctl logout" no longer can.
+func (r *request) endReplaced(ctx context.Context, replaced, next *contextstore.Context) {
+	ctx, stop := context.WithTimeout(ctx, endTimeout)
+	defer stop()
+	api := conn.New(r.s, conn.Managers(next)).WithRemote(conn.Remote{UserContext: replaced})
+	defer api.Close()
+	if _, err := conn.Change(ctx, api, controlv1.ControlClient.Logout, &controlv1.LogoutRequest{}); err != nil && !rpc.IsEndedLogin(err) {
+		r.s.Warn(fmt.Sprintf("the previous login %s may last until its end: %v", replaced.Name(), err))
+	}
 }
 
 // obtainToken returns the token of the job, or else that of the person. It notes the flow in record.
@@ -163,19 +189,26 @@ func (r *request) obtainToken(ctx context.Context, offer *controlv1.GetLoginResp
 		if token, err := r.jobToken(ctx, cluster, key); err != nil || !token.IsZero() {
 			return token, err
 		}
+		if r.repeatsJob {
+			return sealed.Secret{}, iostreams.WithHint(fmt.Errorf("login: context %s is that of a job, and there is no token", r.name),
+				"give it with --token-file or "+tokenVariable+"; a person logs in with: ctl login "+r.previous.Address)
+		}
 	}
 	issuer, err := r.chooseIssuer(offer.GetIssuers(), cluster)
 	if err != nil {
 		return sealed.Secret{}, err
 	}
-	record.Issuer = issuer.GetName()
+	record.Issuer, record.Provider = issuer.GetName(), describeProvider(issuer)
+	if err := r.checkProvider(record.Provider); err != nil {
+		return sealed.Secret{}, err
+	}
 	return r.personToken(ctx, issuer, ca.LoginNonce(cluster, key))
 }
 
 // nextAddress returns the address for the next login: the current root, so that a former one proves nothing to this machine, and
 // the managers as the user has named them.
 func (r *request) nextAddress(current *controlv1.LoginAddress) string {
-	return conn.FormatLoginAddress(&controlv1.LoginAddress{Root: current.GetRoot(), Managers: r.named})
+	return conn.FormatLoginAddress(&controlv1.LoginAddress{Pin: current.GetPin(), Managers: r.named})
 }
 
 // explain adds the exit code and a hint to an error of package client.

@@ -32,7 +32,10 @@ func LogoutCommand(s *iostreams.Streams) *cli.Command {
 
 func logout(ctx context.Context, _ *cli.Context, api *conn.Conn) error {
 	who, name := api.Context()
-	if who == nil || who.Login == nil {
+	if who == nil {
+		return iostreams.WithHint(iostreams.UsageError("logout: the command uses the socket of a daemon, and no login"), `name the login with --context; "ctl context ls" lists them`)
+	}
+	if who.Login == nil {
 		return iostreams.WithHint(iostreams.UsageError("logout: the current context is no login"), `"ctl context ls" lists the contexts, and "ctl context rm NAME" deletes one`)
 	}
 	api.LeaveRenewalToCaller()

@@ -2,6 +2,7 @@ package login
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/url"
@@ -42,6 +43,25 @@ func (r *request) chooseIssuer(issuers []*modelv1.IssuerSpec, cluster id.ID) (*m
 		return nil, iostreams.UsageError("--issuer %q: want one of the swarm's issuers for people: %s", r.issuer, strings.Join(names, ", "))
 	}
 	return nil, iostreams.UsageError("login: choose one of the swarm's issuers with --issuer: %s", strings.Join(names, ", "))
+}
+
+// describeProvider returns the settings that decide who receives the person's authorization code.
+func describeProvider(issuer *modelv1.IssuerSpec) string {
+	text := issuer.GetUrl() + " as " + issuer.GetClientId()
+	if trust := issuer.GetTrust(); len(trust) > 0 {
+		text += fmt.Sprintf(" with the CA %.16x", sha256.Sum256(slices.Concat(trust...)))
+	}
+	return text
+}
+
+// checkProvider returns an error if the swarm names another provider than at the previous login. A false swarm can name one
+// that passes the browser on to the true provider, and so get the person's token for a key of its own.
+func (r *request) checkProvider(provider string) error {
+	if r.previous == nil || r.previous.Provider == "" || r.previous.Provider == provider {
+		return nil
+	}
+	return iostreams.WithHint(fmt.Errorf("login: the swarm now names the provider %.300s, and the last login used %.300s", provider, r.previous.Provider),
+		fmt.Sprintf(`ask an admin whether that is intended, and for the address; then run "ctl context rm %s" and "ctl login ADDRESS"`, r.name))
 }
 
 // personToken lets the user log in at the provider, and returns the ID token.

@@ -81,15 +81,18 @@ func unused(ctx context.Context, api *conn.Conn, selected filter.Prune) ([]*mode
 		return n.GetRemoving() || spec.GetName() == clusterspec.IsolatedNetwork || used[string(n.GetId())] || !selected.Matches(spec.GetLabels(), n.GetMeta().GetCreatedAt())
 	})
 	slices.SortFunc(networks, compare)
-	if api.InTeams() {
-		return withoutShared(ctx, api, networks)
+	if who, _ := api.Context(); who != nil && len(who.Grants) > 0 {
+		return withoutShared(ctx, api, who.Grants, networks)
 	}
 	return networks, nil
 }
 
 // withoutShared returns the networks that belong to the teams of the user.
-func withoutShared(ctx context.Context, api *conn.Conn, networks []*modelv1.Network) ([]*modelv1.Network, error) {
+func withoutShared(ctx context.Context, api *conn.Conn, grants []*modelv1.Grant, networks []*modelv1.Network) ([]*modelv1.Network, error) {
 	teams, err := conn.ListTeams(ctx, api)
+	teams = slices.DeleteFunc(teams, func(v *controlv1.TeamView) bool { // a viewer of the swarm sees all
+		return !slices.ContainsFunc(grants, func(g *modelv1.Grant) bool { return g.GetTeam() == v.GetTeam().GetSpec().GetName() })
+	})
 	return slices.DeleteFunc(networks, func(n *modelv1.Network) bool {
 		return !slices.ContainsFunc(teams, func(v *controlv1.TeamView) bool { return teamspec.Owns(v.GetTeam().GetSpec(), n.GetSpec().GetName()) })
 	}), err

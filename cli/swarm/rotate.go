@@ -19,7 +19,7 @@ func rotate(s *iostreams.Streams) *cli.Command {
 		Usage:     "rotate the default join tokens, the unlock key and the root CA, from a timer or a pipeline",
 		ArgsUsage: "[tokens] [unlock-key] [root]",
 		Description: "Without arguments, the command rotates the tokens and the root. It works in the order above, stops at the first failure, renews the certificate of its context, " +
-			"and prints the result as one line of JSON. It follows a root rotation that is in progress, so it can be killed and repeated. " +
+			"and prints the result as one line of JSON. It follows a root rotation that is in progress without changing it, so it can be killed and repeated. " +
 			"The exit code is 0 when all is done, 1 when something was refused, 3 when no manager answered, " +
 			"4 when the root was rotated without some nodes or users or a manager lacks the current unlock key, and 5 when the root rotation continues after its deadline or after the login.",
 		Flags: []cli.Flag{

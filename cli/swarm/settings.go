@@ -98,12 +98,12 @@ var settings = []setting{
 			}
 			return want(s.TokenRotation == 0 || s.TokenRotation >= int64(clusterspec.MinTokenRotation), "at least "+clusterspec.MinTokenRotation.String()+", or off")
 		}},
-	{"root-rotation", "rotate the root CA when it is `TIME` old, at least 24h; the rotation waits for absent nodes and users (off: never)", "off",
+	{"root-rotation", "rotate the root CA `TIME` after the last rotation, at least 24h; the rotation waits for absent nodes and users (off: never)", "off",
 		func(s *modelv1.ClusterSpec, text string) (err error) {
 			if s.RootRotation = 0; text != "off" && text != "0" {
 				s.RootRotation, err = duration(text, clusterspec.MinRootRotation, clusterspec.MaxRootRotation)
 			}
-			return err
+			return want(err == nil, fmt.Sprintf("off, or %.0fh to %.0fh", clusterspec.MinRootRotation.Hours(), clusterspec.MaxRootRotation.Hours()))
 		}},
 	{"default-join-tokens", "on or off: keep the default join tokens, which any number of nodes can use until they are rotated", "on", func(s *modelv1.ClusterSpec, text string) error {
 		s.NoStandingTokens = text == "off"

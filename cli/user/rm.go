@@ -3,7 +3,9 @@ package user
 import (
 	"context"
 	"fmt"
+	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skep-project/skep/cli/conn"
@@ -18,6 +20,9 @@ func rm(s *iostreams.Streams) *cli.Command {
 		Confirm: objects.ConfirmPrefix(objects.User, "remove"),
 		Do: func(ctx context.Context, api *conn.Conn, ref string) error {
 			_, err := conn.Change(ctx, api, controlv1.ControlClient.RemoveUser, &controlv1.RemoveUserRequest{RequestId: conn.RequestID(), Ref: ref})
+			if errdefs.IsNotFound(err) && strings.Contains(ref, "@") {
+				return iostreams.WithHint(err, "end the logins of a person with: ctl user rm --subject EMAIL")
+			}
 			return err
 		},
 	}.Command(s)

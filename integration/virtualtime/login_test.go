@@ -78,7 +78,7 @@ func (p *platform) exchange(from, token string, key *ecdsa.PrivateKey, at ...str
 	if len(at) == 0 {
 		at = p.address.GetManagers()
 	}
-	swarm := client.Login{Root: ca.Digest(p.address.GetRoot()), Managers: at, Dial: p.c.net.stack(from).dial}
+	swarm := client.Login{Pin: ca.Digest(p.address.GetPin()), Managers: at, Dial: p.c.net.stack(from).dial}
 	issued, err := swarm.Exchange(ctx, sealed.NewSecret([]byte(token)), key)
 	if err != nil {
 		return nil, err
@@ -244,33 +244,83 @@ func (i *impostor) Login(context.Context, *controlv1.LoginRequest) (*controlv1.L
 	return nil, errors.New("thanks")
 }
 
+// serveAs answers at an address with the certificate of a host.
+func (i *impostor) serveAs(h *host, address string) (stop func()) {
+	cred, _ := h.credential()
+	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{*cred.TLS()}})))
+	controlv1.RegisterControlServer(srv, i)
+	var serving sync.WaitGroup
+	l := must(h.c.net.stack(address).listen(address + ":2377"))
+	serving.Go(func() { _ = srv.Serve(l) })
+	return func() { srv.Stop(); serving.Wait() }
+}
+
 func TestAFalseManagerGetsNoToken(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]
 		p, stranger := m.addPlatform(asViewer), c.host("stranger")
 		stranger.init(nil)
-		fake := &impostor{chain: must(m.control().GetRootChain(t.Context(), &controlv1.GetRootChainRequest{Root: p.address.GetRoot()}))}
+		fake := &impostor{chain: must(m.control().GetRootChain(t.Context(), &controlv1.GetRootChainRequest{Pin: p.address.GetPin()}))}
 		for i, tt := range []struct {
 			holder *host
 			want   error
 		}{{c.workers(1, m)[0], client.ErrNotManager}, {stranger, client.ErrOtherRoot}} {
-			cred, _ := tt.holder.credential()
-			srv, address := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{*cred.TLS()}}))), fmt.Sprint("10.0.2.", i+1)
-			controlv1.RegisterControlServer(srv, fake)
-			var serving sync.WaitGroup
-			l := must(c.net.stack(address).listen(address + ":2377"))
-			serving.Go(func() { _ = srv.Serve(l) })
+			address := fmt.Sprint("10.0.2.", i+1)
+			stop := fake.serveAs(tt.holder, address)
 			if _, err := p.exchange("10.0.0.99", p.token(), newKey(), address+":2377"); !errors.Is(err, tt.want) {
 				t.Errorf("with the certificate of %s: got %v, want %v", tt.holder.name, err, tt.want)
 			}
 			if _, err := p.exchange("10.0.0.99", p.token(), newKey(), address+":2377", m.port()); err != nil {
 				t.Errorf("with a true manager after it: %v", err)
 			}
-			srv.Stop()
-			serving.Wait()
+			stop()
 		}
 		if n := fake.tokens.Load(); n != 0 {
 			t.Errorf("the impostor has received %d tokens", n)
+		}
+	})
+}
+
+func TestAnotherSwarmUnderTheSameRootGetsNoToken(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		prod, staging, root := c.managers(1, nil)[0], c.host("staging"), cfssltest.NewRoot(t, "company")
+		staging.init(nil)
+		staging.awaitReady([]*host{staging})
+		at := c.cfssl(root, "10.0.1.1").At
+		for _, m := range []*host{prod, staging} {
+			m.mustRotate(&controlv1.RotateRootRequest{Certificate: root.DER, External: []*modelv1.ExternalCA{at}}, []*host{m})
+		}
+		p := prod.addPlatform(asViewer)
+		fake := &impostor{chain: must(prod.control().GetRootChain(t.Context(), &controlv1.GetRootChainRequest{Pin: p.address.GetPin()}))}
+		defer fake.serveAs(staging, "10.0.2.1")()
+		for _, at := range []string{staging.port(), "10.0.2.1:2377"} {
+			if _, err := p.exchange("10.0.0.99", p.token(), newKey(), at); !errors.Is(err, client.ErrOtherRoot) {
+				t.Errorf("at %s: got %v, want %v", at, err, client.ErrOtherRoot)
+			}
+		}
+	})
+}
+
+func TestLoginsDelayNoJoinUnderASlowExternalCA(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m, root := c.managers(1, nil)[0], cfssltest.NewRoot(t, "company")
+		signer := root.Handler(t, nil)
+		at := c.serve(root, "10.0.1.1", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(time.Second)
+			signer.ServeHTTP(w, r)
+		})).At
+		m.mustRotate(&controlv1.RotateRootRequest{Certificate: root.DER, External: []*modelv1.ExternalCA{at}}, []*host{m})
+		p := m.addPlatform(asViewer)
+		token, key := p.token(), newKey()
+		var all sync.WaitGroup
+		defer all.Wait()
+		for range 40 {
+			all.Go(func() { _, _ = p.exchange("10.0.0.99", token, key) })
+		}
+		time.Sleep(500 * time.Millisecond)
+		began := time.Now()
+		if c.host("w1").join(m, asWorker); time.Since(began) > 3*time.Second {
+			t.Errorf("the join took %v", time.Since(began))
 		}
 	})
 }

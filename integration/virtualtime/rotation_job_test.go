@@ -17,6 +17,7 @@ import (
 	ctl "github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
+	"github.com/skep-project/skep/internal/clusterspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -156,38 +157,78 @@ func TestAJobThatIsKilledAtAnyStepLosesNoKeyAndTheNextRunEndsTheWork(t *testing.
 	})
 }
 
-// withoutLock is a place such as a vault.
-type withoutLock struct {
+// A slowStore is a place such as a vault, which has no lock. It checks each write when that arrives.
+type slowStore struct {
 	keys.UnlockKeyFile
-	writing *sync.Mutex
-	delay   time.Duration
+	delay time.Duration
+	check func(unlockKeys []string)
 }
 
-func (withoutLock) Lock(context.Context) (func(), error) { return func() {}, nil }
-
-func (w withoutLock) Store(ctx context.Context, unlockKeys []string) error {
-	time.Sleep(w.delay)
-	w.writing.Lock()
-	defer w.writing.Unlock()
-	return w.UnlockKeyFile.Store(ctx, unlockKeys)
+func (s slowStore) Store(ctx context.Context, unlockKeys []string) error {
+	time.Sleep(s.delay)
+	s.check(unlockKeys)
+	return s.UnlockKeyFile.Store(ctx, unlockKeys)
 }
 
-func TestTwoJobsAtOnceRotateOneRootAndLeaveTheCurrentUnlockKey(t *testing.T) {
+func TestTwoJobsAtOnceRotateOneRootAndNeverOverwriteTheCurrentUnlockKey(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms, file := c.lockedSwarm()
-		j, writing := ms[0].remoteJob(), &sync.Mutex{}
-		for _, stores := range [][2]keys.UnlockKeyStore{
-			{file, file}, {withoutLock{file, writing, 0}, withoutLock{file, writing, 0}}, {withoutLock{file, writing, 0}, withoutLock{file, writing, 5 * time.Second}},
-		} {
+		j, check := ms[0].remoteJob(), func(unlockKeys []string) {
+			if !slices.Contains(unlockKeys, ms[0].unlockKey().GetUnlockKey()) {
+				t.Error("a write lacks the current key")
+			}
+		}
+		for _, delays := range [][2]time.Duration{{0, 0}, {0, 5 * time.Second}, {time.Second, clusterspec.UnlockKeyWrite}} {
 			var both sync.WaitGroup
 			var results [2]jobResult
 			for i := range results {
-				both.Go(func() { results[i] = j.rotate(stores[i], unharmed) })
+				both.Go(func() { results[i] = j.rotate(slowStore{file, delays[i], check}, unharmed) })
 			}
 			both.Wait()
 			if !results[0].rotatedAll() || !results[1].rotatedAll() || results[0].Rotation != results[1].Rotation || c.stored(file) != ms[0].unlockKey().GetUnlockKey() {
-				t.Errorf("with %T: got %+v, want one rotation and the current key", stores[1], results)
+				t.Errorf("with writes of %v: got %+v, want one rotation and the current key", delays, results)
 			}
+		}
+	})
+}
+
+func TestAJobThatWasOvertakenWritesNoKey(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms, file := c.lockedSwarm()
+		j := ms[0].remoteJob()
+		got := j.rotate(pausedStore{file, func() { j.rotate(file, unharmed) }}, unharmed)
+		if !strings.Contains(got.Error, "another one has taken over") || c.stored(file) != ms[0].unlockKey().GetUnlockKey() {
+			t.Errorf("got %+v, want a refusal and the current key in the file", got)
+		}
+	})
+}
+
+// A pausedStore stops a job after it has read the current key.
+type pausedStore struct {
+	keys.UnlockKeyFile
+	pause func()
+}
+
+func (p pausedStore) KeepOthers(string) (string, error) {
+	p.pause()
+	return "", nil
+}
+
+func TestAJobKeepsTheKeysInAFileThatLacksTheCurrentOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms, file := c.lockedSwarm()
+		j, former := ms[0].remoteJob(), c.stored(file)
+		c.until(time.Minute, "all managers with the key", func() bool { return len(ms[0].unlockKey().GetBehind()) == 0 })
+		ms[2].kill()
+		time.Sleep(10 * time.Second)
+		for range 2 {
+			current := ms[0].rotateUnlockKey()
+			if got := j.rotate(file, unharmed); got.ExitCode != iostreams.ExitPartial || c.stored(file) != current {
+				t.Errorf("got %+v, want 4 and the admin's key in the file", got)
+			}
+		}
+		if kept := must(filepath.Glob(string(file) + ".*")); len(kept) != 2 || c.stored(keys.UnlockKeyFile(kept[0])) != former {
+			t.Errorf("the files %q do not begin with the key of m3", kept)
 		}
 	})
 }
@@ -221,6 +262,7 @@ func TestAJobRotatesNoKeyThatItCannotStore(t *testing.T) {
 		}
 		for want, store := range map[string]keys.UnlockKeyStore{
 			"no such file": keys.UnlockKeyFile(filepath.Join(t.TempDir(), "missing", "key")), "something else": keys.UnlockKeyFile(foreign),
+			"has not read": keys.UnlockKeyCommand{Line: "cat " + string(file)}, "regular file": keys.UnlockKeyFile(t.TempDir() + "/"),
 			`"vault is sealed"`: keys.UnlockKeyCommand{Line: "echo vault is sealed >&2; exit 1"}, "exit status 2": keys.UnlockKeyCommand{Line: "read -r key; echo $key >&2; exit 2"},
 		} {
 			if got := j.rotate(store, unharmed); got.ExitCode != 1 || !strings.Contains(got.Error, want) || strings.Contains(got.Error, "SKEPKEY") {

@@ -55,14 +55,6 @@ func Remove(dir *os.Root, name string) error {
 	return SyncDir(dir)
 }
 
-// A heldError names the process that has a lock.
-type heldError string
-
-func (e heldError) Error() string { return "held by " + string(e) + ", which must stop first" }
-
-// IsLocked reports whether Lock has failed because another process holds the lock.
-func IsLocked(err error) bool { return errors.As(err, new(heldError)) }
-
 // Lock locks the file name in dir until the caller closes the result or the process ends.
 // If another process holds the lock, the error names it.
 func Lock(dir *os.Root, name string) (io.Closer, error) {
@@ -72,7 +64,7 @@ func Lock(dir *os.Root, name string) (io.Closer, error) {
 	}
 	if err := tryLock(f); err != nil {
 		if errors.Is(err, errLocked) {
-			err = heldError(holder(f))
+			err = fmt.Errorf("held by %s, which must stop first", holder(f))
 		}
 		return nil, errors.Join(fmt.Errorf("lock %s in %s: %w", name, dir.Name(), err), f.Close())
 	}

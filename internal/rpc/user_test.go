@@ -65,7 +65,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateVolume": operators, "Control/MoveVolume": operators, "Control/RemoveVolume": operators, "Control/UnpinVolume": operators,
 	"Control/LoadImage": operators,
 
-	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/RotateRoot": rotators,
+	"Control/RotateJoinToken": rotators, "Control/GetUnlockKey": rotators, "Control/RotateUnlockKey": rotators, "Control/ReserveUnlockKey": rotators, "Control/RotateRoot": rotators,
 
 	"Control/UpdateCluster": admins, "Control/PreviewNode": admins, "Control/GetJoinToken": admins,
 	"Control/RaiseFeatureLevel": admins,

@@ -59,3 +59,17 @@ func FuzzUnlockKey(f *testing.F) {
 		}
 	})
 }
+
+func TestTwoUnlockKeysAreParsedFromOneText(t *testing.T) {
+	t.Parallel()
+	first, second := string(FormatUnlockKey(NewUnlockKey()).Reveal()), string(FormatUnlockKey(NewUnlockKey()).Reveal())
+	for text, want := range map[string]int{
+		first: 1, first + " " + second + "\n": 2, strings.ToLower(first + "\r\n" + second): 2,
+		"": 0, "key: " + first: 0, first + " " + second[:65]: 0, strings.Repeat(first, 4): 0,
+	} {
+		keys, err := ParseUnlockKeys(NewSecret([]byte(text)))
+		if len(keys) != want || (err == nil) != (want > 0) || want == 2 && string(FormatUnlockKey(keys[1]).Reveal()) != second {
+			t.Errorf("a text of %d bytes gives %d keys and %v, want %d", len(text), len(keys), err, want)
+		}
+	}
+}

@@ -106,7 +106,7 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
 		}
-		if err := rootca.CheckSchedule(c); err != nil {
+		if err := checkRootSchedule(tx.Snapshot, c); err != nil {
 			return err
 		}
 		if err := s.rescheduleBackups(tx.Snapshot, c, msg.GetRetryBackup(), now(tx.Base())); err != nil {
@@ -125,6 +125,16 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		return nil, err
 	}
 	return &controlv1.UpdateClusterResponse{Cluster: publicCluster(s.snapshot().Cluster())}, nil
+}
+
+// checkRootSchedule returns an error if the schedule for root rotations in c does not fit the root or a join token.
+func checkRootSchedule(snap *store.Snapshot, c *modelv1.Cluster) error {
+	for t := range snap.Tokens() {
+		if err := rootca.CheckTokenExpiry(c, t, t.GetMeta().GetCreatedAt()); err != nil {
+			return err
+		}
+	}
+	return rootca.CheckSchedule(c)
 }
 
 // checkExternal requests test certificates from the external CAs before anything is

@@ -1,16 +1,21 @@
 package control
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -82,6 +87,53 @@ func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnloc
 	}
 	c := s.snapshot().Cluster()
 	return &controlv1.RotateUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber()}, nil
+}
+
+// ReserveUnlockKey takes, extends or releases the reservation of a job. A repeated request does no harm.
+func (s *Server) ReserveUnlockKey(ctx context.Context, msg *controlv1.ReserveUnlockKeyRequest) (*controlv1.ReserveUnlockKeyResponse, error) {
+	if len(msg.GetJob()) != id.Size {
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "id of the job has %d bytes: want %d", len(msg.GetJob()), id.Size)
+	}
+	_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
+		c, err := cluster(tx.Snapshot)
+		if err != nil {
+			return err
+		}
+		if has := tx.FeatureLevel(); has < featurelevel.Fourth {
+			return request.RefuseLevel("a job that rotates the unlock key needs", featurelevel.Fourth, has)
+		}
+		next, err := nextReservation(c.GetUnlockKeyReservation(), msg, now(tx.Base()))
+		if err != nil || proto.Equal(next, c.GetUnlockKeyReservation()) {
+			return err
+		}
+		c = proto.CloneOf(c)
+		c.UnlockKeyReservation = next
+		return tx.PutCluster(c)
+	})
+	return &controlv1.ReserveUnlockKeyResponse{}, err
+}
+
+// nextReservation returns the reservation after a request at the log time at, or nil for none.
+func nextReservation(held *modelv1.UnlockKeyReservation, msg *controlv1.ReserveUnlockKeyRequest, at int64) (*modelv1.UnlockKeyReservation, error) {
+	own := bytes.Equal(held.GetJob(), msg.GetJob())
+	switch msg.GetAction() {
+	case controlv1.ReservationAction_RESERVATION_ACTION_TAKE:
+		if !own && at < held.GetUntil() {
+			return nil, rpc.Errorf(errdefs.ErrAborted, "another run has reserved the unlock key for at most %v", time.Duration(held.GetUntil()-at).Round(time.Second))
+		}
+	case controlv1.ReservationAction_RESERVATION_ACTION_EXTEND:
+		if !own {
+			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this run was too slow, and another one has taken over the unlock key"), "check the result of that run")
+		}
+	case controlv1.ReservationAction_RESERVATION_ACTION_RELEASE:
+		if !own {
+			return held, nil
+		}
+		return nil, nil
+	default:
+		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "action: want take, extend or release")
+	}
+	return &modelv1.UnlockKeyReservation{Job: msg.GetJob(), Until: at + int64(clusterspec.UnlockKeyReservation)}, nil
 }
 
 // nextUnlockKey returns the key of a request, or a new one. A caller who may rotate the key may also read it.

@@ -7,10 +7,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"google.golang.org/protobuf/proto"
+
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-	"google.golang.org/protobuf/proto"
 )
 
 func TestNodeAnswersContainNoTokenHashAndNoUserNames(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -90,7 +91,11 @@ func (s *Server) CreateToken(ctx context.Context, msg *controlv1.CreateTokenRequ
 		if err := checkTokenLimit(tx.Snapshot); err != nil {
 			return err
 		}
-		return tx.PutToken(newToken(x, c, msg, callerName(ctx), now(tx.Base())))
+		t := newToken(x, c, msg, callerName(ctx), now(tx.Base()))
+		if err := rootca.CheckTokenExpiry(c, t, now(tx.Base())); err != nil {
+			return err
+		}
+		return tx.PutToken(t)
 	})
 	if err != nil {
 		return nil, err

@@ -27,6 +27,9 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512,
 }
 
+// ErrNoKeys is the error for a well-formed set without a key that verifies tokens.
+var ErrNoKeys = fmt.Errorf("the set has no key for signatures with ECDSA, or with RSA of %d to %d bits", minRSABits, maxRSABits)
+
 // CleanKeys returns the form of a JSON Web Key Set that the state stores: only the keys that verify tokens, without their
 // certificates, sorted by id.
 func CleanKeys(keySet []byte) ([]byte, error) {
@@ -62,7 +65,7 @@ func parseKeys(keySet []byte) (keys []jose.JSONWebKey, err error) {
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("the set has no key for signatures with ECDSA, or with RSA of %d to %d bits", minRSABits, maxRSABits)
+		return nil, ErrNoKeys
 	}
 	return keys, nil
 }

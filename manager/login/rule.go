@@ -88,6 +88,9 @@ func hasClaims(token claims.Set, rule map[string]string) bool {
 // or a comment, can have the ref of the main branch and handle what a stranger wrote.
 var ownEvents = []string{"push", "release", "schedule", "workflow_dispatch"}
 
+// ownSources are the same for the pipelines of GitLab. A child pipeline does not show what has started its parent.
+var ownSources = []string{"push", "schedule", "web", "api"}
+
 // objection returns why a rule does not allow a token that has its claims, or "".
 func objection(token claims.Set, rule map[string]string) string {
 	ofGitHub, ofGitLab := token.Has("repository_id"), token.Has("project_id")
@@ -97,9 +100,9 @@ func objection(token claims.Set, rule map[string]string) string {
 	case rule["email"] != "" && token.One("email_verified") != "true":
 		return "a rule on email needs email_verified=true in the token"
 	case ofGitHub && rule["event_name"] == "" && !slices.Contains(ownEvents, token.One("event_name")):
-		return "a run for this event needs a rule with event_name=" + faults.Truncate(token.One("event_name"))
-	case ofGitLab && rule["pipeline_source"] == "" && strings.HasSuffix(token.One("pipeline_source"), "_request_event"):
-		return "a pipeline for a merge request needs a rule with pipeline_source=" + faults.Truncate(token.One("pipeline_source"))
+		return "strangers may be able to start a run for this event, so it needs a rule with event_name=" + faults.Truncate(token.One("event_name"))
+	case ofGitLab && rule["pipeline_source"] == "" && !slices.Contains(ownSources, token.One("pipeline_source")):
+		return "strangers may be able to start a pipeline with this source, so it needs a rule with pipeline_source=" + faults.Truncate(token.One("pipeline_source"))
 	case ofGitLab && rule["ref"] != "" && rule["ref_type"] == "" && token.One("ref_type") != "branch":
 		return "a tag can have the name of a branch, so its pipeline needs a rule with ref_type=tag"
 	}

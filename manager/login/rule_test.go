@@ -90,6 +90,7 @@ func TestWhichTokensARuleAllows(t *testing.T) {
 		{"gitlab", with{"ref_type": "tag"}, mainOnGitLab, "ref_type=tag"},
 		{"gitlab", with{"ref_type": "tag"}, "project_id=20", ""},
 		{"gitlab", with{"pipeline_source": "merge_request_event"}, mainOnGitLab, "pipeline_source=merge_request_event"},
+		{"gitlab", with{"pipeline_source": "parent_pipeline"}, mainOnGitLab, "pipeline_source=parent_pipeline"},
 		{"gitlab", with{"pipeline_source": "external_pull_request_event"}, mainOnGitLab, "pipeline_source="},
 		{"kubernetes", nil, "kubernetes.io.namespace=ci", ""},
 	} {

@@ -62,6 +62,8 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())
 	t.standingToken("manager", a.GetManagerToken(), b.GetManagerToken())
 	t.addIf(a.GetUnlockNumber() != b.GetUnlockNumber() && len(b.GetUnlockKey()) > 0, "unlock key %d", b.GetUnlockNumber())
+	t.addIf(!proto.Equal(a.GetUnlockKeyReservation(), b.GetUnlockKeyReservation()) && b.GetUnlockKeyReservation() != nil, "a job has reserved the unlock key")
+	t.addIf(a.GetUnlockKeyReservation() != nil && b.GetUnlockKeyReservation() == nil, "a job has released the unlock key")
 	t.addIf(!bytes.Equal(a.GetRoot().GetKey(), b.GetRoot().GetKey()), "another root key")
 	t.addIf(!sameExternal(a.GetRoot().GetExternal(), b.GetRoot().GetExternal()), "the root signs at %s", signerLocations(b.GetRoot().GetExternal()))
 	t.addIf(a.GetDataKey().GetActive() != b.GetDataKey().GetActive(), "data key %d", b.GetDataKey().GetActive())

@@ -68,15 +68,16 @@ func TrustedIssuers(r *modelv1.RootCA) map[string]bool {
 	return trusted
 }
 
-// RootChain returns the roots from the one with a digest to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.
-func RootChain(r *modelv1.RootCA, digest []byte) []*modelv1.RootLink {
+// RootChain returns the roots from the one in the pin of an address to the newest, see [ca.FollowRootChain]. It returns nil for an unknown root.
+func RootChain(c *modelv1.Cluster, pin []byte) []*modelv1.RootLink {
+	r := c.GetRoot()
 	rotation := r.GetRotation()
 	chain := append(slices.Clone(r.GetAncestors()), &modelv1.RootLink{Certificate: PinnedRoot(r), Cross: rotation.GetCross()})
 	if rotation != nil {
 		chain = append(chain, &modelv1.RootLink{Certificate: rotation.GetTo().GetCertificate()})
 	}
 	for i, link := range chain {
-		if d := ca.RootDigest(link.GetCertificate()); bytes.Equal(d[:], digest) {
+		if d := ca.LoginPin(asID(c.GetId()), link.GetCertificate()); bytes.Equal(d[:], pin) {
 			return chain[i:]
 		}
 	}

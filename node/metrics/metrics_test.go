@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/manager/stats"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // fullSample returns the statistics of a manager with a value for every metric.
@@ -33,7 +34,7 @@ func fullSample() Sample {
 	m := &manager.Stats{Counters: counts.Read(), Objects: stats.CountObjects(store.New().Snapshot(), time.Now())}
 	m.Raft.Free, m.Raft.Status.Leading, m.Raft.Fsync = 1<<30, true, d.Read()
 	m.Objects.NextExpiry, m.Objects.MissingTasks = time.Unix(2e9, 0), map[string]int{"web": 1}
-	m.RootRotation = &controlv1.RotationView{Stragglers: []*controlv1.v{{Name: "w1"}}}
+	m.RootRotation = &controlv1.RotationView{Stragglers: []*modelv1.RootStraggler{{Name: "w1"}}}
 	m.IssuerKeyAges = map[string]time.Duration{"github": time.Hour}
 	return Sample{
 		State: "active", NotAfter: time.Unix(2e9, 0), RenewAt: time.Unix(1e9, 0),

@@ -72,6 +72,9 @@ func (s *Server) RefreshIssuerKeys(ctx context.Context, audited func(context.Con
 			return ctx.Err()
 		case err != nil:
 			next = proto.CloneOf(i.GetFetched())
+			if errors.Is(err, login.ErrNoKeys) { // the issuer has withdrawn the stored ones, so they expire now
+				next.At = min(next.GetAt(), time.Now().Add(-maxKeyAge).UnixNano())
+			}
 			if next.Error = rpc.OneLine(err.Error(), maxReason); i.GetFetched().GetError() == "" {
 				log.LogAttrs(ctx, slog.LevelWarn, "fetching the keys of an issuer failed, retrying", slog.String("issuer", i.GetSpec().GetName()), slog.String("err", next.GetError()))
 			}
@@ -123,7 +126,7 @@ func (s *Server) fetchForLogin(ctx context.Context, i *modelv1.Issuer) error {
 	}
 	switch name := i.GetSpec().GetName(); {
 	case errors.Is(last.err, errFetching):
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "login: the token needs new keys of issuer %s, and %v", name, last.err), "try again in a few seconds")
+		return errBusy(fmt.Sprintf("the token needs new keys of issuer %s, and %v", name, last.err))
 	case last.err != nil:
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "login: the token needs new keys of issuer %s: %s", name, rpc.OneLine(last.err.Error(), maxReason)),
 			"try again in a minute; an admin can store the keys: ctl issuer update --keys FILE "+name)

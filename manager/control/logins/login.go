@@ -24,10 +24,12 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A login beyond one of these limits is refused. Those for a rule keep one pipeline from locking others out.
+// A login beyond one of these limits is refused. They keep one person or pipeline from locking others out. A job is counted by its rules,
+// because it can choose a part of its subject.
 const (
-	maxLogins        = 20_000
-	maxLoginsPerRule = 1000
+	maxLogins             = 20_000
+	maxLoginsPerPerson    = 100
+	maxLoginsPerRuleOfJob = 1000
 	// maxMarksPerRule counts the used tokens that have not expired.
 	maxMarksPerRule = 10_000
 )
@@ -63,7 +65,7 @@ func checkLoginsOpen(snap *store.Snapshot) error {
 func (s *Server) Login(ctx context.Context, msg *controlv1.LoginRequest) (*controlv1.LoginResponse, error) {
 	caller, _ := rpc.FromContext(ctx)
 	if !s.perAddress.Allow(rpc.BucketOf(rpc.HostOf(caller.Address))) || !s.total.Allow() {
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "login: too many requests"), "try again in a few seconds")
+		return nil, errBusy("too many requests")
 	}
 	key, err := ca.ParseCSR(msg.GetCsr())
 	if err != nil {
@@ -82,15 +84,29 @@ func (s *Server) Login(ctx context.Context, msg *controlv1.LoginRequest) (*contr
 	if _, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error { return s.putLogin(ctx, tx, x, issuer, who, key) }); err != nil {
 		return nil, err
 	}
-	issued, err := s.cfg.SignCertificate(ctx, x, key, msg.GetCsr())
+	issued, err := s.sign(ctx, x, key, msg.GetCsr())
 	return &controlv1.LoginResponse{Issued: issued}, err
+}
+
+func (s *Server) sign(ctx context.Context, user id.ID, key ca.PublicKey, csr []byte) (*controlv1.IssuedUser, error) {
+	waiting, stop := context.WithTimeout(ctx, signingWait)
+	defer stop()
+	if s.signing.Acquire(waiting, 1) != nil {
+		return nil, errBusy("the CA is signing for other logins")
+	}
+	defer s.signing.Release(1)
+	return s.cfg.SignCertificate(ctx, user, key, csr)
+}
+
+func errBusy(why string) error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrResourceExhausted, "login: %s", why), "try again in a few seconds")
 }
 
 func refuseToken(why error, hint string) error {
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrPermissionDenied, "login: the token is refused: %v", why), hint)
 }
 
-const showClaimsHint = `"ctl login --show-claims" prints its claims, and "ctl issuer inspect --pretty ISSUER" shows an admin what the swarm expects`
+const showClaimsHint = `"ctl login --show-claims ADDRESS" prints the claims of a new token, and "ctl issuer inspect --pretty ISSUER" shows an admin what the swarm expects`
 
 // verify returns the issuer and the content of a token. It fetches the keys of the issuer if the stored ones cannot decide.
 func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (issuer id.ID, who *login.Identity, err error) {
@@ -140,6 +156,9 @@ func (s *Server) putLogin(ctx context.Context, tx *store.Tx, x, issuer id.ID, wh
 	}
 	if err := cmp.Or(markToken(tx, i, u.GetLogin(), who), checkLoginLimits(tx.Snapshot, i, u.GetLogin())); err != nil {
 		return err
+	}
+	if !s.perSubject.Allow(issuer.String() + who.Subject) {
+		return errBusy("too many logins with this subject")
 	}
 	ttl := login.Lifetime(i.GetSpec())
 	u.Id, u.Name, u.Ttl, u.CreatedBy = x.Bytes(), ca.LoginName(who.Label(), x), int64(ttl), "issuer:"+i.GetSpec().GetName()
@@ -192,22 +211,29 @@ func markToken(tx *store.Tx, i *modelv1.Issuer, l *modelv1.Login, who *login.Ide
 
 func checkLoginLimits(snap *store.Snapshot, i *modelv1.Issuer, l *modelv1.Login) error {
 	hint := `end each login with "ctl logout"; an admin can shorten them: ctl issuer update --ttl TIME ` + i.GetSpec().GetName()
-	switch n := snap.CountLogins(); {
-	case n >= maxLogins:
-		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "login: the swarm has %d logins, which is the limit", n), hint)
-	case n < maxLoginsPerRule:
-		return nil
+	refuse := func(who string, n int) error {
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "login: %s has %d logins, which is the limit", who, n), hint)
 	}
-	logins := map[string]int{}
+	if n := snap.CountLogins(); n >= maxLogins {
+		return refuse("the swarm", n)
+	}
+	ofSubject, ofRule := 0, make([]int, len(l.GetRules()))
 	for u := range snap.Logins() {
-		for _, rule := range u.GetLogin().GetRules() {
-			logins[string(rule)]++
+		other := u.GetLogin()
+		if other.GetSubject() == l.GetSubject() && bytes.Equal(other.GetIssuer(), l.GetIssuer()) {
+			ofSubject++
+		}
+		for _, rule := range other.GetRules() {
+			if at := slices.IndexFunc(l.GetRules(), func(own []byte) bool { return bytes.Equal(own, rule) }); at >= 0 {
+				ofRule[at]++
+			}
 		}
 	}
-	for _, rule := range l.GetRules() {
-		if n := logins[string(rule)]; n >= maxLoginsPerRule {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "login: rule %s of issuer %s has %d logins, which is the limit", idOf(rule), i.GetSpec().GetName(), n), hint)
-		}
+	switch ofJob := login.IsForJobs(i.GetSpec()); {
+	case !ofJob && ofSubject >= maxLoginsPerPerson:
+		return refuse("this person", ofSubject)
+	case ofJob && slices.Min(ofRule) >= maxLoginsPerRuleOfJob: // a rule that it shares with a busy job does not stop it
+		return refuse(fmt.Sprintf("rule %s of issuer %s", idOf(l.GetRules()[0]), i.GetSpec().GetName()), ofRule[0])
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"github.com/skep-project/skep/ca"
@@ -42,11 +43,20 @@ type Config struct {
 // Joins have limits of their own.
 const addressRate, totalRate = 10, 100
 
+// One subject gets subjectBurst logins at once, and then one each subjectPause. Each login writes to the audit trail.
+const subjectPause, subjectBurst = 10 * time.Second, 300
+
+// Logins use maxSigning of the connections to an external CA, which joins need too. One that finds none within signingWait is
+// refused, and ctl repeats it.
+const maxSigning, signingWait = 2, 100 * time.Millisecond
+
 // A Server serves the methods on one manager.
 type Server struct {
 	cfg        Config
 	perAddress *ratelimit.PerKey
 	total      *rate.Limiter
+	perSubject *ratelimit.PerKey
+	signing    *semaphore.Weighted
 
 	mu      sync.Mutex // guards fetches; never held during I/O
 	fetches map[id.ID]keyFetch
@@ -54,18 +64,22 @@ type Server struct {
 
 // New returns a Server.
 func New(cfg Config) *Server {
-	return &Server{cfg: cfg, perAddress: ratelimit.NewPerKey(addressRate, 10*addressRate), total: rate.NewLimiter(totalRate, 10*totalRate), fetches: map[id.ID]keyFetch{}}
+	return &Server{
+		cfg: cfg, perAddress: ratelimit.NewPerKey(addressRate, 10*addressRate), total: rate.NewLimiter(totalRate, 10*totalRate),
+		perSubject: ratelimit.NewPerKey(rate.Every(subjectPause), subjectBurst), signing: semaphore.NewWeighted(maxSigning), fetches: map[id.ID]keyFetch{},
+	}
 }
 
 // GetRootChain returns the roots from that of an address to the newest one.
 func (s *Server) GetRootChain(_ context.Context, msg *controlv1.GetRootChainRequest) (*controlv1.GetRootChainResponse, error) {
-	return &controlv1.GetRootChainResponse{Chain: store.RootChain(s.cfg.DB.Snapshot().Cluster().GetRoot(), msg.GetRoot())}, nil
+	c := s.cfg.DB.Snapshot().Cluster()
+	return &controlv1.GetRootChainResponse{Chain: store.RootChain(c, msg.GetPin()), Cluster: c.GetId()}, nil
 }
 
 // address returns the address for logins. During a rotation it has the previous root, which leads to both outcomes.
 func (s *Server) address(snap *store.Snapshot) *controlv1.LoginAddress {
-	root := ca.RootDigest(store.PinnedRoot(snap.Cluster().GetRoot()))
-	a := &controlv1.LoginAddress{Root: root[:]}
+	pin := ca.LoginPin(idOf(snap.Cluster().GetId()), store.PinnedRoot(snap.Cluster().GetRoot()))
+	a := &controlv1.LoginAddress{Pin: pin[:]}
 	for _, m := range s.cfg.Managers(snap).GetManagers() {
 		a.Managers = append(a.Managers, m.GetAddress())
 	}

@@ -1,6 +1,7 @@
 package logins
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
@@ -251,17 +252,73 @@ func TestOneRuleCannotUseUpTheLogins(t *testing.T) {
 		w.allow(w.spec(), "busy", "quiet")
 		w.want(w.login("busy"), "")
 		busy := slices.Collect(w.Snapshot().Logins())[0]
-		w.copyLogins(busy, maxLoginsPerRule-2)
+		w.copyLogins(busy, maxLoginsPerRuleOfJob-2)
 		w.want(w.login("busy"), "")
 		w.want(w.login("busy"), "has 1000 logins, which is the limit")
 		w.want(w.login("quiet"), "")
 
-		w.copyLogins(busy, maxMarksPerRule-maxLoginsPerRule)
+		w.copyLogins(busy, maxMarksPerRule-maxLoginsPerRuleOfJob)
 		if resp, err := w.server.EndLogins(w.Ctx(), &controlv1.EndLoginsRequest{Subject: "Busy@example.com"}); err != nil || resp.GetEnded() != maxMarksPerRule {
 			t.Fatalf("ended %d logins, %v; want all of the subject", resp.GetEnded(), err)
 		}
 		w.want(w.login("busy"), "has accepted 10000 tokens that are still valid")
 		w.want(w.login("quiet"), "")
+	})
+}
+
+func (w *world) allowGroups(groups ...string) {
+	w.Helper()
+	for _, group := range groups {
+		rule := &modelv1.LoginRule{Claims: map[string]string{"groups": group}, Role: modelv1.UserRole_USER_ROLE_VIEWER}
+		_, err := w.server.AddLoginRule(w.Ctx(), &controlv1.AddLoginRuleRequest{RequestId: swarmtest.NewRequestID(), Ref: "ci", Rule: rule})
+		w.want(err, "")
+	}
+}
+
+func TestABusySubjectLocksOutNoOther(t *testing.T) {
+	for client, limit := range map[string]int{"skep": maxLoginsPerPerson, "": maxLoginsPerRuleOfJob} {
+		t.Run("client "+client, func(t *testing.T) {
+			inWorld(t, featurelevel.Fourth, func(w *world) {
+				spec := w.spec()
+				spec.ClientId, spec.Device = client, client != ""
+				w.allow(spec)
+				w.allowGroups("staff", "admins")
+				login := func(subject string, groups ...string) error {
+					return w.send("a", w.provider.Sign(logintest.Claims{"sub": subject, "groups": groups, "aud": cmp.Or(client, ca.JobAudience(swarmtest.Num(200)))}))
+				}
+				w.want(login("intern", "staff"), "")
+				w.copyLogins(slices.Collect(w.Snapshot().Logins())[0], limit-1)
+				w.want(login("intern", "staff"), fmt.Sprintf("has %d logins, which is the limit", limit))
+				w.want(login("boss", "staff", "admins"), "")
+				if client != "" {
+					w.want(login("colleague", "staff"), "")
+				}
+			})
+		})
+	}
+}
+
+func TestOneSubjectCannotFloodTheAuditTrail(t *testing.T) {
+	inWorld(t, featurelevel.Fourth, func(w *world) {
+		w.allow(w.spec(), "busy", "quiet")
+		for range subjectBurst {
+			w.want(w.login("busy"), "")
+		}
+		w.want(w.login("busy"), "too many logins with this subject")
+		w.want(w.login("quiet"), "")
+		time.Sleep(subjectPause)
+		w.want(w.login("busy"), "")
+	})
+}
+
+func TestAnIssuerCanWithdrawItsLastKey(t *testing.T) {
+	inWorld(t, featurelevel.Fourth, func(w *world) {
+		w.allow(w.spec(), "job")
+		w.provider.Override(http.HandlerFunc(func(answer http.ResponseWriter, _ *http.Request) {
+			_, _ = fmt.Fprintf(answer, `{"issuer":%q,"jwks_uri":%[1]q,"keys":[]}`, w.provider.URL)
+		}))
+		w.refreshAfter(refreshInterval)
+		w.want(w.login("job"), "the set has no key")
 	})
 }
 

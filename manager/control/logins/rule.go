@@ -41,11 +41,18 @@ func (s *Server) AddLoginRule(ctx context.Context, msg *controlv1.AddLoginRuleRe
 	if err != nil {
 		return nil, err
 	}
-	stored := equalRule(s.cfg.DB.Snapshot().Issuer(a.Object), rule)
+	i := s.cfg.DB.Snapshot().Issuer(a.Object)
+	stored := equalRule(i, rule)
 	if stored == nil {
 		return nil, rpc.Errorf(errdefs.ErrAborted, "issuer %s: the rule was removed in the meantime", msg.GetRef())
 	}
-	return &controlv1.AddLoginRuleResponse{Id: stored.GetId()}, nil
+	resp := &controlv1.AddLoginRuleResponse{Id: stored.GetId()}
+	for _, other := range i.GetRules() {
+		if other != stored && maps.Equal(other.GetClaims(), rule.GetClaims()) {
+			resp.SameClaims = append(resp.SameClaims, other.GetId())
+		}
+	}
+	return resp, nil
 }
 
 // equalRule returns the rule of an issuer that differs from r only in its id, or nil.

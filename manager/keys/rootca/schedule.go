@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/ca/issue"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -31,6 +32,18 @@ func CheckSchedule(c *modelv1.Cluster) error {
 	}
 	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a swarm cannot have both --root-rotation and a root of yours, because the leader creates each next root"),
 		`to use your root: "ctl swarm update --root-rotation off"; to use the schedule, first change to a root of the swarm: "ctl swarm ca --rotate"`)
+}
+
+// CheckTokenExpiry returns an error if the schedule of c can end a join token before it expires. A joining node follows only
+// some rotations from the root in its token.
+func CheckTokenExpiry(c *modelv1.Cluster, t *modelv1.JoinToken, createdAt int64) error {
+	every := time.Duration(c.GetSpec().GetRootRotation())
+	lifetime := time.Duration(t.GetExpiresAt() - createdAt).Round(time.Second)
+	if every == 0 || t.GetEnd() != 0 || lifetime <= issue.MaxPreviousRoots*every {
+		return nil
+	}
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a join token for %v does not fit --root-rotation %v, because it works through only %d rotations", lifetime, every, issue.MaxPreviousRoots),
+		fmt.Sprintf(`use a longer interval, or tokens with a --ttl of at most %v; "ctl swarm token ls" lists them`, issue.MaxPreviousRoots*every))
 }
 
 // isDue reports whether the leader should start a rotation at the log time now.

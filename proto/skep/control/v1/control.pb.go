@@ -33,6 +33,61 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ReservationAction is what a job does with its reservation of the unlock key.
+type ReservationAction int32
+
+const (
+	ReservationAction_RESERVATION_ACTION_UNSPECIFIED ReservationAction = 0
+	// Refused while the reservation of another job lasts.
+	ReservationAction_RESERVATION_ACTION_TAKE ReservationAction = 1
+	// Refused if another job has taken it since.
+	ReservationAction_RESERVATION_ACTION_EXTEND  ReservationAction = 2
+	ReservationAction_RESERVATION_ACTION_RELEASE ReservationAction = 3
+)
+
+// Enum value maps for ReservationAction.
+var (
+	ReservationAction_name = map[int32]string{
+		0: "RESERVATION_ACTION_UNSPECIFIED",
+		1: "RESERVATION_ACTION_TAKE",
+		2: "RESERVATION_ACTION_EXTEND",
+		3: "RESERVATION_ACTION_RELEASE",
+	}
+	ReservationAction_value = map[string]int32{
+		"RESERVATION_ACTION_UNSPECIFIED": 0,
+		"RESERVATION_ACTION_TAKE":        1,
+		"RESERVATION_ACTION_EXTEND":      2,
+		"RESERVATION_ACTION_RELEASE":     3,
+	}
+)
+
+func (x ReservationAction) Enum() *ReservationAction {
+	p := new(ReservationAction)
+	*p = x
+	return p
+}
+
+func (x ReservationAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ReservationAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_control_v1_control_proto_enumTypes[0].Descriptor()
+}
+
+func (ReservationAction) Type() protoreflect.EnumType {
+	return &file_skep_control_v1_control_proto_enumTypes[0]
+}
+
+func (x ReservationAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ReservationAction.Descriptor instead.
+func (ReservationAction) EnumDescriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{0}
+}
+
 type ManagerStatus_Reachability int32
 
 const (
@@ -69,11 +124,11 @@ func (x ManagerStatus_Reachability) String() string {
 }
 
 func (ManagerStatus_Reachability) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_control_v1_control_proto_enumTypes[0].Descriptor()
+	return file_skep_control_v1_control_proto_enumTypes[1].Descriptor()
 }
 
 func (ManagerStatus_Reachability) Type() protoreflect.EnumType {
-	return &file_skep_control_v1_control_proto_enumTypes[0]
+	return &file_skep_control_v1_control_proto_enumTypes[1]
 }
 
 func (x ManagerStatus_Reachability) Number() protoreflect.EnumNumber {
@@ -8149,8 +8204,8 @@ func (x *GetUnlockKeyResponse) GetBehind() []string {
 type RotateUnlockKeyRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	RequestId []byte                 `protobuf:"bytes,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The next key in its text form, which the caller has already stored. Never logged. Empty: the leader generates it, as older
-	// versions always do.
+	// The next key in its text form, which the caller has already stored. Never logged. Empty: the leader generates it.
+	// From feature level 4.
 	UnlockKey string `protobuf:"bytes,2,opt,name=unlock_key,json=unlockKey,proto3" json:"unlock_key,omitempty"`
 	// With unlock_key: the number of the key that it replaces. The request is refused unless every manager uses that one.
 	Replaces      uint64 `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
@@ -8261,6 +8316,95 @@ func (x *RotateUnlockKeyResponse) GetNumber() uint64 {
 	return 0
 }
 
+type ReserveUnlockKeyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Random id of one run, 16 bytes.
+	Job           []byte            `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Action        ReservationAction `protobuf:"varint,2,opt,name=action,proto3,enum=skep.control.v1.ReservationAction" json:"action,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReserveUnlockKeyRequest) Reset() {
+	*x = ReserveUnlockKeyRequest{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReserveUnlockKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReserveUnlockKeyRequest) ProtoMessage() {}
+
+func (x *ReserveUnlockKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReserveUnlockKeyRequest.ProtoReflect.Descriptor instead.
+func (*ReserveUnlockKeyRequest) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+}
+
+func (x *ReserveUnlockKeyRequest) GetJob() []byte {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *ReserveUnlockKeyRequest) GetAction() ReservationAction {
+	if x != nil {
+		return x.Action
+	}
+	return ReservationAction_RESERVATION_ACTION_UNSPECIFIED
+}
+
+type ReserveUnlockKeyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReserveUnlockKeyResponse) Reset() {
+	*x = ReserveUnlockKeyResponse{}
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReserveUnlockKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReserveUnlockKeyResponse) ProtoMessage() {}
+
+func (x *ReserveUnlockKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReserveUnlockKeyResponse.ProtoReflect.Descriptor instead.
+func (*ReserveUnlockKeyResponse) Descriptor() ([]byte, []int) {
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+}
+
 type ReadAuditRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Start after the record with this number. 0: start with the oldest record.
@@ -8283,7 +8427,7 @@ type ReadAuditRequest struct {
 
 func (x *ReadAuditRequest) Reset() {
 	*x = ReadAuditRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8295,7 +8439,7 @@ func (x *ReadAuditRequest) String() string {
 func (*ReadAuditRequest) ProtoMessage() {}
 
 func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[133]
+	mi := &file_skep_control_v1_control_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8308,7 +8452,7 @@ func (x *ReadAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditRequest.ProtoReflect.Descriptor instead.
 func (*ReadAuditRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{133}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReadAuditRequest) GetAfter() uint64 {
@@ -8379,7 +8523,7 @@ type AuditFilter struct {
 
 func (x *AuditFilter) Reset() {
 	*x = AuditFilter{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8391,7 +8535,7 @@ func (x *AuditFilter) String() string {
 func (*AuditFilter) ProtoMessage() {}
 
 func (x *AuditFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[134]
+	mi := &file_skep_control_v1_control_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8404,7 +8548,7 @@ func (x *AuditFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFilter.ProtoReflect.Descriptor instead.
 func (*AuditFilter) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{134}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *AuditFilter) GetWho() []string {
@@ -8454,7 +8598,7 @@ type ReadAuditResponse struct {
 
 func (x *ReadAuditResponse) Reset() {
 	*x = ReadAuditResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8610,7 @@ func (x *ReadAuditResponse) String() string {
 func (*ReadAuditResponse) ProtoMessage() {}
 
 func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[135]
+	mi := &file_skep_control_v1_control_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8623,7 @@ func (x *ReadAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadAuditResponse.ProtoReflect.Descriptor instead.
 func (*ReadAuditResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{135}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReadAuditResponse) GetLines() [][]byte {
@@ -8523,7 +8667,7 @@ type AuditHead struct {
 
 func (x *AuditHead) Reset() {
 	*x = AuditHead{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8535,7 +8679,7 @@ func (x *AuditHead) String() string {
 func (*AuditHead) ProtoMessage() {}
 
 func (x *AuditHead) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[136]
+	mi := &file_skep_control_v1_control_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8548,7 +8692,7 @@ func (x *AuditHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditHead.ProtoReflect.Descriptor instead.
 func (*AuditHead) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{136}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AuditHead) GetCluster() []byte {
@@ -8592,7 +8736,7 @@ type AuditSeal struct {
 
 func (x *AuditSeal) Reset() {
 	*x = AuditSeal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8604,7 +8748,7 @@ func (x *AuditSeal) String() string {
 func (*AuditSeal) ProtoMessage() {}
 
 func (x *AuditSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[137]
+	mi := &file_skep_control_v1_control_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8617,7 +8761,7 @@ func (x *AuditSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSeal.ProtoReflect.Descriptor instead.
 func (*AuditSeal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{137}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AuditSeal) GetSeq() uint64 {
@@ -8672,7 +8816,7 @@ type TryChangesRequest struct {
 
 func (x *TryChangesRequest) Reset() {
 	*x = TryChangesRequest{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8684,7 +8828,7 @@ func (x *TryChangesRequest) String() string {
 func (*TryChangesRequest) ProtoMessage() {}
 
 func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[138]
+	mi := &file_skep_control_v1_control_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8697,7 +8841,7 @@ func (x *TryChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesRequest.ProtoReflect.Descriptor instead.
 func (*TryChangesRequest) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{138}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *TryChangesRequest) GetChanges() []*TrialChange {
@@ -8724,7 +8868,7 @@ type TrialChange struct {
 
 func (x *TrialChange) Reset() {
 	*x = TrialChange{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8736,7 +8880,7 @@ func (x *TrialChange) String() string {
 func (*TrialChange) ProtoMessage() {}
 
 func (x *TrialChange) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[139]
+	mi := &file_skep_control_v1_control_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8749,7 +8893,7 @@ func (x *TrialChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialChange.ProtoReflect.Descriptor instead.
 func (*TrialChange) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{139}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TrialChange) GetRequest() isTrialChange_Request {
@@ -8851,7 +8995,7 @@ type TrialFile struct {
 
 func (x *TrialFile) Reset() {
 	*x = TrialFile{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9007,7 @@ func (x *TrialFile) String() string {
 func (*TrialFile) ProtoMessage() {}
 
 func (x *TrialFile) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[140]
+	mi := &file_skep_control_v1_control_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9020,7 @@ func (x *TrialFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialFile.ProtoReflect.Descriptor instead.
 func (*TrialFile) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{140}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *TrialFile) GetKind() v1.FileKind {
@@ -8910,7 +9054,7 @@ type TryChangesResponse struct {
 
 func (x *TryChangesResponse) Reset() {
 	*x = TryChangesResponse{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8922,7 +9066,7 @@ func (x *TryChangesResponse) String() string {
 func (*TryChangesResponse) ProtoMessage() {}
 
 func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[141]
+	mi := &file_skep_control_v1_control_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8935,7 +9079,7 @@ func (x *TryChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TryChangesResponse.ProtoReflect.Descriptor instead.
 func (*TryChangesResponse) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{141}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *TryChangesResponse) GetRefusals() []*TrialRefusal {
@@ -8961,7 +9105,7 @@ type TrialRefusal struct {
 
 func (x *TrialRefusal) Reset() {
 	*x = TrialRefusal{}
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8973,7 +9117,7 @@ func (x *TrialRefusal) String() string {
 func (*TrialRefusal) ProtoMessage() {}
 
 func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_control_v1_control_proto_msgTypes[142]
+	mi := &file_skep_control_v1_control_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8986,7 +9130,7 @@ func (x *TrialRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrialRefusal.ProtoReflect.Descriptor instead.
 func (*TrialRefusal) Descriptor() ([]byte, []int) {
-	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{142}
+	return file_skep_control_v1_control_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *TrialRefusal) GetChange() uint32 {
@@ -9640,7 +9784,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x17RotateUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\xce\x01\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"g\n" +
+	"\x17ReserveUnlockKeyRequest\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\fR\x03job\x12:\n" +
+	"\x06action\x18\x02 \x01(\x0e2\".skep.control.v1.ReservationActionR\x06action\"\x1a\n" +
+	"\x18ReserveUnlockKeyResponse\"\xce\x01\n" +
 	"\x10ReadAuditRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x14\n" +
@@ -9690,7 +9838,12 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x06change\x18\x01 \x01(\rR\x06change\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\asetting\x18\x04 \x01(\tR\asetting2\xedZ\n" +
+	"\asetting\x18\x04 \x01(\tR\asetting*\x93\x01\n" +
+	"\x11ReservationAction\x12\"\n" +
+	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
+	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\x86\\\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -9849,7 +10002,9 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\fGetUnlockKey\x12$.skep.control.v1.GetUnlockKeyRequest\x1a%.skep.control.v1.GetUnlockKeyResponse\"!\xa2\xbb\x18\x1d\n" +
 	"\x01\x05\x18\x01(\x052\x12see the unlock key8\x01\x12\x88\x01\n" +
 	"\x0fRotateUnlockKey\x12'.skep.control.v1.RotateUnlockKeyRequest\x1a(.skep.control.v1.RotateUnlockKeyResponse\"\"\xa2\xbb\x18\x1e\n" +
-	"\x01\x05\x10\x01(\x052\x15rotate the unlock key\x12y\n" +
+	"\x01\x05\x10\x01(\x052\x15rotate the unlock key\x12\x96\x01\n" +
+	"\x10ReserveUnlockKey\x12(.skep.control.v1.ReserveUnlockKeyRequest\x1a).skep.control.v1.ReserveUnlockKeyResponse\"-\xa2\xbb\x18)\n" +
+	"\x01\x05\x10\x01(\x052 reserve the unlock key for a job\x12y\n" +
 	"\tReadAudit\x12!.skep.control.v1.ReadAuditRequest\x1a\".skep.control.v1.ReadAuditResponse\"#\xa2\xbb\x18\x1f\n" +
 	"\x01\x05\x18\x01(\x032\x14read the audit trail8\x010\x01\x12i\n" +
 	"\aGetRoot\x12\x1f.skep.control.v1.GetRootRequest\x1a .skep.control.v1.GetRootResponse\"\x1b\xa2\xbb\x18\x17\n" +
@@ -9914,582 +10069,588 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 	return file_skep_control_v1_control_proto_rawDescData
 }
 
-var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 147)
+var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
 var file_skep_control_v1_control_proto_goTypes = []any{
-	(ManagerStatus_Reachability)(0),      // 0: skep.control.v1.ManagerStatus.Reachability
-	(*GetRootRequest)(nil),               // 1: skep.control.v1.GetRootRequest
-	(*GetRootResponse)(nil),              // 2: skep.control.v1.GetRootResponse
-	(*RootView)(nil),                     // 3: skep.control.v1.RootView
-	(*CondemnNodeRequest)(nil),           // 4: skep.control.v1.CondemnNodeRequest
-	(*CondemnNodeResponse)(nil),          // 5: skep.control.v1.CondemnNodeResponse
-	(*RotationView)(nil),                 // 6: skep.control.v1.RotationView
-	(*RotateRootRequest)(nil),            // 7: skep.control.v1.RotateRootRequest
-	(*RotateRootResponse)(nil),           // 8: skep.control.v1.RotateRootResponse
-	(*AbortRootRotationRequest)(nil),     // 9: skep.control.v1.AbortRootRotationRequest
-	(*AbortRootRotationResponse)(nil),    // 10: skep.control.v1.AbortRootRotationResponse
-	(*WatchRootRequest)(nil),             // 11: skep.control.v1.WatchRootRequest
-	(*WatchRootResponse)(nil),            // 12: skep.control.v1.WatchRootResponse
-	(*GetClusterRequest)(nil),            // 13: skep.control.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),           // 14: skep.control.v1.GetClusterResponse
-	(*FeatureLevelStatus)(nil),           // 15: skep.control.v1.FeatureLevelStatus
-	(*NodeFeatureLevel)(nil),             // 16: skep.control.v1.NodeFeatureLevel
-	(*RaiseFeatureLevelRequest)(nil),     // 17: skep.control.v1.RaiseFeatureLevelRequest
-	(*RaiseFeatureLevelResponse)(nil),    // 18: skep.control.v1.RaiseFeatureLevelResponse
-	(*UpdateClusterRequest)(nil),         // 19: skep.control.v1.UpdateClusterRequest
-	(*UpdateClusterResponse)(nil),        // 20: skep.control.v1.UpdateClusterResponse
-	(*GetJoinTokenRequest)(nil),          // 21: skep.control.v1.GetJoinTokenRequest
-	(*GetJoinTokenResponse)(nil),         // 22: skep.control.v1.GetJoinTokenResponse
-	(*RotateJoinTokenRequest)(nil),       // 23: skep.control.v1.RotateJoinTokenRequest
-	(*RotateJoinTokenResponse)(nil),      // 24: skep.control.v1.RotateJoinTokenResponse
-	(*NodeView)(nil),                     // 25: skep.control.v1.NodeView
-	(*ManagerStatus)(nil),                // 26: skep.control.v1.ManagerStatus
-	(*ListNodesRequest)(nil),             // 27: skep.control.v1.ListNodesRequest
-	(*Page)(nil),                         // 28: skep.control.v1.Page
-	(*Filter)(nil),                       // 29: skep.control.v1.Filter
-	(*ListNodesResponse)(nil),            // 30: skep.control.v1.ListNodesResponse
-	(*ListVolumesRequest)(nil),           // 31: skep.control.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),          // 32: skep.control.v1.ListVolumesResponse
-	(*GetNodeRequest)(nil),               // 33: skep.control.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),              // 34: skep.control.v1.GetNodeResponse
-	(*CheckNodeNetworkRequest)(nil),      // 35: skep.control.v1.CheckNodeNetworkRequest
-	(*CheckNodeNetworkResponse)(nil),     // 36: skep.control.v1.CheckNodeNetworkResponse
-	(*UpdateNodeRequest)(nil),            // 37: skep.control.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),           // 38: skep.control.v1.UpdateNodeResponse
-	(*PreviewNodeRequest)(nil),           // 39: skep.control.v1.PreviewNodeRequest
-	(*PreviewNodeResponse)(nil),          // 40: skep.control.v1.PreviewNodeResponse
-	(*PreviewServiceRequest)(nil),        // 41: skep.control.v1.PreviewServiceRequest
-	(*PreviewServiceResponse)(nil),       // 42: skep.control.v1.PreviewServiceResponse
-	(*Effect)(nil),                       // 43: skep.control.v1.Effect
-	(*ListNodeFailuresRequest)(nil),      // 44: skep.control.v1.ListNodeFailuresRequest
-	(*ListNodeFailuresResponse)(nil),     // 45: skep.control.v1.ListNodeFailuresResponse
-	(*RemoveNodeRequest)(nil),            // 46: skep.control.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),           // 47: skep.control.v1.RemoveNodeResponse
-	(*CreateServiceRequest)(nil),         // 48: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                   // 49: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),        // 50: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),                  // 51: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),               // 52: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),          // 53: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),         // 54: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),            // 55: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),           // 56: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),         // 57: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),        // 58: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),         // 59: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),        // 60: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),         // 61: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),        // 62: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),          // 63: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),         // 64: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),            // 65: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),           // 66: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),         // 67: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),        // 68: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),          // 69: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),         // 70: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),           // 71: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),          // 72: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),             // 73: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),            // 74: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),          // 75: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),         // 76: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),          // 77: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),         // 78: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),          // 79: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),         // 80: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),           // 81: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),          // 82: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),             // 83: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),            // 84: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),          // 85: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),         // 86: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),          // 87: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),         // 88: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),          // 89: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),         // 90: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                     // 91: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),             // 92: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),            // 93: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),          // 94: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),         // 95: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),           // 96: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                  // 97: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),          // 98: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                        // 99: skep.control.v1.Event
-	(*IssuedUser)(nil),                   // 100: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                // 101: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),            // 102: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),           // 103: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),             // 104: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),            // 105: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),               // 106: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),              // 107: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),            // 108: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),           // 109: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),           // 110: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),          // 111: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),             // 112: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),            // 113: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),  // 114: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil), // 115: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),          // 116: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),         // 117: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),           // 118: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),          // 119: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),            // 120: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),           // 121: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),              // 122: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),             // 123: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),           // 124: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),          // 125: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),            // 126: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),           // 127: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),            // 128: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),           // 129: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),          // 130: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),         // 131: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),       // 132: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),      // 133: skep.control.v1.RotateUnlockKeyResponse
-	(*ReadAuditRequest)(nil),             // 134: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                  // 135: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),            // 136: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                    // 137: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                    // 138: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),            // 139: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                  // 140: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                    // 141: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),           // 142: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                 // 143: skep.control.v1.TrialRefusal
-	nil,                                  // 144: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                  // 145: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                  // 146: skep.control.v1.Event.AttributesEntry
-	nil,                                  // 147: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),           // 148: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),              // 149: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),           // 150: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),              // 151: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                    // 152: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),             // 153: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                // 154: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                   // 155: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),               // 156: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                         // 157: skep.model.v1.Role
-	(*v1.Node)(nil),                      // 158: skep.model.v1.Node
-	(v1.Membership)(0),                   // 159: skep.model.v1.Membership
-	(v1.TaskState)(0),                    // 160: skep.model.v1.TaskState
-	(*VolumeView)(nil),                   // 161: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),     // 162: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                 // 163: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),               // 164: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),               // 165: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),              // 166: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),              // 167: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                   // 168: skep.model.v1.Service
-	(*v1.NetworkSpec)(nil),               // 169: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                   // 170: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                  // 171: skep.model.v1.FileSpec
-	(*v1.File)(nil),                      // 172: skep.model.v1.File
-	(*FileUser)(nil),                     // 173: skep.control.v1.FileUser
-	(*v1.Task)(nil),                      // 174: skep.model.v1.Task
-	(*v1.PullProgress)(nil),              // 175: skep.model.v1.PullProgress
-	(*v1.User)(nil),                      // 176: skep.model.v1.User
-	(*v12.ManagerList)(nil),              // 177: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                     // 178: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                     // 179: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                 // 180: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                     // 181: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),       // 182: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),               // 183: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),          // 184: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),          // 185: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),             // 186: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),          // 187: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),            // 188: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),           // 189: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),          // 190: skep.control.v1.RotateConfigRequest
-	(*ExecRequest)(nil),                  // 191: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),              // 192: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                // 193: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),             // 194: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),        // 195: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),         // 196: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),            // 197: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),       // 198: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),            // 199: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),            // 200: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),             // 201: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),               // 202: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),            // 203: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),          // 204: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),              // 205: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                 // 206: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                // 207: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),             // 208: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),          // 209: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),          // 210: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),           // 211: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),             // 212: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),          // 213: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),          // 214: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),       // 215: skep.control.v1.RemoveLoginRuleRequest
-	(*BalanceServicesResponse)(nil),      // 216: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),              // 217: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),         // 218: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),         // 219: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),            // 220: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),         // 221: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),           // 222: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),          // 223: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),         // 224: skep.control.v1.RotateConfigResponse
-	(*ExecResponse)(nil),                 // 225: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),             // 226: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),               // 227: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),            // 228: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),       // 229: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),        // 230: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),           // 231: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),      // 232: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),           // 233: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),           // 234: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),            // 235: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),              // 236: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),           // 237: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),         // 238: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),             // 239: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),               // 240: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),            // 241: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),         // 242: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),         // 243: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),          // 244: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),            // 245: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),         // 246: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),         // 247: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),      // 248: skep.control.v1.RemoveLoginRuleResponse
+	(ReservationAction)(0),               // 0: skep.control.v1.ReservationAction
+	(ManagerStatus_Reachability)(0),      // 1: skep.control.v1.ManagerStatus.Reachability
+	(*GetRootRequest)(nil),               // 2: skep.control.v1.GetRootRequest
+	(*GetRootResponse)(nil),              // 3: skep.control.v1.GetRootResponse
+	(*RootView)(nil),                     // 4: skep.control.v1.RootView
+	(*CondemnNodeRequest)(nil),           // 5: skep.control.v1.CondemnNodeRequest
+	(*CondemnNodeResponse)(nil),          // 6: skep.control.v1.CondemnNodeResponse
+	(*RotationView)(nil),                 // 7: skep.control.v1.RotationView
+	(*RotateRootRequest)(nil),            // 8: skep.control.v1.RotateRootRequest
+	(*RotateRootResponse)(nil),           // 9: skep.control.v1.RotateRootResponse
+	(*AbortRootRotationRequest)(nil),     // 10: skep.control.v1.AbortRootRotationRequest
+	(*AbortRootRotationResponse)(nil),    // 11: skep.control.v1.AbortRootRotationResponse
+	(*WatchRootRequest)(nil),             // 12: skep.control.v1.WatchRootRequest
+	(*WatchRootResponse)(nil),            // 13: skep.control.v1.WatchRootResponse
+	(*GetClusterRequest)(nil),            // 14: skep.control.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),           // 15: skep.control.v1.GetClusterResponse
+	(*FeatureLevelStatus)(nil),           // 16: skep.control.v1.FeatureLevelStatus
+	(*NodeFeatureLevel)(nil),             // 17: skep.control.v1.NodeFeatureLevel
+	(*RaiseFeatureLevelRequest)(nil),     // 18: skep.control.v1.RaiseFeatureLevelRequest
+	(*RaiseFeatureLevelResponse)(nil),    // 19: skep.control.v1.RaiseFeatureLevelResponse
+	(*UpdateClusterRequest)(nil),         // 20: skep.control.v1.UpdateClusterRequest
+	(*UpdateClusterResponse)(nil),        // 21: skep.control.v1.UpdateClusterResponse
+	(*GetJoinTokenRequest)(nil),          // 22: skep.control.v1.GetJoinTokenRequest
+	(*GetJoinTokenResponse)(nil),         // 23: skep.control.v1.GetJoinTokenResponse
+	(*RotateJoinTokenRequest)(nil),       // 24: skep.control.v1.RotateJoinTokenRequest
+	(*RotateJoinTokenResponse)(nil),      // 25: skep.control.v1.RotateJoinTokenResponse
+	(*NodeView)(nil),                     // 26: skep.control.v1.NodeView
+	(*ManagerStatus)(nil),                // 27: skep.control.v1.ManagerStatus
+	(*ListNodesRequest)(nil),             // 28: skep.control.v1.ListNodesRequest
+	(*Page)(nil),                         // 29: skep.control.v1.Page
+	(*Filter)(nil),                       // 30: skep.control.v1.Filter
+	(*ListNodesResponse)(nil),            // 31: skep.control.v1.ListNodesResponse
+	(*ListVolumesRequest)(nil),           // 32: skep.control.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),          // 33: skep.control.v1.ListVolumesResponse
+	(*GetNodeRequest)(nil),               // 34: skep.control.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),              // 35: skep.control.v1.GetNodeResponse
+	(*CheckNodeNetworkRequest)(nil),      // 36: skep.control.v1.CheckNodeNetworkRequest
+	(*CheckNodeNetworkResponse)(nil),     // 37: skep.control.v1.CheckNodeNetworkResponse
+	(*UpdateNodeRequest)(nil),            // 38: skep.control.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),           // 39: skep.control.v1.UpdateNodeResponse
+	(*PreviewNodeRequest)(nil),           // 40: skep.control.v1.PreviewNodeRequest
+	(*PreviewNodeResponse)(nil),          // 41: skep.control.v1.PreviewNodeResponse
+	(*PreviewServiceRequest)(nil),        // 42: skep.control.v1.PreviewServiceRequest
+	(*PreviewServiceResponse)(nil),       // 43: skep.control.v1.PreviewServiceResponse
+	(*Effect)(nil),                       // 44: skep.control.v1.Effect
+	(*ListNodeFailuresRequest)(nil),      // 45: skep.control.v1.ListNodeFailuresRequest
+	(*ListNodeFailuresResponse)(nil),     // 46: skep.control.v1.ListNodeFailuresResponse
+	(*RemoveNodeRequest)(nil),            // 47: skep.control.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),           // 48: skep.control.v1.RemoveNodeResponse
+	(*CreateServiceRequest)(nil),         // 49: skep.control.v1.CreateServiceRequest
+	(*NetworkRef)(nil),                   // 50: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),        // 51: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),                  // 52: skep.control.v1.ServiceView
+	(*NetworkSummary)(nil),               // 53: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),          // 54: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),         // 55: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),            // 56: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),           // 57: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),         // 58: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),        // 59: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),         // 60: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),        // 61: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),         // 62: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),        // 63: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),          // 64: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),         // 65: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),            // 66: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),           // 67: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),         // 68: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),        // 69: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),          // 70: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),         // 71: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),           // 72: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),          // 73: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),             // 74: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),            // 75: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),          // 76: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),         // 77: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),          // 78: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),         // 79: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),          // 80: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),         // 81: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),           // 82: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),          // 83: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),             // 84: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),            // 85: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),          // 86: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),         // 87: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),          // 88: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),         // 89: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),          // 90: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),         // 91: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                     // 92: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),             // 93: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),            // 94: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),          // 95: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),         // 96: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),           // 97: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                  // 98: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),          // 99: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                        // 100: skep.control.v1.Event
+	(*IssuedUser)(nil),                   // 101: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                // 102: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),            // 103: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),           // 104: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),             // 105: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),            // 106: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),               // 107: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),              // 108: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),            // 109: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),           // 110: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),           // 111: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),          // 112: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),             // 113: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),            // 114: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),  // 115: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil), // 116: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),          // 117: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),         // 118: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),           // 119: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),          // 120: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),            // 121: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),           // 122: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),              // 123: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),             // 124: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),           // 125: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),          // 126: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),            // 127: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),           // 128: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),            // 129: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),           // 130: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),          // 131: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),         // 132: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),       // 133: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),      // 134: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),      // 135: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),     // 136: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),             // 137: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                  // 138: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),            // 139: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                    // 140: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                    // 141: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),            // 142: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                  // 143: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                    // 144: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),           // 145: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                 // 146: skep.control.v1.TrialRefusal
+	nil,                                  // 147: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                  // 148: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                  // 149: skep.control.v1.Event.AttributesEntry
+	nil,                                  // 150: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),           // 151: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),              // 152: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),           // 153: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),              // 154: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                    // 155: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),             // 156: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                // 157: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                   // 158: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),               // 159: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                         // 160: skep.model.v1.Role
+	(*v1.Node)(nil),                      // 161: skep.model.v1.Node
+	(v1.Membership)(0),                   // 162: skep.model.v1.Membership
+	(v1.TaskState)(0),                    // 163: skep.model.v1.TaskState
+	(*VolumeView)(nil),                   // 164: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),     // 165: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                 // 166: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),               // 167: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),               // 168: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),              // 169: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),              // 170: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                   // 171: skep.model.v1.Service
+	(*v1.NetworkSpec)(nil),               // 172: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                   // 173: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                  // 174: skep.model.v1.FileSpec
+	(*v1.File)(nil),                      // 175: skep.model.v1.File
+	(*FileUser)(nil),                     // 176: skep.control.v1.FileUser
+	(*v1.Task)(nil),                      // 177: skep.model.v1.Task
+	(*v1.PullProgress)(nil),              // 178: skep.model.v1.PullProgress
+	(*v1.User)(nil),                      // 179: skep.model.v1.User
+	(*v12.ManagerList)(nil),              // 180: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                     // 181: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                     // 182: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                 // 183: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                     // 184: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),       // 185: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),               // 186: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),          // 187: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),          // 188: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),             // 189: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),          // 190: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),            // 191: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),           // 192: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),          // 193: skep.control.v1.RotateConfigRequest
+	(*ExecRequest)(nil),                  // 194: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),              // 195: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                // 196: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),             // 197: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),        // 198: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),         // 199: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),            // 200: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),       // 201: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),            // 202: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),            // 203: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),             // 204: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),               // 205: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),            // 206: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),          // 207: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),              // 208: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                 // 209: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                // 210: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),             // 211: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),          // 212: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),          // 213: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),           // 214: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),             // 215: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),          // 216: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),          // 217: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),       // 218: skep.control.v1.RemoveLoginRuleRequest
+	(*BalanceServicesResponse)(nil),      // 219: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),              // 220: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),         // 221: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),         // 222: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),            // 223: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),         // 224: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),           // 225: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),          // 226: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),         // 227: skep.control.v1.RotateConfigResponse
+	(*ExecResponse)(nil),                 // 228: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),             // 229: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),               // 230: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),            // 231: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),       // 232: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),        // 233: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),           // 234: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),      // 235: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),           // 236: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),           // 237: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),            // 238: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),              // 239: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),           // 240: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),         // 241: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),             // 242: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),               // 243: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),            // 244: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),         // 245: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),         // 246: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),          // 247: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),            // 248: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),         // 249: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),         // 250: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),      // 251: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
-	3,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
-	6,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
-	148, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
-	149, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
-	150, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
-	151, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	3,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
-	152, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
-	151, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	153, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
-	151, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	154, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
-	3,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
-	151, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	3,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
-	3,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
-	155, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	15,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
-	16,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
-	16,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
-	156, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
-	154, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
-	155, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
-	157, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	157, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
-	158, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
-	26,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
-	0,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
-	29,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
-	157, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
-	159, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
-	160, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
-	25,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
-	29,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
-	161, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
-	25,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
-	162, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
-	144, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	157, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
-	163, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
-	145, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	25,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
-	163, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
-	43,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
-	57,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
-	43,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
-	164, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
-	165, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	166, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	167, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	49,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
-	168, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
-	166, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
-	166, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
-	52,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
-	29,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	51,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	51,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	165, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	166, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	167, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	49,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	169, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	29,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	170, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	170, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	171, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	29,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	172, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	173, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	172, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	173, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	171, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	171, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	29,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	172, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	173, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	172, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	173, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	171, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	167, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	174, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	175, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	166, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	29,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	28,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	91,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	51,  // 93: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	91,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	97,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	99,  // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	146, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	176, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	177, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	100, // 100: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	178, // 101: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	179, // 102: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	100, // 103: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	28,  // 104: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	176, // 105: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	176, // 106: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	100, // 107: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 108: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	100, // 109: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	177, // 110: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	157, // 111: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	147, // 112: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	180, // 113: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	28,  // 114: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	180, // 115: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	180, // 116: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	135, // 117: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	137, // 118: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	138, // 119: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	140, // 120: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	61,  // 121: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	141, // 122: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	48,  // 123: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	57,  // 124: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	59,  // 125: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	181, // 126: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	171, // 127: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	143, // 128: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	13,  // 129: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	19,  // 130: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	17,  // 131: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	21,  // 132: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	23,  // 133: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	27,  // 134: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	33,  // 135: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	35,  // 136: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	37,  // 137: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	39,  // 138: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	44,  // 139: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	46,  // 140: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	48,  // 141: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	53,  // 142: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	55,  // 143: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	57,  // 144: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	41,  // 145: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	139, // 146: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	59,  // 147: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	182, // 148: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	183, // 149: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	61,  // 150: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	63,  // 151: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	65,  // 152: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	67,  // 153: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	69,  // 154: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	71,  // 155: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	73,  // 156: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	75,  // 157: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	184, // 158: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	77,  // 159: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	185, // 160: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	31,  // 161: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	186, // 162: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	187, // 163: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	188, // 164: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	189, // 165: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	79,  // 166: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	81,  // 167: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	83,  // 168: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	85,  // 169: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	190, // 170: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	87,  // 171: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	89,  // 172: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	92,  // 173: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	191, // 174: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	192, // 175: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	193, // 176: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	194, // 177: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	195, // 178: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	196, // 179: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	197, // 180: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	94,  // 181: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	198, // 182: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	102, // 183: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	104, // 184: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	106, // 185: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	108, // 186: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	110, // 187: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	112, // 188: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	114, // 189: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	116, // 190: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	118, // 191: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	120, // 192: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	122, // 193: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	124, // 194: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	126, // 195: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	128, // 196: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	96,  // 197: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	130, // 198: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	132, // 199: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	134, // 200: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	1,   // 201: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	7,   // 202: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	9,   // 203: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	4,   // 204: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	11,  // 205: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	199, // 206: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	200, // 207: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	201, // 208: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	202, // 209: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	203, // 210: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	204, // 211: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	205, // 212: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	206, // 213: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	207, // 214: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	208, // 215: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	209, // 216: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	210, // 217: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	211, // 218: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	212, // 219: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	213, // 220: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	214, // 221: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	215, // 222: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	14,  // 223: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	20,  // 224: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	18,  // 225: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	22,  // 226: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	24,  // 227: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	30,  // 228: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	34,  // 229: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	36,  // 230: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	38,  // 231: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	40,  // 232: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	45,  // 233: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	47,  // 234: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	50,  // 235: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	54,  // 236: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	56,  // 237: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	58,  // 238: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	42,  // 239: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	142, // 240: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	60,  // 241: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	216, // 242: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	217, // 243: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	62,  // 244: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	64,  // 245: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	66,  // 246: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	68,  // 247: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	70,  // 248: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	72,  // 249: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	74,  // 250: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	76,  // 251: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	218, // 252: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	78,  // 253: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	219, // 254: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	32,  // 255: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	220, // 256: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	221, // 257: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	222, // 258: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	223, // 259: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	80,  // 260: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	82,  // 261: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	84,  // 262: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	86,  // 263: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	224, // 264: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	88,  // 265: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	90,  // 266: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	93,  // 267: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	225, // 268: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	226, // 269: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	227, // 270: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	228, // 271: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	229, // 272: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	230, // 273: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	231, // 274: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	95,  // 275: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	232, // 276: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	103, // 277: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	105, // 278: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	107, // 279: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	109, // 280: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	111, // 281: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	113, // 282: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	115, // 283: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	117, // 284: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	119, // 285: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	121, // 286: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	123, // 287: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	125, // 288: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	127, // 289: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	129, // 290: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	98,  // 291: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	131, // 292: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	133, // 293: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 294: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	2,   // 295: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	8,   // 296: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	10,  // 297: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	5,   // 298: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	12,  // 299: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	233, // 300: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	234, // 301: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	235, // 302: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	236, // 303: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	237, // 304: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	238, // 305: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	239, // 306: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	101, // 307: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	240, // 308: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	241, // 309: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	242, // 310: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	243, // 311: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	244, // 312: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	245, // 313: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	246, // 314: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	247, // 315: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	248, // 316: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	223, // [223:317] is the sub-list for method output_type
-	129, // [129:223] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
+	7,   // 1: skep.control.v1.RootView.rotation:type_name -> skep.control.v1.RotationView
+	151, // 2: skep.control.v1.RootView.last:type_name -> skep.model.v1.RootRotationEnd
+	152, // 3: skep.control.v1.RootView.condemnation:type_name -> skep.model.v1.Condemnation
+	153, // 4: skep.control.v1.RootView.condemned:type_name -> skep.model.v1.CondemnationEnd
+	154, // 5: skep.control.v1.CondemnNodeRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	4,   // 6: skep.control.v1.CondemnNodeResponse.root:type_name -> skep.control.v1.RootView
+	155, // 7: skep.control.v1.RotationView.phase:type_name -> skep.model.v1.RootPhase
+	154, // 8: skep.control.v1.RotationView.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	156, // 9: skep.control.v1.RotationView.stragglers:type_name -> skep.model.v1.RootStraggler
+	154, // 10: skep.control.v1.RotateRootRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	157, // 11: skep.control.v1.RotateRootRequest.external:type_name -> skep.model.v1.ExternalCA
+	4,   // 12: skep.control.v1.RotateRootResponse.root:type_name -> skep.control.v1.RootView
+	154, // 13: skep.control.v1.AbortRootRotationRequest.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	4,   // 14: skep.control.v1.AbortRootRotationResponse.root:type_name -> skep.control.v1.RootView
+	4,   // 15: skep.control.v1.WatchRootResponse.root:type_name -> skep.control.v1.RootView
+	158, // 16: skep.control.v1.GetClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	16,  // 17: skep.control.v1.GetClusterResponse.feature_level:type_name -> skep.control.v1.FeatureLevelStatus
+	17,  // 18: skep.control.v1.FeatureLevelStatus.managers_below:type_name -> skep.control.v1.NodeFeatureLevel
+	17,  // 19: skep.control.v1.FeatureLevelStatus.nodes_below:type_name -> skep.control.v1.NodeFeatureLevel
+	159, // 20: skep.control.v1.UpdateClusterRequest.spec:type_name -> skep.model.v1.ClusterSpec
+	157, // 21: skep.control.v1.UpdateClusterRequest.external:type_name -> skep.model.v1.ExternalCA
+	158, // 22: skep.control.v1.UpdateClusterResponse.cluster:type_name -> skep.model.v1.Cluster
+	160, // 23: skep.control.v1.GetJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	160, // 24: skep.control.v1.RotateJoinTokenRequest.role:type_name -> skep.model.v1.Role
+	161, // 25: skep.control.v1.NodeView.node:type_name -> skep.model.v1.Node
+	27,  // 26: skep.control.v1.NodeView.manager:type_name -> skep.control.v1.ManagerStatus
+	1,   // 27: skep.control.v1.ManagerStatus.reachability:type_name -> skep.control.v1.ManagerStatus.Reachability
+	30,  // 28: skep.control.v1.ListNodesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 29: skep.control.v1.ListNodesRequest.page:type_name -> skep.control.v1.Page
+	160, // 30: skep.control.v1.Filter.roles:type_name -> skep.model.v1.Role
+	162, // 31: skep.control.v1.Filter.memberships:type_name -> skep.model.v1.Membership
+	163, // 32: skep.control.v1.Filter.desired:type_name -> skep.model.v1.TaskState
+	26,  // 33: skep.control.v1.ListNodesResponse.nodes:type_name -> skep.control.v1.NodeView
+	30,  // 34: skep.control.v1.ListVolumesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 35: skep.control.v1.ListVolumesRequest.page:type_name -> skep.control.v1.Page
+	164, // 36: skep.control.v1.ListVolumesResponse.volumes:type_name -> skep.control.v1.VolumeView
+	26,  // 37: skep.control.v1.GetNodeResponse.node:type_name -> skep.control.v1.NodeView
+	165, // 38: skep.control.v1.CheckNodeNetworkResponse.network:type_name -> skep.local.v1.CheckNetworkResponse
+	147, // 39: skep.control.v1.CheckNodeNetworkResponse.node_names:type_name -> skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	160, // 40: skep.control.v1.UpdateNodeRequest.role:type_name -> skep.model.v1.Role
+	166, // 41: skep.control.v1.UpdateNodeRequest.availability:type_name -> skep.model.v1.Availability
+	148, // 42: skep.control.v1.UpdateNodeRequest.labels_add:type_name -> skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	26,  // 43: skep.control.v1.UpdateNodeResponse.node:type_name -> skep.control.v1.NodeView
+	166, // 44: skep.control.v1.PreviewNodeRequest.availability:type_name -> skep.model.v1.Availability
+	44,  // 45: skep.control.v1.PreviewNodeResponse.effects:type_name -> skep.control.v1.Effect
+	58,  // 46: skep.control.v1.PreviewServiceRequest.update:type_name -> skep.control.v1.UpdateServiceRequest
+	44,  // 47: skep.control.v1.PreviewServiceResponse.effects:type_name -> skep.control.v1.Effect
+	167, // 48: skep.control.v1.ListNodeFailuresResponse.failures:type_name -> skep.model.v1.NodeFailure
+	168, // 49: skep.control.v1.CreateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	169, // 50: skep.control.v1.CreateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	170, // 51: skep.control.v1.CreateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	50,  // 52: skep.control.v1.CreateServiceRequest.networks:type_name -> skep.control.v1.NetworkRef
+	171, // 53: skep.control.v1.ServiceView.service:type_name -> skep.model.v1.Service
+	169, // 54: skep.control.v1.ServiceView.template:type_name -> skep.model.v1.TaskTemplate
+	169, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
+	53,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
+	30,  // 57: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 58: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	52,  // 59: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	52,  // 60: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	168, // 61: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	169, // 62: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	170, // 63: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	50,  // 64: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	172, // 65: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 66: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 67: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	173, // 68: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	173, // 69: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	174, // 70: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 71: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 72: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	175, // 73: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	176, // 74: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	175, // 75: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	176, // 76: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	174, // 77: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	174, // 78: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 79: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 80: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	175, // 81: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	176, // 82: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	175, // 83: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	176, // 84: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	174, // 85: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	170, // 86: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	177, // 87: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	178, // 88: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	169, // 89: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 90: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 91: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	92,  // 92: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	52,  // 93: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	92,  // 94: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	98,  // 95: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	100, // 96: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	149, // 97: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	179, // 98: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	180, // 99: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	101, // 100: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	181, // 101: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	182, // 102: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	101, // 103: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 104: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	179, // 105: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	179, // 106: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	101, // 107: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 108: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 109: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	180, // 110: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	160, // 111: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	150, // 112: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	183, // 113: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 114: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	183, // 115: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	183, // 116: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	0,   // 117: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	138, // 118: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	140, // 119: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	141, // 120: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	143, // 121: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	62,  // 122: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	144, // 123: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	49,  // 124: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	58,  // 125: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	60,  // 126: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	184, // 127: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	174, // 128: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	146, // 129: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 130: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 131: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 132: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 133: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 134: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 135: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	34,  // 136: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	36,  // 137: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	38,  // 138: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	40,  // 139: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	45,  // 140: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	47,  // 141: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	49,  // 142: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	54,  // 143: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	56,  // 144: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	58,  // 145: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	42,  // 146: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	142, // 147: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	60,  // 148: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	185, // 149: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	186, // 150: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	62,  // 151: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	64,  // 152: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	66,  // 153: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	68,  // 154: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	70,  // 155: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	72,  // 156: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	74,  // 157: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	76,  // 158: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	187, // 159: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	78,  // 160: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	188, // 161: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	32,  // 162: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	189, // 163: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	190, // 164: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	191, // 165: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	192, // 166: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	80,  // 167: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	82,  // 168: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	84,  // 169: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	86,  // 170: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	193, // 171: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	88,  // 172: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	90,  // 173: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	93,  // 174: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	194, // 175: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	195, // 176: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	196, // 177: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	197, // 178: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	198, // 179: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	199, // 180: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	200, // 181: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	95,  // 182: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	201, // 183: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	103, // 184: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	105, // 185: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	107, // 186: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	109, // 187: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	111, // 188: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	113, // 189: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	115, // 190: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	117, // 191: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	119, // 192: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	121, // 193: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	123, // 194: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	125, // 195: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	127, // 196: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	129, // 197: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	97,  // 198: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	131, // 199: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	133, // 200: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	135, // 201: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	137, // 202: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 203: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 204: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 205: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 206: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 207: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	202, // 208: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	203, // 209: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	204, // 210: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	205, // 211: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	206, // 212: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	207, // 213: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	208, // 214: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	209, // 215: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	210, // 216: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	211, // 217: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	212, // 218: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	213, // 219: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	214, // 220: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	215, // 221: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	216, // 222: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	217, // 223: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	218, // 224: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 225: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 226: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 227: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 228: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 229: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 230: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	35,  // 231: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	37,  // 232: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	39,  // 233: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	41,  // 234: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	46,  // 235: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	48,  // 236: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	51,  // 237: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	55,  // 238: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	57,  // 239: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	59,  // 240: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	43,  // 241: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	145, // 242: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	61,  // 243: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	219, // 244: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	220, // 245: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	63,  // 246: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	65,  // 247: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	67,  // 248: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	69,  // 249: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	71,  // 250: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	73,  // 251: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	75,  // 252: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	77,  // 253: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	221, // 254: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	79,  // 255: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	222, // 256: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	33,  // 257: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	223, // 258: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	224, // 259: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	225, // 260: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	226, // 261: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	81,  // 262: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	83,  // 263: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	85,  // 264: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	87,  // 265: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	227, // 266: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	89,  // 267: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	91,  // 268: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	94,  // 269: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	228, // 270: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	229, // 271: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	230, // 272: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	231, // 273: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	232, // 274: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	233, // 275: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	234, // 276: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	96,  // 277: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	235, // 278: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	104, // 279: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	106, // 280: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	108, // 281: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	110, // 282: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	112, // 283: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	114, // 284: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	116, // 285: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	118, // 286: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	120, // 287: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	122, // 288: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	124, // 289: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	126, // 290: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	128, // 291: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	130, // 292: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	99,  // 293: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	132, // 294: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	134, // 295: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 296: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	139, // 297: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 298: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 299: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 300: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 301: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 302: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	236, // 303: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	237, // 304: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	238, // 305: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	239, // 306: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	240, // 307: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	241, // 308: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	242, // 309: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	102, // 310: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	243, // 311: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	244, // 312: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	245, // 313: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	246, // 314: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	247, // 315: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	248, // 316: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	249, // 317: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	250, // 318: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	251, // 319: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	225, // [225:320] is the sub-list for method output_type
+	130, // [130:225] is the sub-list for method input_type
+	130, // [130:130] is the sub-list for extension type_name
+	130, // [130:130] is the sub-list for extension extendee
+	0,   // [0:130] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -10512,7 +10673,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_volume_proto_init()
 	file_skep_control_v1_control_proto_msgTypes[36].OneofWrappers = []any{}
 	file_skep_control_v1_control_proto_msgTypes[95].OneofWrappers = []any{}
-	file_skep_control_v1_control_proto_msgTypes[139].OneofWrappers = []any{
+	file_skep_control_v1_control_proto_msgTypes[141].OneofWrappers = []any{
 		(*TrialChange_CreateNetwork)(nil),
 		(*TrialChange_CreateFile)(nil),
 		(*TrialChange_CreateService)(nil),
@@ -10524,8 +10685,8 @@ func file_skep_control_v1_control_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_control_v1_control_proto_rawDesc), len(file_skep_control_v1_control_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   147,
+			NumEnums:      2,
+			NumMessages:   149,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

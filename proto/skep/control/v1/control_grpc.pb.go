@@ -98,6 +98,7 @@ const (
 	Control_WatchEvents_FullMethodName          = "/skep.control.v1.Control/WatchEvents"
 	Control_GetUnlockKey_FullMethodName         = "/skep.control.v1.Control/GetUnlockKey"
 	Control_RotateUnlockKey_FullMethodName      = "/skep.control.v1.Control/RotateUnlockKey"
+	Control_ReserveUnlockKey_FullMethodName     = "/skep.control.v1.Control/ReserveUnlockKey"
 	Control_ReadAudit_FullMethodName            = "/skep.control.v1.Control/ReadAudit"
 	Control_GetRoot_FullMethodName              = "/skep.control.v1.Control/GetRoot"
 	Control_RotateRoot_FullMethodName           = "/skep.control.v1.Control/RotateRoot"
@@ -262,6 +263,8 @@ type ControlClient interface {
 	WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error)
 	GetUnlockKey(ctx context.Context, in *GetUnlockKeyRequest, opts ...grpc.CallOption) (*GetUnlockKeyResponse, error)
 	RotateUnlockKey(ctx context.Context, in *RotateUnlockKeyRequest, opts ...grpc.CallOption) (*RotateUnlockKeyResponse, error)
+	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder RotateUnlockKey.
+	ReserveUnlockKey(ctx context.Context, in *ReserveUnlockKeyRequest, opts ...grpc.CallOption) (*ReserveUnlockKeyResponse, error)
 	// Returns records of the audit trail. An export also contains the data that proves that
 	// the trail is complete.
 	ReadAudit(ctx context.Context, in *ReadAuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadAuditResponse], error)
@@ -1089,6 +1092,16 @@ func (c *controlClient) RotateUnlockKey(ctx context.Context, in *RotateUnlockKey
 	return out, nil
 }
 
+func (c *controlClient) ReserveUnlockKey(ctx context.Context, in *ReserveUnlockKeyRequest, opts ...grpc.CallOption) (*ReserveUnlockKeyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReserveUnlockKeyResponse)
+	err := c.cc.Invoke(ctx, Control_ReserveUnlockKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *controlClient) ReadAudit(ctx context.Context, in *ReadAuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadAuditResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &Control_ServiceDesc.Streams[9], Control_ReadAudit_FullMethodName, cOpts...)
@@ -1476,6 +1489,8 @@ type ControlServer interface {
 	WatchEvents(*WatchEventsRequest, grpc.ServerStreamingServer[WatchEventsResponse]) error
 	GetUnlockKey(context.Context, *GetUnlockKeyRequest) (*GetUnlockKeyResponse, error)
 	RotateUnlockKey(context.Context, *RotateUnlockKeyRequest) (*RotateUnlockKeyResponse, error)
+	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder RotateUnlockKey.
+	ReserveUnlockKey(context.Context, *ReserveUnlockKeyRequest) (*ReserveUnlockKeyResponse, error)
 	// Returns records of the audit trail. An export also contains the data that proves that
 	// the trail is complete.
 	ReadAudit(*ReadAuditRequest, grpc.ServerStreamingServer[ReadAuditResponse]) error
@@ -1742,6 +1757,9 @@ func (UnimplementedControlServer) GetUnlockKey(context.Context, *GetUnlockKeyReq
 }
 func (UnimplementedControlServer) RotateUnlockKey(context.Context, *RotateUnlockKeyRequest) (*RotateUnlockKeyResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RotateUnlockKey not implemented")
+}
+func (UnimplementedControlServer) ReserveUnlockKey(context.Context, *ReserveUnlockKeyRequest) (*ReserveUnlockKeyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReserveUnlockKey not implemented")
 }
 func (UnimplementedControlServer) ReadAudit(*ReadAuditRequest, grpc.ServerStreamingServer[ReadAuditResponse]) error {
 	return status.Error(codes.Unimplemented, "method ReadAudit not implemented")
@@ -3036,6 +3054,24 @@ func _Control_RotateUnlockKey_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Control_ReserveUnlockKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReserveUnlockKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ReserveUnlockKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ReserveUnlockKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ReserveUnlockKey(ctx, req.(*ReserveUnlockKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Control_ReadAudit_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ReadAuditRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -3690,6 +3726,10 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RotateUnlockKey",
 			Handler:    _Control_RotateUnlockKey_Handler,
+		},
+		{
+			MethodName: "ReserveUnlockKey",
+			Handler:    _Control_ReserveUnlockKey_Handler,
 		},
 		{
 			MethodName: "GetRoot",

@@ -25,8 +25,8 @@ const (
 // LoginAddress leads a machine without a certificate to a swarm. It contains no secret.
 type LoginAddress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// SHA-256 of the DER certificate of a root.
-	Root []byte `protobuf:"bytes,1,opt,name=root,proto3" json:"root,omitempty"`
+	// SHA-256 over the id of the swarm and one of its roots. Swarms can share a root.
+	Pin []byte `protobuf:"bytes,1,opt,name=pin,proto3" json:"pin,omitempty"`
 	// Addresses of managers, "host:port".
 	Managers      []string `protobuf:"bytes,2,rep,name=managers,proto3" json:"managers,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -63,9 +63,9 @@ func (*LoginAddress) Descriptor() ([]byte, []int) {
 	return file_skep_control_v1_login_proto_rawDescGZIP(), []int{0}
 }
 
-func (x *LoginAddress) GetRoot() []byte {
+func (x *LoginAddress) GetPin() []byte {
 	if x != nil {
-		return x.Root
+		return x.Pin
 	}
 	return nil
 }
@@ -80,7 +80,7 @@ func (x *LoginAddress) GetManagers() []string {
 type GetRootChainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in LoginAddress.
-	Root          []byte `protobuf:"bytes,1,opt,name=root,proto3" json:"root,omitempty"`
+	Pin           []byte `protobuf:"bytes,1,opt,name=pin,proto3" json:"pin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,18 +115,19 @@ func (*GetRootChainRequest) Descriptor() ([]byte, []int) {
 	return file_skep_control_v1_login_proto_rawDescGZIP(), []int{1}
 }
 
-func (x *GetRootChainRequest) GetRoot() []byte {
+func (x *GetRootChainRequest) GetPin() []byte {
 	if x != nil {
-		return x.Root
+		return x.Pin
 	}
 	return nil
 }
 
 type GetRootChainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The requested root and those after it, oldest first. The last one has no cross certificate. Empty: the swarm does not
+	// The root of the pin and those after it, oldest first. The last one has no cross certificate. Empty: the swarm does not
 	// know the root.
 	Chain         []*v1.RootLink `protobuf:"bytes,1,rep,name=chain,proto3" json:"chain,omitempty"`
+	Cluster       []byte         `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -164,6 +165,13 @@ func (*GetRootChainResponse) Descriptor() ([]byte, []int) {
 func (x *GetRootChainResponse) GetChain() []*v1.RootLink {
 	if x != nil {
 		return x.Chain
+	}
+	return nil
+}
+
+func (x *GetRootChainResponse) GetCluster() []byte {
+	if x != nil {
+		return x.Cluster
 	}
 	return nil
 }
@@ -1110,7 +1118,9 @@ func (x *AddLoginRuleRequest) GetRule() *v1.LoginRule {
 type AddLoginRuleResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id of the new rule, or of an equal one that the issuer had.
-	Id            []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Ids of the issuer's other rules with the same claims. Their roles still apply.
+	SameClaims    [][]byte `protobuf:"bytes,2,rep,name=same_claims,json=sameClaims,proto3" json:"same_claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1148,6 +1158,13 @@ func (*AddLoginRuleResponse) Descriptor() ([]byte, []int) {
 func (x *AddLoginRuleResponse) GetId() []byte {
 	if x != nil {
 		return x.Id
+	}
+	return nil
+}
+
+func (x *AddLoginRuleResponse) GetSameClaims() [][]byte {
+	if x != nil {
+		return x.SameClaims
 	}
 	return nil
 }
@@ -1254,14 +1271,15 @@ var File_skep_control_v1_login_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_login_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskep/control/v1/login.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\">\n" +
-	"\fLoginAddress\x12\x12\n" +
-	"\x04root\x18\x01 \x01(\fR\x04root\x12\x1a\n" +
-	"\bmanagers\x18\x02 \x03(\tR\bmanagers\")\n" +
-	"\x13GetRootChainRequest\x12\x12\n" +
-	"\x04root\x18\x01 \x01(\fR\x04root\"E\n" +
+	"\x1bskep/control/v1/login.proto\x12\x0fskep.control.v1\x1a\x1askep/model/v1/issuer.proto\x1a\x19skep/model/v1/model.proto\"<\n" +
+	"\fLoginAddress\x12\x10\n" +
+	"\x03pin\x18\x01 \x01(\fR\x03pin\x12\x1a\n" +
+	"\bmanagers\x18\x02 \x03(\tR\bmanagers\"'\n" +
+	"\x13GetRootChainRequest\x12\x10\n" +
+	"\x03pin\x18\x01 \x01(\fR\x03pin\"_\n" +
 	"\x14GetRootChainResponse\x12-\n" +
-	"\x05chain\x18\x01 \x03(\v2\x17.skep.model.v1.RootLinkR\x05chain\"\x11\n" +
+	"\x05chain\x18\x01 \x03(\v2\x17.skep.model.v1.RootLinkR\x05chain\x12\x18\n" +
+	"\acluster\x18\x02 \x01(\fR\acluster\"\x11\n" +
 	"\x0fGetLoginRequest\"\x9a\x01\n" +
 	"\x10GetLoginResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x123\n" +
@@ -1316,9 +1334,11 @@ const file_skep_control_v1_login_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +
 	"\x03ref\x18\x02 \x01(\tR\x03ref\x12,\n" +
-	"\x04rule\x18\x03 \x01(\v2\x18.skep.model.v1.LoginRuleR\x04rule\"&\n" +
+	"\x04rule\x18\x03 \x01(\v2\x18.skep.model.v1.LoginRuleR\x04rule\"G\n" +
 	"\x14AddLoginRuleResponse\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\"]\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1f\n" +
+	"\vsame_claims\x18\x02 \x03(\fR\n" +
+	"sameClaims\"]\n" +
 	"\x16RemoveLoginRuleRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x10\n" +

@@ -1566,7 +1566,7 @@ func (x RenewalWait_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RenewalWait_Verdict.Descriptor instead.
 func (RenewalWait_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19, 0}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20, 0}
 }
 
 // Meta describes when an object was written. Managers set it when they apply a log entry.
@@ -1696,9 +1696,11 @@ type Cluster struct {
 	// ended, the managers create no task of such a service. Apply sets it, from feature level 2.
 	FormerLeases bool `protobuf:"varint,35,opt,name=former_leases,json=formerLeases,proto3" json:"former_leases,omitempty"`
 	// Results of scheduled backups. Absent: the cluster has never had a schedule. From feature level 3.
-	Backups       *BackupStatus `protobuf:"bytes,36,opt,name=backups,proto3" json:"backups,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Backups *BackupStatus `protobuf:"bytes,36,opt,name=backups,proto3" json:"backups,omitempty"`
+	// The job that may write the unlock key to its place. Absent: none. From feature level 4.
+	UnlockKeyReservation *UnlockKeyReservation `protobuf:"bytes,37,opt,name=unlock_key_reservation,json=unlockKeyReservation,proto3" json:"unlock_key_reservation,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -1899,6 +1901,66 @@ func (x *Cluster) GetBackups() *BackupStatus {
 	return nil
 }
 
+func (x *Cluster) GetUnlockKeyReservation() *UnlockKeyReservation {
+	if x != nil {
+		return x.UnlockKeyReservation
+	}
+	return nil
+}
+
+type UnlockKeyReservation struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   []byte                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// Log time from which another job can take it.
+	Until         int64 `protobuf:"varint,2,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnlockKeyReservation) Reset() {
+	*x = UnlockKeyReservation{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnlockKeyReservation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnlockKeyReservation) ProtoMessage() {}
+
+func (x *UnlockKeyReservation) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnlockKeyReservation.ProtoReflect.Descriptor instead.
+func (*UnlockKeyReservation) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *UnlockKeyReservation) GetJob() []byte {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *UnlockKeyReservation) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
 // Condemnation is a recovery from compromised managers: the leader replaces every key and
 // token that they had. It continues after the caller disconnects and after a change of
 // leader. Until it ends, the cluster has no default join tokens. The message contains no
@@ -1933,7 +1995,7 @@ type Condemnation struct {
 
 func (x *Condemnation) Reset() {
 	*x = Condemnation{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[2]
+	mi := &file_skep_model_v1_model_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2007,7 @@ func (x *Condemnation) String() string {
 func (*Condemnation) ProtoMessage() {}
 
 func (x *Condemnation) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[2]
+	mi := &file_skep_model_v1_model_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2020,7 @@ func (x *Condemnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condemnation.ProtoReflect.Descriptor instead.
 func (*Condemnation) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{2}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Condemnation) GetId() []byte {
@@ -2059,7 +2121,7 @@ type Condemned struct {
 
 func (x *Condemned) Reset() {
 	*x = Condemned{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[3]
+	mi := &file_skep_model_v1_model_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2071,7 +2133,7 @@ func (x *Condemned) String() string {
 func (*Condemned) ProtoMessage() {}
 
 func (x *Condemned) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[3]
+	mi := &file_skep_model_v1_model_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2084,7 +2146,7 @@ func (x *Condemned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condemned.ProtoReflect.Descriptor instead.
 func (*Condemned) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{3}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Condemned) GetNode() []byte {
@@ -2126,7 +2188,7 @@ type CondemnationEnd struct {
 
 func (x *CondemnationEnd) Reset() {
 	*x = CondemnationEnd{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[4]
+	mi := &file_skep_model_v1_model_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2200,7 @@ func (x *CondemnationEnd) String() string {
 func (*CondemnationEnd) ProtoMessage() {}
 
 func (x *CondemnationEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[4]
+	mi := &file_skep_model_v1_model_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2213,7 @@ func (x *CondemnationEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CondemnationEnd.ProtoReflect.Descriptor instead.
 func (*CondemnationEnd) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{4}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CondemnationEnd) GetId() []byte {
@@ -2228,7 +2290,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	mi := &file_skep_model_v1_model_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2302,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[5]
+	mi := &file_skep_model_v1_model_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2315,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{5}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DataKey) GetActive() uint32 {
@@ -2315,7 +2377,7 @@ type KeyHolder struct {
 
 func (x *KeyHolder) Reset() {
 	*x = KeyHolder{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[6]
+	mi := &file_skep_model_v1_model_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2327,7 +2389,7 @@ func (x *KeyHolder) String() string {
 func (*KeyHolder) ProtoMessage() {}
 
 func (x *KeyHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[6]
+	mi := &file_skep_model_v1_model_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2340,7 +2402,7 @@ func (x *KeyHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHolder.ProtoReflect.Descriptor instead.
 func (*KeyHolder) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{6}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *KeyHolder) GetNode() []byte {
@@ -2434,7 +2496,7 @@ type ClusterSpec struct {
 
 func (x *ClusterSpec) Reset() {
 	*x = ClusterSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[7]
+	mi := &file_skep_model_v1_model_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2446,7 +2508,7 @@ func (x *ClusterSpec) String() string {
 func (*ClusterSpec) ProtoMessage() {}
 
 func (x *ClusterSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[7]
+	mi := &file_skep_model_v1_model_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2459,7 +2521,7 @@ func (x *ClusterSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterSpec.ProtoReflect.Descriptor instead.
 func (*ClusterSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{7}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ClusterSpec) GetName() string {
@@ -2652,7 +2714,7 @@ type NetworkSettings struct {
 
 func (x *NetworkSettings) Reset() {
 	*x = NetworkSettings{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[8]
+	mi := &file_skep_model_v1_model_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2664,7 +2726,7 @@ func (x *NetworkSettings) String() string {
 func (*NetworkSettings) ProtoMessage() {}
 
 func (x *NetworkSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[8]
+	mi := &file_skep_model_v1_model_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2677,7 +2739,7 @@ func (x *NetworkSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSettings.ProtoReflect.Descriptor instead.
 func (*NetworkSettings) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{8}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NetworkSettings) GetEncryption() DataPathEncryption {
@@ -2760,7 +2822,7 @@ type RootCA struct {
 
 func (x *RootCA) Reset() {
 	*x = RootCA{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[9]
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2772,7 +2834,7 @@ func (x *RootCA) String() string {
 func (*RootCA) ProtoMessage() {}
 
 func (x *RootCA) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[9]
+	mi := &file_skep_model_v1_model_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2785,7 +2847,7 @@ func (x *RootCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootCA.ProtoReflect.Descriptor instead.
 func (*RootCA) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{9}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RootCA) GetCertificates() [][]byte {
@@ -2878,7 +2940,7 @@ type RootLink struct {
 
 func (x *RootLink) Reset() {
 	*x = RootLink{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2952,7 @@ func (x *RootLink) String() string {
 func (*RootLink) ProtoMessage() {}
 
 func (x *RootLink) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[10]
+	mi := &file_skep_model_v1_model_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2965,7 @@ func (x *RootLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootLink.ProtoReflect.Descriptor instead.
 func (*RootLink) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{10}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RootLink) GetCertificate() []byte {
@@ -2939,7 +3001,7 @@ type ExternalCA struct {
 
 func (x *ExternalCA) Reset() {
 	*x = ExternalCA{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3013,7 @@ func (x *ExternalCA) String() string {
 func (*ExternalCA) ProtoMessage() {}
 
 func (x *ExternalCA) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[11]
+	mi := &file_skep_model_v1_model_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3026,7 @@ func (x *ExternalCA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalCA.ProtoReflect.Descriptor instead.
 func (*ExternalCA) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{11}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExternalCA) GetUrl() string {
@@ -3012,7 +3074,7 @@ type ExternalHealth struct {
 
 func (x *ExternalHealth) Reset() {
 	*x = ExternalHealth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3024,7 +3086,7 @@ func (x *ExternalHealth) String() string {
 func (*ExternalHealth) ProtoMessage() {}
 
 func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[12]
+	mi := &file_skep_model_v1_model_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3037,7 +3099,7 @@ func (x *ExternalHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExternalHealth.ProtoReflect.Descriptor instead.
 func (*ExternalHealth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{12}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExternalHealth) GetUrl() string {
@@ -3106,7 +3168,7 @@ type RootRotation struct {
 
 func (x *RootRotation) Reset() {
 	*x = RootRotation{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3180,7 @@ func (x *RootRotation) String() string {
 func (*RootRotation) ProtoMessage() {}
 
 func (x *RootRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[13]
+	mi := &file_skep_model_v1_model_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3193,7 @@ func (x *RootRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotation.ProtoReflect.Descriptor instead.
 func (*RootRotation) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{13}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RootRotation) GetId() []byte {
@@ -3236,7 +3298,7 @@ type RootKey struct {
 
 func (x *RootKey) Reset() {
 	*x = RootKey{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3248,7 +3310,7 @@ func (x *RootKey) String() string {
 func (*RootKey) ProtoMessage() {}
 
 func (x *RootKey) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[14]
+	mi := &file_skep_model_v1_model_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3261,7 +3323,7 @@ func (x *RootKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootKey.ProtoReflect.Descriptor instead.
 func (*RootKey) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{14}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RootKey) GetCertificate() []byte {
@@ -3314,7 +3376,7 @@ type FormerRoot struct {
 
 func (x *FormerRoot) Reset() {
 	*x = FormerRoot{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3326,7 +3388,7 @@ func (x *FormerRoot) String() string {
 func (*FormerRoot) ProtoMessage() {}
 
 func (x *FormerRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[15]
+	mi := &file_skep_model_v1_model_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3339,7 +3401,7 @@ func (x *FormerRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerRoot.ProtoReflect.Descriptor instead.
 func (*FormerRoot) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{15}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FormerRoot) GetCertificate() []byte {
@@ -3380,7 +3442,7 @@ type RootRotationEnd struct {
 
 func (x *RootRotationEnd) Reset() {
 	*x = RootRotationEnd{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3454,7 @@ func (x *RootRotationEnd) String() string {
 func (*RootRotationEnd) ProtoMessage() {}
 
 func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[16]
+	mi := &file_skep_model_v1_model_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3467,7 @@ func (x *RootRotationEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootRotationEnd.ProtoReflect.Descriptor instead.
 func (*RootRotationEnd) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{16}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RootRotationEnd) GetId() []byte {
@@ -3467,7 +3529,7 @@ type RootStraggler struct {
 
 func (x *RootStraggler) Reset() {
 	*x = RootStraggler{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3541,7 @@ func (x *RootStraggler) String() string {
 func (*RootStraggler) ProtoMessage() {}
 
 func (x *RootStraggler) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[17]
+	mi := &file_skep_model_v1_model_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3554,7 @@ func (x *RootStraggler) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RootStraggler.ProtoReflect.Descriptor instead.
 func (*RootStraggler) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{17}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RootStraggler) GetNode() []byte {
@@ -3577,7 +3639,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +3651,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[18]
+	mi := &file_skep_model_v1_model_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +3664,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{18}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Node) GetMeta() *Meta {
@@ -3771,7 +3833,7 @@ type RenewalWait struct {
 
 func (x *RenewalWait) Reset() {
 	*x = RenewalWait{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3783,7 +3845,7 @@ func (x *RenewalWait) String() string {
 func (*RenewalWait) ProtoMessage() {}
 
 func (x *RenewalWait) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[19]
+	mi := &file_skep_model_v1_model_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +3858,7 @@ func (x *RenewalWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewalWait.ProtoReflect.Descriptor instead.
 func (*RenewalWait) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{19}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RenewalWait) GetKey() []byte {
@@ -3857,7 +3919,7 @@ type NodeSpec struct {
 
 func (x *NodeSpec) Reset() {
 	*x = NodeSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +3931,7 @@ func (x *NodeSpec) String() string {
 func (*NodeSpec) ProtoMessage() {}
 
 func (x *NodeSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[20]
+	mi := &file_skep_model_v1_model_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +3944,7 @@ func (x *NodeSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSpec.ProtoReflect.Descriptor instead.
 func (*NodeSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{20}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeSpec) GetName() string {
@@ -3977,7 +4039,7 @@ type NodeDescription struct {
 
 func (x *NodeDescription) Reset() {
 	*x = NodeDescription{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4051,7 @@ func (x *NodeDescription) String() string {
 func (*NodeDescription) ProtoMessage() {}
 
 func (x *NodeDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[21]
+	mi := &file_skep_model_v1_model_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4064,7 @@ func (x *NodeDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDescription.ProtoReflect.Descriptor instead.
 func (*NodeDescription) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NodeDescription) GetHostname() string {
@@ -4180,7 +4242,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4192,7 +4254,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[22]
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4205,7 +4267,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -4276,7 +4338,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4350,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4363,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -4432,7 +4494,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4444,7 +4506,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4457,7 +4519,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -4507,7 +4569,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4519,7 +4581,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4532,7 +4594,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -4631,7 +4693,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4643,7 +4705,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4656,7 +4718,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -4737,7 +4799,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4749,7 +4811,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4762,7 +4824,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Claim) GetKind() string {
@@ -4820,7 +4882,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +4894,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +4907,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -4932,7 +4994,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4944,7 +5006,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4957,7 +5019,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5003,7 +5065,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5015,7 +5077,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5028,7 +5090,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5097,7 +5159,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5171,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5184,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5184,7 +5246,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5196,7 +5258,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5209,7 +5271,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -5280,7 +5342,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5292,7 +5354,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5305,7 +5367,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -5375,7 +5437,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5449,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5462,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -5548,7 +5610,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5560,7 +5622,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5573,7 +5635,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -5641,7 +5703,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5653,7 +5715,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5666,7 +5728,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -5818,7 +5880,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5830,7 +5892,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5843,7 +5905,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -5877,7 +5939,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5889,7 +5951,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5902,7 +5964,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -5921,7 +5983,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5933,7 +5995,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5946,7 +6008,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -5973,7 +6035,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5985,7 +6047,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5998,7 +6060,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6079,7 +6141,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6091,7 +6153,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6104,7 +6166,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6156,7 +6218,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6168,7 +6230,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6181,7 +6243,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6235,7 +6297,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6247,7 +6309,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6260,7 +6322,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6330,7 +6392,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6404,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6417,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -6447,7 +6509,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6459,7 +6521,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6472,7 +6534,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -6505,7 +6567,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6579,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6592,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -6587,7 +6649,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6599,7 +6661,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6612,7 +6674,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -6688,7 +6750,7 @@ type ContainerSpec struct {
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6700,7 +6762,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6713,7 +6775,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -6908,7 +6970,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6920,7 +6982,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6933,7 +6995,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -6968,7 +7030,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6980,7 +7042,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6993,7 +7055,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Ulimit) GetName() string {
@@ -7058,7 +7120,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7132,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7145,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7248,7 +7310,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7260,7 +7322,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7273,7 +7335,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Task) GetId() []byte {
@@ -7434,7 +7496,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7446,7 +7508,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7459,7 +7521,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -7524,7 +7586,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7536,7 +7598,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7549,7 +7611,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -7641,7 +7703,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7715,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7728,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -7717,7 +7779,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +7791,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7742,7 +7804,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Grant) GetTeam() string {
@@ -7806,7 +7868,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7818,7 +7880,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7831,7 +7893,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -7987,7 +8049,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8061,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +8074,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8075,7 +8137,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xf1\a\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xcc\b\n" +
 	"\aCluster\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x18\n" +
@@ -8104,7 +8166,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"history_at\x18! \x01(\x03R\thistoryAt\x12#\n" +
 	"\rlongest_lease\x18\" \x01(\x03R\flongestLease\x12#\n" +
 	"\rformer_leases\x18# \x01(\bR\fformerLeases\x125\n" +
-	"\abackups\x18$ \x01(\v2\x1b.skep.model.v1.BackupStatusR\abackupsJ\x04\b\x11\x10\x1e\"\x93\x03\n" +
+	"\abackups\x18$ \x01(\v2\x1b.skep.model.v1.BackupStatusR\abackups\x12Y\n" +
+	"\x16unlock_key_reservation\x18% \x01(\v2#.skep.model.v1.UnlockKeyReservationR\x14unlockKeyReservationJ\x04\b\x11\x10\x1e\">\n" +
+	"\x14UnlockKeyReservation\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\fR\x03job\x12\x14\n" +
+	"\x05until\x18\x02 \x01(\x03R\x05until\"\x93\x03\n" +
 	"\fCondemnation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12.\n" +
 	"\x05nodes\x18\x02 \x03(\v2\x18.skep.model.v1.CondemnedR\x05nodes\x123\n" +
@@ -8907,266 +8973,268 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 }
 
 var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_skep_model_v1_model_proto_goTypes = []any{
-	(Role)(0),                 // 0: skep.model.v1.Role
-	(Availability)(0),         // 1: skep.model.v1.Availability
-	(Membership)(0),           // 2: skep.model.v1.Membership
-	(CondemnationStep)(0),     // 3: skep.model.v1.CondemnationStep
-	(DataPathEncryption)(0),   // 4: skep.model.v1.DataPathEncryption
-	(DefaultNetwork)(0),       // 5: skep.model.v1.DefaultNetwork
-	(ExpiredRenewal)(0),       // 6: skep.model.v1.ExpiredRenewal
-	(RootPhase)(0),            // 7: skep.model.v1.RootPhase
-	(StragglerPolicy)(0),      // 8: skep.model.v1.StragglerPolicy
-	(RootOutcome)(0),          // 9: skep.model.v1.RootOutcome
-	(NodeState)(0),            // 10: skep.model.v1.NodeState
-	(NodeConditionType)(0),    // 11: skep.model.v1.NodeConditionType
-	(Farewell)(0),             // 12: skep.model.v1.Farewell
-	(MemberKind)(0),           // 13: skep.model.v1.MemberKind
-	(FileKind)(0),             // 14: skep.model.v1.FileKind
-	(PortProtocol)(0),         // 15: skep.model.v1.PortProtocol
-	(EndpointMode)(0),         // 16: skep.model.v1.EndpointMode
-	(UpdateOrder)(0),          // 17: skep.model.v1.UpdateOrder
-	(FailureAction)(0),        // 18: skep.model.v1.FailureAction
-	(UpdateWait)(0),           // 19: skep.model.v1.UpdateWait
-	(RestartCondition)(0),     // 20: skep.model.v1.RestartCondition
-	(UpdateState)(0),          // 21: skep.model.v1.UpdateState
-	(MountType)(0),            // 22: skep.model.v1.MountType
-	(TaskState)(0),            // 23: skep.model.v1.TaskState
-	(UserRole)(0),             // 24: skep.model.v1.UserRole
-	(TokenEnd)(0),             // 25: skep.model.v1.TokenEnd
-	(TokenVerdict)(0),         // 26: skep.model.v1.TokenVerdict
-	(RenewalWait_Verdict)(0),  // 27: skep.model.v1.RenewalWait.Verdict
-	(*Meta)(nil),              // 28: skep.model.v1.Meta
-	(*Cluster)(nil),           // 29: skep.model.v1.Cluster
-	(*Condemnation)(nil),      // 30: skep.model.v1.Condemnation
-	(*Condemned)(nil),         // 31: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),   // 32: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),           // 33: skep.model.v1.DataKey
-	(*KeyHolder)(nil),         // 34: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),       // 35: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),   // 36: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),            // 37: skep.model.v1.RootCA
-	(*RootLink)(nil),          // 38: skep.model.v1.RootLink
-	(*ExternalCA)(nil),        // 39: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),    // 40: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),      // 41: skep.model.v1.RootRotation
-	(*RootKey)(nil),           // 42: skep.model.v1.RootKey
-	(*FormerRoot)(nil),        // 43: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),   // 44: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),     // 45: skep.model.v1.RootStraggler
-	(*Node)(nil),              // 46: skep.model.v1.Node
-	(*RenewalWait)(nil),       // 47: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),          // 48: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),   // 49: skep.model.v1.NodeDescription
-	(*Resources)(nil),         // 50: skep.model.v1.Resources
-	(*NodeStatus)(nil),        // 51: skep.model.v1.NodeStatus
-	(*NodeCondition)(nil),     // 52: skep.model.v1.NodeCondition
-	(*Certificate)(nil),       // 53: skep.model.v1.Certificate
-	(*Member)(nil),            // 54: skep.model.v1.Member
-	(*Claim)(nil),             // 55: skep.model.v1.Claim
-	(*File)(nil),              // 56: skep.model.v1.File
-	(*FileSpec)(nil),          // 57: skep.model.v1.FileSpec
-	(*FileReference)(nil),     // 58: skep.model.v1.FileReference
-	(*Network)(nil),           // 59: skep.model.v1.Network
-	(*NetworkSpec)(nil),       // 60: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),        // 61: skep.model.v1.Attachment
-	(*Service)(nil),           // 62: skep.model.v1.Service
-	(*RegistryAuth)(nil),      // 63: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),       // 64: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),     // 65: skep.model.v1.PublishedPort
-	(*Replicated)(nil),        // 66: skep.model.v1.Replicated
-	(*Global)(nil),            // 67: skep.model.v1.Global
-	(*UpdateConfig)(nil),      // 68: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),     // 69: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),      // 70: skep.model.v1.UpdateStatus
-	(*Revision)(nil),          // 71: skep.model.v1.Revision
-	(*TaskTemplate)(nil),      // 72: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil), // 73: skep.model.v1.NetworkMembership
-	(*Limits)(nil),            // 74: skep.model.v1.Limits
-	(*Placement)(nil),         // 75: skep.model.v1.Placement
-	(*ContainerSpec)(nil),     // 76: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),         // 77: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),            // 78: skep.model.v1.Ulimit
-	(*Mount)(nil),             // 79: skep.model.v1.Mount
-	(*Task)(nil),              // 80: skep.model.v1.Task
-	(*TaskStatus)(nil),        // 81: skep.model.v1.TaskStatus
-	(*User)(nil),              // 82: skep.model.v1.User
-	(*Login)(nil),             // 83: skep.model.v1.Login
-	(*Grant)(nil),             // 84: skep.model.v1.Grant
-	(*JoinToken)(nil),         // 85: skep.model.v1.JoinToken
-	(*TokenUse)(nil),          // 86: skep.model.v1.TokenUse
-	nil,                       // 87: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                       // 88: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                       // 89: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                       // 90: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                       // 91: skep.model.v1.Resources.GenericEntry
-	nil,                       // 92: skep.model.v1.FileSpec.LabelsEntry
-	nil,                       // 93: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                       // 94: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                       // 95: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                       // 96: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                       // 97: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                       // 98: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                       // 99: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                       // 100: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                       // 101: skep.model.v1.Login.ClaimsEntry
-	nil,                       // 102: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),      // 103: skep.model.v1.BackupStatus
-	(WitnessMode)(0),          // 104: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),    // 105: skep.model.v1.BackupSchedule
-	(*FileRotation)(nil),      // 106: skep.model.v1.FileRotation
-	(*JobStatus)(nil),         // 107: skep.model.v1.JobStatus
-	(*TaskMove)(nil),          // 108: skep.model.v1.TaskMove
-	(*ReplicatedJob)(nil),     // 109: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),         // 110: skep.model.v1.GlobalJob
-	(*Schedule)(nil),          // 111: skep.model.v1.Schedule
-	(*LogDriver)(nil),         // 112: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),       // 113: skep.model.v1.HealthCheck
-	(*Device)(nil),            // 114: skep.model.v1.Device
-	(BindRecursion)(0),        // 115: skep.model.v1.BindRecursion
-	(TaskRole)(0),             // 116: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),        // 117: skep.model.v1.SlotMemory
+	(Role)(0),                    // 0: skep.model.v1.Role
+	(Availability)(0),            // 1: skep.model.v1.Availability
+	(Membership)(0),              // 2: skep.model.v1.Membership
+	(CondemnationStep)(0),        // 3: skep.model.v1.CondemnationStep
+	(DataPathEncryption)(0),      // 4: skep.model.v1.DataPathEncryption
+	(DefaultNetwork)(0),          // 5: skep.model.v1.DefaultNetwork
+	(ExpiredRenewal)(0),          // 6: skep.model.v1.ExpiredRenewal
+	(RootPhase)(0),               // 7: skep.model.v1.RootPhase
+	(StragglerPolicy)(0),         // 8: skep.model.v1.StragglerPolicy
+	(RootOutcome)(0),             // 9: skep.model.v1.RootOutcome
+	(NodeState)(0),               // 10: skep.model.v1.NodeState
+	(NodeConditionType)(0),       // 11: skep.model.v1.NodeConditionType
+	(Farewell)(0),                // 12: skep.model.v1.Farewell
+	(MemberKind)(0),              // 13: skep.model.v1.MemberKind
+	(FileKind)(0),                // 14: skep.model.v1.FileKind
+	(PortProtocol)(0),            // 15: skep.model.v1.PortProtocol
+	(EndpointMode)(0),            // 16: skep.model.v1.EndpointMode
+	(UpdateOrder)(0),             // 17: skep.model.v1.UpdateOrder
+	(FailureAction)(0),           // 18: skep.model.v1.FailureAction
+	(UpdateWait)(0),              // 19: skep.model.v1.UpdateWait
+	(RestartCondition)(0),        // 20: skep.model.v1.RestartCondition
+	(UpdateState)(0),             // 21: skep.model.v1.UpdateState
+	(MountType)(0),               // 22: skep.model.v1.MountType
+	(TaskState)(0),               // 23: skep.model.v1.TaskState
+	(UserRole)(0),                // 24: skep.model.v1.UserRole
+	(TokenEnd)(0),                // 25: skep.model.v1.TokenEnd
+	(TokenVerdict)(0),            // 26: skep.model.v1.TokenVerdict
+	(RenewalWait_Verdict)(0),     // 27: skep.model.v1.RenewalWait.Verdict
+	(*Meta)(nil),                 // 28: skep.model.v1.Meta
+	(*Cluster)(nil),              // 29: skep.model.v1.Cluster
+	(*UnlockKeyReservation)(nil), // 30: skep.model.v1.UnlockKeyReservation
+	(*Condemnation)(nil),         // 31: skep.model.v1.Condemnation
+	(*Condemned)(nil),            // 32: skep.model.v1.Condemned
+	(*CondemnationEnd)(nil),      // 33: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 34: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 35: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 36: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 37: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 38: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 39: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 40: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 41: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 42: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 43: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 44: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 45: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 46: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 47: skep.model.v1.Node
+	(*RenewalWait)(nil),          // 48: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 49: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 50: skep.model.v1.NodeDescription
+	(*Resources)(nil),            // 51: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 52: skep.model.v1.NodeStatus
+	(*NodeCondition)(nil),        // 53: skep.model.v1.NodeCondition
+	(*Certificate)(nil),          // 54: skep.model.v1.Certificate
+	(*Member)(nil),               // 55: skep.model.v1.Member
+	(*Claim)(nil),                // 56: skep.model.v1.Claim
+	(*File)(nil),                 // 57: skep.model.v1.File
+	(*FileSpec)(nil),             // 58: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 59: skep.model.v1.FileReference
+	(*Network)(nil),              // 60: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 61: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 62: skep.model.v1.Attachment
+	(*Service)(nil),              // 63: skep.model.v1.Service
+	(*RegistryAuth)(nil),         // 64: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 65: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 66: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 67: skep.model.v1.Replicated
+	(*Global)(nil),               // 68: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 69: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 70: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 71: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 72: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 73: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 74: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 75: skep.model.v1.Limits
+	(*Placement)(nil),            // 76: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 77: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 78: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 79: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 80: skep.model.v1.Mount
+	(*Task)(nil),                 // 81: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 82: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 83: skep.model.v1.User
+	(*Login)(nil),                // 84: skep.model.v1.Login
+	(*Grant)(nil),                // 85: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 86: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 87: skep.model.v1.TokenUse
+	nil,                          // 88: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 89: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 90: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 91: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 92: skep.model.v1.Resources.GenericEntry
+	nil,                          // 93: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 94: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 95: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 96: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 97: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 98: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 99: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 100: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 101: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 102: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 103: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 104: skep.model.v1.BackupStatus
+	(WitnessMode)(0),             // 105: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 106: skep.model.v1.BackupSchedule
+	(*FileRotation)(nil),         // 107: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 108: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 109: skep.model.v1.TaskMove
+	(*ReplicatedJob)(nil),        // 110: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 111: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 112: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 113: skep.model.v1.LogDriver
+	(*HealthCheck)(nil),          // 114: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 115: skep.model.v1.Device
+	(BindRecursion)(0),           // 116: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 117: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 118: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	35,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	37,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	33,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	34,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
-	30,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	32,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	103, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
-	31,  // 8: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
-	3,   // 9: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
-	8,   // 10: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	31,  // 11: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	45,  // 12: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	87,  // 13: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	36,  // 14: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 15: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	104, // 16: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	105, // 17: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
-	4,   // 18: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 19: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	41,  // 20: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	43,  // 21: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	44,  // 22: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	39,  // 23: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	40,  // 24: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	38,  // 25: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
-	7,   // 26: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	42,  // 27: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	42,  // 28: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 29: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	39,  // 30: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 31: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	45,  // 32: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	28,  // 33: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	48,  // 34: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 35: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 36: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	49,  // 37: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	51,  // 38: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	53,  // 39: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	53,  // 40: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	47,  // 41: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	27,  // 42: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	88,  // 43: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 44: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 45: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	50,  // 46: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	89,  // 47: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	90,  // 48: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	91,  // 49: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 50: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 51: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	52,  // 52: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 53: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 54: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	28,  // 55: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 56: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	28,  // 57: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 58: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	57,  // 59: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	106, // 60: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	92,  // 61: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	28,  // 62: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	60,  // 63: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	93,  // 64: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	94,  // 65: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	28,  // 66: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	64,  // 67: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	70,  // 68: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	63,  // 69: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	61,  // 70: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	107, // 71: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	108, // 72: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	95,  // 73: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	96,  // 74: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	66,  // 75: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	67,  // 76: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	109, // 77: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	110, // 78: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	68,  // 79: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	68,  // 80: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	69,  // 81: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 82: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	65,  // 83: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	111, // 84: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 85: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 86: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 87: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 88: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 89: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 90: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	28,  // 91: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	72,  // 92: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	76,  // 93: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	50,  // 94: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	74,  // 95: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	75,  // 96: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	73,  // 97: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	65,  // 98: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	58,  // 99: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	58,  // 100: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	112, // 101: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	97,  // 102: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	79,  // 103: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	98,  // 104: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	78,  // 105: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	77,  // 106: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	113, // 107: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	114, // 108: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 109: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	99,  // 110: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	100, // 111: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	115, // 112: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	23,  // 113: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	81,  // 114: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	61,  // 115: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	116, // 116: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	117, // 117: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	23,  // 118: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	28,  // 119: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	24,  // 120: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	53,  // 121: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	53,  // 122: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	84,  // 123: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	83,  // 124: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	101, // 125: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	24,  // 126: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	28,  // 127: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 128: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	102, // 129: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	86,  // 130: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 131: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 132: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	36,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	38,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	34,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	35,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	31,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
+	33,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	104, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	30,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
+	32,  // 9: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	3,   // 10: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
+	8,   // 11: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	32,  // 12: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	46,  // 13: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	88,  // 14: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	37,  // 15: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 16: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	105, // 17: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	106, // 18: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	4,   // 19: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 20: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	42,  // 21: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	44,  // 22: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	45,  // 23: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	40,  // 24: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	41,  // 25: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	39,  // 26: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 27: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	43,  // 28: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	43,  // 29: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 30: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	40,  // 31: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 32: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	46,  // 33: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	28,  // 34: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	49,  // 35: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 36: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 37: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	50,  // 38: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	52,  // 39: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	54,  // 40: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	54,  // 41: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	48,  // 42: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	27,  // 43: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	89,  // 44: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 45: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 46: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	51,  // 47: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	90,  // 48: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	91,  // 49: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	92,  // 50: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 51: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 52: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	53,  // 53: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	11,  // 54: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 55: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	28,  // 56: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 57: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	28,  // 58: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 59: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	58,  // 60: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	107, // 61: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	93,  // 62: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	28,  // 63: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	61,  // 64: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	94,  // 65: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	95,  // 66: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	28,  // 67: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	65,  // 68: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	71,  // 69: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	64,  // 70: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	62,  // 71: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	108, // 72: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	109, // 73: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	96,  // 74: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	97,  // 75: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	67,  // 76: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	68,  // 77: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	110, // 78: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	111, // 79: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	69,  // 80: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	69,  // 81: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	70,  // 82: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 83: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	66,  // 84: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	112, // 85: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 86: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 87: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 88: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 89: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 90: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 91: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	28,  // 92: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	73,  // 93: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	77,  // 94: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	51,  // 95: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	75,  // 96: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	76,  // 97: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	74,  // 98: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	66,  // 99: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	59,  // 100: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	59,  // 101: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	113, // 102: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	98,  // 103: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	80,  // 104: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	99,  // 105: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	79,  // 106: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	78,  // 107: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	114, // 108: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	115, // 109: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 110: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	100, // 111: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	101, // 112: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	116, // 113: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	23,  // 114: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	82,  // 115: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	62,  // 116: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	117, // 117: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	118, // 118: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	23,  // 119: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	28,  // 120: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	24,  // 121: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	54,  // 122: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	54,  // 123: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	85,  // 124: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	84,  // 125: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	102, // 126: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	24,  // 127: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	28,  // 128: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 129: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	103, // 130: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	87,  // 131: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	25,  // 132: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	26,  // 133: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	134, // [134:134] is the sub-list for method output_type
+	134, // [134:134] is the sub-list for method input_type
+	134, // [134:134] is the sub-list for extension type_name
+	134, // [134:134] is the sub-list for extension extendee
+	0,   // [0:134] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9185,22 +9253,22 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_rotation_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[30].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[36].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[31].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[37].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[46].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[53].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[47].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[54].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
 			NumEnums:      28,
-			NumMessages:   75,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
