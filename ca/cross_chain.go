@@ -1,5 +1,9 @@
 package ca
 
+// MaxPreviousRoots limits the previous roots from which cross certificates lead to the
+// present root.
+const MaxPreviousRoots = 3
+
 // A PreviousRoot is a previous root with the cross certificate that leads from it to the next
 // root.
 type PreviousRoot struct {

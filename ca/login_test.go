@@ -19,7 +19,7 @@ func rootChain(t *testing.T, n int) (chain []*modelv1.RootLink, firstKey sealed.
 	t.Helper()
 	var lastKey sealed.Secret
 	for i := range n {
-		der, key, err := issue.NextRoot(id.ID{1}, time.Now(), time.Now())
+		der, key, err := issue.NextRoot(id.ID{1}, nil, time.Now())
 		if err == nil && i > 0 {
 			chain[i-1].Cross, err = issue.Cross(chain[i-1].GetCertificate(), lastKey, der)
 		}

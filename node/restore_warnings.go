@@ -33,6 +33,9 @@ func (n *Node) restoreWarnings(snap *store.Snapshot, now time.Time) (warnings []
 		warnings = append(warnings, `the rules for logins are those of the backup, even if they were removed after it: check them with "ctl issuer ls" and "ctl issuer inspect"`)
 		break
 	}
+	if snap.Cluster().GetSpec().GetAutolock() {
+		warnings = append(warnings, `the unlock key is that of the backup, even if it was rotated after it: store the key of "ctl swarm unlock-key" before this manager restarts`)
+	}
 	if next := clusterspec.NextRootRotation(snap.Cluster()); !next.IsZero() && !now.Before(next) {
 		warnings = append(warnings, `a scheduled root rotation begins now, and waits for each node of the backup: remove lost ones with "ctl node rm"`)
 	}

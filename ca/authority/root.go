@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -34,11 +33,7 @@ type NextRootRequest struct {
 func (s *Server) NextRoot(ctx context.Context, n NextRootRequest, now time.Time) (to *modelv1.RootKey, cross []byte, err error) {
 	to = n.To
 	if to == nil {
-		from, err := x509.ParseCertificate(n.From.GetCertificate())
-		if err != nil {
-			return nil, nil, fmt.Errorf("current root: %w", err)
-		}
-		der, key, err := issue.NextRoot(n.Cluster, from.NotBefore, now)
+		der, key, err := issue.NextRoot(n.Cluster, n.From.GetCertificate(), now)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -61,7 +56,7 @@ func (s *Server) NextRoot(ctx context.Context, n NextRootRequest, now time.Time)
 	formers := []ca.PreviousRoot{{Root: n.From.GetCertificate(), Cross: cross}}
 	for _, f := range ca.ParseCrossChain(n.From.GetVia()) {
 		longer := append(slices.Clone(formers), f)
-		if len(longer) > issue.MaxPreviousRoots || leads(f.Root, ca.CrossChain(longer)) != nil {
+		if len(longer) > ca.MaxPreviousRoots || leads(f.Root, ca.CrossChain(longer)) != nil {
 			break
 		}
 		formers = longer

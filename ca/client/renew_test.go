@@ -340,7 +340,7 @@ func TestRootChangeRenewsOnceWithinSpread(t *testing.T) {
 		if n := asked(); n != 0 {
 			t.Fatalf("%d renewals for the root that already signed, want 0", n)
 		}
-		root, key, err := issue.NextRoot(a.holder.Get().Identity.Cluster, time.Now(), time.Now())
+		root, key, err := issue.NextRoot(a.holder.Get().Identity.Cluster, nil, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -33,7 +33,7 @@ func roots(t *testing.T, n int) []pair {
 	}
 	out := []pair{{der, key}}
 	for len(out) < n {
-		if der, key, err = issue.NextRoot(cluster, now, now.Add(time.Duration(len(out))*time.Minute)); err != nil {
+		if der, key, err = issue.NextRoot(cluster, nil, now.Add(time.Duration(len(out))*time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 		out = append(out, pair{der, key})
@@ -54,16 +54,16 @@ func cross(t *testing.T, from, to pair) []byte {
 // verify a leaf through up to MaxPreviousRoots rotations, and only with all cross certificates.
 func TestPreviousRootsVerifyLeaf(t *testing.T) {
 	t.Parallel()
-	r := roots(t, issue.MaxPreviousRoots+2)
+	r := roots(t, ca.MaxPreviousRoots+2)
 	var formers []ca.PreviousRoot
 	for i := 1; i < len(r); i++ {
 		formers = append([]ca.PreviousRoot{{Root: r[i-1].der, Cross: cross(t, r[i-1], r[i])}}, formers...)
 		for n, f := range formers {
 			err := issue.CheckTrustPath(f.Root, ca.CrossChain(formers), r[i].der, r[i].key, time.Now())
-			if n < issue.MaxPreviousRoots && err != nil {
+			if n < ca.MaxPreviousRoots && err != nil {
 				t.Errorf("after %d rotations, a peer with the root from %d rotations ago cannot verify: %v", i, n+1, err)
 			}
-			if n >= issue.MaxPreviousRoots && err == nil {
+			if n >= ca.MaxPreviousRoots && err == nil {
 				t.Errorf("after %d rotations, a peer with the first root can still verify", i)
 			}
 			if issue.CheckTrustPath(f.Root, nil, r[i].der, r[i].key, time.Now()) == nil || n > 0 && issue.CheckTrustPath(f.Root, ca.CrossChain(formers[n:]), r[i].der, r[i].key, time.Now()) == nil {

@@ -40,9 +40,6 @@ const (
 	// rootBackdate is longer than the backdating of any leaf, so that a root is never
 	// younger than its leaves.
 	rootBackdate = 24 * time.Hour
-	// MaxPreviousRoots limits the previous roots from which cross certificates lead to the
-	// present root.
-	MaxPreviousRoots = 3
 	// userProfile names the cfssl profile of users' leaves.
 	userProfile = "user"
 )
@@ -57,11 +54,12 @@ func NewRoot(cluster id.ID, now time.Time) (der []byte, key sealed.Secret, err e
 }
 
 // NextRoot creates a root that replaces another one of the same cluster. Its name
-// contains the time, to differ from the names of the other roots. It is valid from since at the latest,
-// so that it still signs if now proves to have been ahead.
-func NextRoot(cluster id.ID, since, now time.Time) (der []byte, key sealed.Secret, err error) {
-	if backdated := now.Add(-rootBackdate); backdated.Before(since) {
-		since = backdated
+// contains the time, to differ from the names of the other roots. It is valid as early as the root previous,
+// which may be nil, so that it still signs if now proves to have been ahead.
+func NextRoot(cluster id.ID, previous []byte, now time.Time) (der []byte, key sealed.Secret, err error) {
+	since := now.Add(-rootBackdate)
+	if from, err := x509.ParseCertificate(previous); err == nil && from.NotBefore.Before(since) {
+		since = from.NotBefore
 	}
 	return newRoot(cluster, "skep root "+cluster.Short()+" "+now.UTC().Format("20060102T150405"), since, now)
 }
@@ -120,7 +118,7 @@ func rootProfile() *config.SigningProfile {
 		Expiry: ca.RootLifetime,
 		// A rotation signs the next root with this one. The path length lets a node with
 		// an old join token verify a leaf after up to MaxPreviousRoots rotations.
-		CAConstraint: config.CAConstraint{IsCA: true, MaxPathLen: MaxPreviousRoots},
+		CAConstraint: config.CAConstraint{IsCA: true, MaxPathLen: ca.MaxPreviousRoots},
 		CSRWhitelist: whitelist(),
 	}
 }

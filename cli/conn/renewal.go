@@ -51,8 +51,8 @@ func (c *Conn) followRotation(ctx context.Context, h Host, roots [][]byte) (rene
 	return true
 }
 
-// adoptStoredCertificate changes to a later certificate of the same user, which another command has stored, and reports
-// whether there is one.
+// adoptStoredCertificate changes to a later certificate of the same user, or to the login that has replaced this one. Another
+// command has stored it. It reports whether there is one.
 func (c *Conn) adoptStoredCertificate() bool {
 	if c.remote.Name == "" {
 		return false
@@ -62,7 +62,10 @@ func (c *Conn) adoptStoredCertificate() bool {
 		return false
 	}
 	have, next := c.remote.UserContext.Credential.Identity, stored.Credential.Identity
-	if next.User != have.User || next.Generation <= have.Generation {
+	renewed := next.User == have.User && next.Generation > have.Generation
+	// The managers recognize a repeated change only from the same user.
+	replaced := next.User != have.User && next.Cluster == have.Cluster && stored.Login != nil && c.remote.UserContext.Login != nil && !c.unsure
+	if !renewed && !replaced {
 		return false
 	}
 	c.SwitchContext(stored)

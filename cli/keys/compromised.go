@@ -105,6 +105,10 @@ func (cc *compromisedCommand) run(ctx context.Context, _ *cli.Context, api *conn
 	}
 	api.Background(cc.followCommand())
 	err = watchRoot(ctx, api, limit, p)
+	if rpc.IsEndedLogin(err) {
+		return iostreams.WithHint(errors.New("all logins have ended, also this one; the managers continue to replace the keys"),
+			fmt.Sprintf(`as root on a manager, run "%s" for the progress, and then "ctl issuer ls" for the new address`, cc.followCommand()))
+	}
 	if at := rpc.RefusalOf(err).GetNotManager(); at != nil {
 		return iostreams.WithHint(fmt.Errorf("this node is no longer a manager and cannot show the progress: %w", err), fmt.Sprintf(`run "%s" %s`, cc.followCommand(), rpc.OnManager(at.GetAddresses())))
 	}
@@ -200,7 +204,11 @@ func (cc *compromisedCommand) checkConfirmed(ctx context.Context, api *conn.Conn
 	if err != nil {
 		return err
 	}
-	return iostreams.WithHint(errors.New(cc.effects(cluster, nodes)), "to confirm, run: "+cc.command+" --force "+strings.Join(cc.refs, " "))
+	effects := cc.effects(cluster, nodes)
+	if who, _ := api.Context(); who != nil && who.Login != nil {
+		effects += "; all logins would end, also yours, and only root on a manager or an admin with a context file could see their new address"
+	}
+	return iostreams.WithHint(errors.New(effects), "to confirm, run: "+cc.command+" --force "+strings.Join(cc.refs, " "))
 }
 
 // listed reports whether ref names a node that is already declared compromised.

@@ -33,9 +33,7 @@ type Job struct {
 	root     *controlv1.RootView // the newest one
 	followed bool                // it shows the rotation of this run
 	rotated  []string
-	// id names this run in its reservation of the unlock key. writing is true if a write of the key may still arrive.
-	id      id.ID
-	writing bool
+	id       id.ID // names this run in its reservation of the unlock key
 }
 
 // jobLine is the last line of a Job. Fields are added but never removed.
@@ -60,7 +58,7 @@ func (j *Job) Run(ctx context.Context) error {
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
-		line.Error = "interrupted; a root rotation that has begun continues"
+		line.Error = "interrupted; the next run ends the work"
 	case err != nil:
 		line.Error = err.Error()
 	}

@@ -1,10 +1,10 @@
 package keys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -24,7 +24,7 @@ const relockTime = 10 * time.Second
 const reservePause = time.Second
 
 // rotateUnlockKey replaces the unlock key under a reservation, so that no other run writes to the store meanwhile. After
-// an interruption or a failed write, the reservation ends by itself, because that write may still arrive.
+// an interruption, the reservation ends by itself.
 func (j *Job) rotateUnlockKey(ctx context.Context) error {
 	if err := j.UnlockKeys.Check(); err != nil {
 		return err
@@ -46,7 +46,7 @@ func (j *Job) rotateUnlockKey(ctx context.Context) error {
 		}
 	}
 	err := j.replaceUnlockKey(ctx)
-	if !j.writing && ctx.Err() == nil && iostreams.Code(err) != iostreams.ExitUnreachable {
+	if ctx.Err() == nil && iostreams.Code(err) != iostreams.ExitUnreachable {
 		_ = j.reserve(ctx, controlv1.ReservationAction_RESERVATION_ACTION_RELEASE) // it ends by itself too
 	}
 	return err
@@ -62,83 +62,61 @@ func (j *Job) storeUnlockKeys(ctx context.Context, keys []string) error {
 	if err := j.reserve(ctx, controlv1.ReservationAction_RESERVATION_ACTION_EXTEND); err != nil {
 		return err
 	}
-	err := j.UnlockKeys.Store(ctx, keys)
-	j.writing = err != nil
-	return err
+	return j.UnlockKeys.Store(ctx, keys)
 }
 
-// replaceUnlockKey works so that the store has, at every moment, the key of each manager:
+// replaceUnlockKey removes a key from the store only when all managers use another stored one:
 //
-//  1. It waits until all managers use the current key. From then on no earlier key is needed.
+//  1. It waits until all managers use the current key.
 //  2. It stores that key together with the next one, which it has created itself.
 //  3. It lets the swarm change from the first to the second.
-//  4. When all managers use the second, it stores only that.
+//  4. If all managers use the second, it stores only that.
 func (j *Job) replaceUnlockKey(ctx context.Context) error {
 	current, err := j.awaitRelocked(ctx)
 	if err != nil {
 		return err
 	}
-	kept, err := j.UnlockKeys.KeepOthers(current.GetUnlockKey())
+	others, copyPath, err := j.UnlockKeys.CopyOthers(current.GetUnlockKey())
 	if err != nil {
 		return fmt.Errorf("the unlock key is not rotated: %w", err)
 	}
-	if kept != "" {
-		j.API.Streams().Warn("the file did not have the current unlock key of this swarm; its content is now in " + kept)
+	if len(others) > 0 {
+		j.API.Streams().Warn("the file did not have the current unlock key of this swarm; " + copyPath + " is a copy of what it had")
 	}
 	if behind := current.GetBehind(); len(behind) > 0 {
-		return &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New("the unlock key is not rotated, because " + FormerKeyText(behind)),
-			Hint: "start and unlock them, or demote them; then run the command again"}
+		if len(others) > 0 {
+			err = j.storeUnlockKeys(ctx, append(others[:min(len(others), sealed.MaxUnlockKeys-1)], current.GetUnlockKey()))
+		}
+		return cmp.Or[error](err, &iostreams.Error{Code: iostreams.ExitPartial, Err: errors.New("the unlock key is not rotated, because " + FormerKeyText(behind)),
+			Hint: "start and unlock them, or demote them; then run the command again"})
 	}
-	stored := []string{current.GetUnlockKey(), string(sealed.FormatUnlockKey(sealed.NewUnlockKey()).Reveal())}
-	if err := j.storeUnlockKeys(ctx, stored); err != nil {
+	next := string(sealed.FormatUnlockKey(sealed.NewUnlockKey()).Reveal())
+	if err := j.storeUnlockKeys(ctx, []string{current.GetUnlockKey(), next}); err != nil {
 		return fmt.Errorf("the unlock key is not rotated: %w", err)
 	}
-	_, err = call(ctx, j, conn.Change, controlv1.ControlClient.RotateUnlockKey, &controlv1.RotateUnlockKeyRequest{RequestId: conn.RequestID(), UnlockKey: stored[1], Replaces: current.GetNumber()})
-	if err != nil && !errdefs.IsAborted(err) {
-		return err
-	}
-	last, settleErr := j.settleUnlockKeys(ctx, current.GetUnlockKey(), stored)
-	switch {
-	case settleErr != nil:
-		return settleErr
-	case last.GetNumber() == current.GetNumber(): // nobody else has rotated it either
+	msg := &controlv1.RotateUnlockKeyRequest{RequestId: conn.RequestID(), UnlockKey: next, Replaces: current.GetNumber(), Job: j.id.Bytes()}
+	if _, err := call(ctx, j, conn.Change, controlv1.ControlClient.RotateUnlockKey, msg); err != nil {
 		return err
 	}
 	j.done("unlock-key", "the unlock key is rotated and stored")
-	if behind := last.GetBehind(); len(behind) > 0 {
-		j.API.Streams().Warn("the previous key is stored too, because " + FormerKeyText(behind))
-	}
-	return nil
+	return j.dropPreviousKey(ctx, next)
 }
 
-// settleUnlockKeys stores the keys that the managers use, until a read after the last write shows the same ones. An admin
-// can have rotated the key at the same time. All managers have used previous.
-func (j *Job) settleUnlockKeys(ctx context.Context, previous string, stored []string) (*controlv1.GetUnlockKeyResponse, error) {
-	for waitUntil := time.Now().Add(relockTime); ; {
-		now, err := j.readUnlockKey(ctx)
-		if err != nil {
-			return nil, err
-		}
-		needed, relocked := []string{now.GetUnlockKey()}, len(now.GetBehind()) == 0
-		if relocked {
-			previous = now.GetUnlockKey()
-		} else if previous != now.GetUnlockKey() {
-			needed = []string{previous, now.GetUnlockKey()}
-		}
-		switch {
-		case !slices.Equal(needed, stored):
-			if err := j.storeUnlockKeys(ctx, needed); err != nil {
-				return nil, iostreams.WithHint(fmt.Errorf("the unlock key is rotated, but: %w", err), `run the command again, or store the key of "ctl swarm unlock-key" yourself`)
-			}
-			stored = needed
-		case relocked || time.Now().After(waitUntil):
-			return now, nil
-		default:
-			if err := j.API.Pause(ctx); err != nil {
-				return nil, err
-			}
-		}
+// dropPreviousKey stores only the key next, if all managers use it.
+func (j *Job) dropPreviousKey(ctx context.Context, next string) error {
+	switch now, err := j.awaitRelocked(ctx); {
+	case err != nil:
+		return err
+	case now.GetUnlockKey() != next:
+		return iostreams.WithHint(errors.New("somebody else has rotated the unlock key again, and that key is not stored"), "run the command again")
+	case len(now.GetBehind()) > 0:
+		j.API.Streams().Warn("the previous key is stored too, because " + FormerKeyText(now.GetBehind()))
+		return nil
 	}
+	if err := j.storeUnlockKeys(ctx, []string{next}); err != nil {
+		return fmt.Errorf("remove the previous unlock key from its place: %w", err)
+	}
+	return nil
 }
 
 // awaitRelocked returns the unlock key as soon as all managers use it, or after relockTime.

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -23,10 +22,10 @@ import (
 type UnlockKeyStore interface {
 	// Check returns an error if the place is known to be unusable.
 	Check() error
-	// KeepOthers moves a content that lacks the current key to another place, which it returns, and stores the current key. That content
-	// can belong to a manager that is down, or to another swarm. It does nothing if it cannot read the place.
-	KeepOthers(current string) (kept string, err error)
-	// Store replaces the content by one key, or by two during a rotation. It survives a power failure when Store returns.
+	// CopyOthers returns the stored keys if current is not among them, and the path of a copy. They can belong to a manager that is
+	// down, or to another swarm. It returns none if it cannot read the place.
+	CopyOthers(current string) (others []string, copyPath string, err error)
+	// Store replaces the content. It survives a power failure when Store returns.
 	Store(ctx context.Context, keys []string) error
 }
 
@@ -44,23 +43,18 @@ func (f UnlockKeyFile) Check() error {
 	})
 }
 
-// KeepOthers implements UnlockKeyStore with a file whose name ends with the time.
-func (f UnlockKeyFile) KeepOthers(current string) (kept string, err error) {
+// CopyOthers implements UnlockKeyStore with a file whose name ends with the time.
+func (f UnlockKeyFile) CopyOthers(current string) (others []string, copyPath string, err error) {
+	suffix := time.Now().UTC().Format(".20060102T150405.000Z")
 	err = f.inDir(func(dir *os.Root, name string) error {
 		had, err := readUnlockKeys(dir, name)
-		if err != nil || slices.Contains(had, current) {
+		if len(had) == 0 || slices.Contains(had, current) {
 			return err
 		}
-		if len(had) > 0 {
-			suffix := time.Now().UTC().Format(".20060102T150405.000Z")
-			if err := durable.WriteFile(dir, name+suffix, []byte(unlockKeyLine(had))); err != nil {
-				return err
-			}
-			kept = string(f) + suffix
-		}
-		return durable.WriteFile(dir, name, []byte(unlockKeyLine([]string{current})))
+		others = had
+		return durable.WriteFile(dir, name+suffix, []byte(unlockKeyLine(had)))
 	})
-	return kept, err
+	return others, string(f) + suffix, err
 }
 
 // Store implements UnlockKeyStore.
@@ -123,21 +117,21 @@ const maxCommandOutput = 1 << 20
 // Check implements UnlockKeyStore. Only a write shows whether the command works.
 func (UnlockKeyCommand) Check() error { return nil }
 
-// KeepOthers implements UnlockKeyStore. A command cannot be read from.
-func (UnlockKeyCommand) KeepOthers(string) (kept string, err error) { return "", nil }
+// CopyOthers implements UnlockKeyStore. A command cannot be read from.
+func (UnlockKeyCommand) CopyOthers(string) (others []string, copyPath string, err error) {
+	return nil, "", nil
+}
 
 // Store implements UnlockKeyStore.
 func (c UnlockKeyCommand) Store(ctx context.Context, keys []string) error {
-	args := []string{"/bin/sh", "-c", c.Line}
-	if runtime.GOOS == "windows" {
-		args = []string{"powershell", "-NoProfile", "-NonInteractive", "-Command", c.Line}
-	}
 	input, err := pipeWith(unlockKeyLine(keys))
 	if err != nil {
 		return fmt.Errorf("--unlock-key-command: %w", err)
 	}
 	defer func() { _ = input.Close() }() // it was only read
-	out, err := subprocess.Run(ctx, subprocess.Program{Args: args, Env: c.Env, Dir: ".", Input: input, Timeout: clusterspec.UnlockKeyWrite, MaxOutput: maxCommandOutput})
+	out, err := subprocess.Run(ctx, subprocess.Program{
+		Args: []string{"/bin/sh", "-c", c.Line}, Env: c.Env, Dir: ".", Input: input, Timeout: clusterspec.UnlockKeyWrite, Watchdog: true, MaxOutput: maxCommandOutput,
+	})
 	clear(out.Stdout)
 	if err == nil {
 		if unread, _ := io.Copy(io.Discard, input); unread == 0 {

@@ -127,10 +127,8 @@ func (r *request) run(ctx context.Context) error {
 	if err != nil {
 		return explain(ctx, err)
 	}
-	if !r.showClaims { // before a token is spent
-		if err := r.chooseContext(cluster); err != nil {
-			return err
-		}
+	if err := r.chooseContext(cluster); err != nil && !r.showClaims { // before a token is spent
+		return err
 	}
 	key, err := ca.NewKey()
 	if err != nil {

@@ -61,7 +61,7 @@ func (r *request) checkProvider(provider string) error {
 		return nil
 	}
 	return iostreams.WithHint(fmt.Errorf("login: the swarm now names the provider %.300s, and the last login used %.300s", provider, r.previous.Provider),
-		fmt.Sprintf(`ask an admin whether that is intended, and for the address; then run "ctl context rm %s" and "ctl login ADDRESS"`, r.name))
+		fmt.Sprintf(`ask an admin whether that is intended, and for the address; then run "ctl --context %s logout" and "ctl login ADDRESS"`, r.name))
 }
 
 // personToken lets the user log in at the provider, and returns the ID token.

@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"time"
 
@@ -77,6 +78,8 @@ func unlockKeyStore(c *cli.Context, s *iostreams.Streams, wanted bool) (keys.Unl
 		return nil, iostreams.UsageError("swarm rotate: unlock-key needs one place for the key: --unlock-key-file FILE or --unlock-key-command LINE")
 	case file != "":
 		return keys.UnlockKeyFile(file), nil
+	case runtime.GOOS == "windows":
+		return nil, iostreams.UsageError("--unlock-key-command needs /bin/sh: use --unlock-key-file on Windows")
 	default:
 		return keys.UnlockKeyCommand{Line: line, Env: s.Environ()}, nil
 	}

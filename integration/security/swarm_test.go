@@ -193,7 +193,7 @@ func (s *swarm) rotate() error {
 	if err := s.cleanUp(); err != nil {
 		return err
 	}
-	der, key, err := issue.NextRoot(s.id, time.Now(), time.Now())
+	der, key, err := issue.NextRoot(s.id, nil, time.Now())
 	if err != nil {
 		return err
 	}

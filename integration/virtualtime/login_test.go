@@ -458,3 +458,17 @@ func TestACommandContinuesWithTheCertificateThatAnotherHasRenewed(t *testing.T) 
 		}
 	})
 }
+
+func TestACommandContinuesWithTheLoginThatHasReplacedItsOwn(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		p := c.managers(1, nil)[0].addPlatform(asViewer)
+		j := p.login()
+		err := j.run(func(ctx context.Context, api *ctl.Conn) error {
+			_, err := ctl.Change(ctx, api, controlv1.ControlClient.Logout, &controlv1.LogoutRequest{})
+			return errors.Join(err, j.store.Replace(jobContext, must(p.tryLogin())), readRoot(ctx, api))
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca/issue/cfssltest"
+	"github.com/skep-project/skep/cli/contextstore"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -177,7 +178,7 @@ func TestAScheduleEndsNoJoinTokenEarly(t *testing.T) {
 }
 
 // Each bubble begins at the same time, so the second one has the corrected clock.
-func TestARootFromAClockThatWasAheadStillSigns(t *testing.T) {
+func TestARotationFromAClockThatWasAheadShutsNobodyOut(t *testing.T) {
 	image, bubble := filepath.Join(t.TempDir(), "state"), func(test func(*cluster)) {
 		synctest.Test(t, func(t *testing.T) {
 			c := &cluster{t: t, net: newNetwork(), log: newLogRecorder(t)}
@@ -185,8 +186,10 @@ func TestARootFromAClockThatWasAheadStillSigns(t *testing.T) {
 			test(c)
 		})
 	}
+	var user *contextstore.Context
 	bubble(func(c *cluster) {
 		m := c.managers(1, &modelv1.ClusterSpec{RootRotation: int64(month)})[0]
+		user = m.user(jobContext, asViewer, month)
 		m.stayOff(month + 10*24*time.Hour)
 		c.until(2*time.Minute, "a next root that signs", func() bool { return m.root().GetRotation().GetPhase() == modelv1.RootPhase_ROOT_PHASE_RENEW })
 		m.shutdown()
@@ -203,6 +206,9 @@ func TestARootFromAClockThatWasAheadStillSigns(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		if _, err := c.host("w1").tryJoin(m.defaultToken(), m); err != nil {
 			c.t.Errorf("a join after the correction: %v", err)
+		}
+		if err := c.jobWith(user).run(readRoot); err != nil {
+			c.t.Errorf("a user after the correction: %v", err)
 		}
 	})
 }

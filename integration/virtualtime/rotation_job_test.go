@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/keys"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/sealed"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -192,26 +193,68 @@ func TestTwoJobsAtOnceRotateOneRootAndNeverOverwriteTheCurrentUnlockKey(t *testi
 	})
 }
 
-func TestAJobThatWasOvertakenWritesNoKey(t *testing.T) {
+// A pausedStore is a file that calls a function after the job has read the key, and another after each write.
+type pausedStore struct {
+	keys.UnlockKeyFile
+	afterRead  func()
+	afterWrite func() error
+}
+
+func (p pausedStore) CopyOthers(current string) ([]string, string, error) {
+	p.afterRead()
+	return p.UnlockKeyFile.CopyOthers(current)
+}
+
+func (p pausedStore) Store(ctx context.Context, unlockKeys []string) error {
+	return errors.Join(p.UnlockKeyFile.Store(ctx, unlockKeys), p.afterWrite())
+}
+
+func TestAJobThatWasOvertakenNeitherWritesNorRotates(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		ms, file := c.lockedSwarm()
-		j := ms[0].remoteJob()
-		got := j.rotate(pausedStore{file, func() { j.rotate(file, unharmed) }}, unharmed)
-		if !strings.Contains(got.Error, "another one has taken over") || c.stored(file) != ms[0].unlockKey().GetUnlockKey() {
-			t.Errorf("got %+v, want a refusal and the current key in the file", got)
+		j, stopped := ms[0].remoteJob(), pausedStore{file, func() {}, func() error { return errKilled }}
+		for _, slow := range []pausedStore{
+			{file, func() { j.rotate(file, unharmed) }, func() error { return nil }},
+			{file, func() {}, func() error { j.rotate(stopped, unharmed); return nil }},
+		} {
+			if got := j.rotate(slow, unharmed); !strings.Contains(got.Error, "another one has taken over") || !strings.Contains(c.stored(file), ms[0].unlockKey().GetUnlockKey()) {
+				t.Errorf("got %+v, want a refusal and the current key in the file", got)
+			}
 		}
 	})
 }
 
-// A pausedStore stops a job after it has read the current key.
-type pausedStore struct {
-	keys.UnlockKeyFile
-	pause func()
+func TestAJobDropsNoKeyWhenAnAdminRotatesToo(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		ms, file := c.managers(5, &modelv1.ClusterSpec{Autolock: true}), keys.UnlockKeyFile(filepath.Join(t.TempDir(), "unlock-key"))
+		j := ms[0].remoteJob()
+		var admin sync.WaitGroup
+		got := j.rotate(pausedStore{file, func() {}, func() error {
+			ms[4].kill() // it keeps the first key
+			admin.Go(func() {
+				time.Sleep(3 * time.Second)
+				ms[3].kill() // and this one the job's
+				ms[0].rotateUnlockKey()
+			})
+			return nil
+		}}, unharmed)
+		admin.Wait()
+		if !strings.Contains(got.Error, "that key is not stored") || j.rotate(file, unharmed).ExitCode != iostreams.ExitPartial {
+			t.Errorf("got %+v, want a failure, and 4 from the next run", got)
+		}
+		c.cutPower(ms, file)
+	})
 }
 
-func (p pausedStore) KeepOthers(string) (string, error) {
-	p.pause()
-	return "", nil
+func TestARestoreWarnsOfTheUnlockKeyThatItBringsBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, &modelv1.ClusterSpec{Autolock: true})[0]
+		backup := m.mustBackup()
+		m.kill()
+		if got := c.host("r1").mustRestore(backup, false).GetWarnings(); !strings.Contains(strings.Join(got, ""), "the unlock key is that of the backup") {
+			t.Errorf("got the warnings %q", got)
+		}
+	})
 }
 
 func TestAJobKeepsTheKeysInAFileThatLacksTheCurrentOne(t *testing.T) {
@@ -221,15 +264,16 @@ func TestAJobKeepsTheKeysInAFileThatLacksTheCurrentOne(t *testing.T) {
 		c.until(time.Minute, "all managers with the key", func() bool { return len(ms[0].unlockKey().GetBehind()) == 0 })
 		ms[2].kill()
 		time.Sleep(10 * time.Second)
-		for range 2 {
+		for range sealed.MaxUnlockKeys {
 			current := ms[0].rotateUnlockKey()
-			if got := j.rotate(file, unharmed); got.ExitCode != iostreams.ExitPartial || c.stored(file) != current {
+			if got := j.rotate(file, unharmed); got.ExitCode != iostreams.ExitPartial || !strings.HasSuffix(c.stored(file), current) {
 				t.Errorf("got %+v, want 4 and the admin's key in the file", got)
 			}
 		}
-		if kept := must(filepath.Glob(string(file) + ".*")); len(kept) != 2 || c.stored(keys.UnlockKeyFile(kept[0])) != former {
+		if kept := must(filepath.Glob(string(file) + ".*")); len(kept) != sealed.MaxUnlockKeys || c.stored(keys.UnlockKeyFile(kept[0])) != former {
 			t.Errorf("the files %q do not begin with the key of m3", kept)
 		}
+		c.cutPower(ms, file)
 	})
 }
 

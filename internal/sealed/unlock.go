@@ -19,6 +19,8 @@ const (
 	// MaxUnlockText is the maximum length of an unlock key in text form, including
 	// spaces.
 	MaxUnlockText = 256
+	// MaxUnlockKeys is the number of keys that fit into such a text.
+	MaxUnlockKeys = 3
 )
 
 var base32Letters = base32.StdEncoding.WithPadding(base32.NoPadding)

@@ -1,4 +1,4 @@
-// Package subprocess runs a program for the daemon, such as an operator's command that prints an unlock key or
+// Package subprocess runs a program, such as an operator's command that prints an unlock key or
 // the login for a registry, or that stores a backup.
 //
 // The program gets only the given environment. It has a time limit, which ends its child processes as well,
@@ -16,6 +16,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -30,6 +31,9 @@ const (
 	maxLine = 200
 )
 
+// watchdog is a script that runs its arguments, and kills its process group after $0 seconds.
+const watchdog = `{ /bin/sleep "$0" && kill -KILL 0; } </dev/null >/dev/null 2>&1 & exec "$@"`
+
 // A Program is a program with its limits.
 type Program struct {
 	// Args contains the program, as a path or as a name in PATH, and its arguments.
@@ -43,6 +47,8 @@ type Program struct {
 	Input *os.File
 	// Timeout limits the time of the program and its child processes. Required.
 	Timeout time.Duration
+	// Watchdog keeps the time limit also if this process is killed. Child processes then end with the program.
+	Watchdog bool
 	// MaxOutput limits the standard output in bytes. A program that prints more is ended.
 	MaxOutput int
 }
@@ -60,6 +66,9 @@ func Run(ctx context.Context, p Program) (Output, error) {
 	limited, stop := context.WithTimeout(ctx, p.Timeout)
 	defer stop()
 	out, errs := &limitedBuffer{max: p.MaxOutput, strict: true}, &limitedBuffer{max: maxErrors}
+	if p.Watchdog {
+		p.Args = append([]string{"/bin/sh", "-c", watchdog, strconv.Itoa(int(p.Timeout/time.Second) + 1)}, p.Args...)
+	}
 	cmd := exec.CommandContext(limited, p.Args[0], p.Args[1:]...) //nolint:gosec // the operator's own program
 	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = p.Env, cmp.Or(p.Dir, "/"), out, errs, outputWait
 	if cmd.Env == nil {
@@ -71,6 +80,9 @@ func Run(ctx context.Context, p Program) (Output, error) {
 	}
 	cancelWithChildren(cmd)
 	err := cmd.Run()
+	if p.Watchdog && cmd.Process != nil {
+		_ = cmd.Cancel() // the watchdog has kept the process group, unless the time limit has ended both
+	}
 	switch {
 	case ctx.Err() != nil:
 		err = ctx.Err()

@@ -3,6 +3,7 @@ package subprocess
 import (
 	"context"
 	"errors"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -59,5 +60,19 @@ func TestLastLineIsShortAndValid(t *testing.T) {
 		if got := LastLine([]byte(output)); got != want {
 			t.Errorf("%q: %q, want %q", output, got, want)
 		}
+	}
+}
+
+func TestTheWatchdogEndsAProgramThatNobodyWaitsFor(t *testing.T) {
+	t.Parallel()
+	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", watchdog, "1", "/bin/sh", "-c", "sleep 60 | cat; echo late")
+	cancelWithChildren(cmd)
+	if out, err := cmd.Output(); len(out) > 0 || err == nil || err.Error() != "signal: killed" {
+		t.Errorf("got %q and %v, want the end before the output", out, err)
+	}
+	quick := shell("cat")
+	quick.Watchdog = true
+	if out, err := Run(t.Context(), quick); string(out.Stdout) != "in" || err != nil {
+		t.Errorf("a quick program: got %q and %v", out.Stdout, err)
 	}
 }

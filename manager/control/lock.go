@@ -75,8 +75,8 @@ func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnloc
 		if len(c.GetUnlockKey()) == 0 {
 			return errAutolockOff(tx.Snapshot)
 		}
-		if msg.GetUnlockKey() != "" && (c.GetUnlockNumber() != msg.GetReplaces() || len(outdatedUnlockKeys(tx.Snapshot, c)) > 0) {
-			return rpc.Refuse(rpc.Errorf(errdefs.ErrAborted, "rotate the unlock key: not all managers use key %d", msg.GetReplaces()), "read the key again, and repeat the change")
+		if err := checkStoredKey(tx.Snapshot, c, msg); err != nil {
+			return err
 		}
 		c = proto.CloneOf(c)
 		c.UnlockKey, c.UnlockNumber = key.Reveal(), c.GetUnlockNumber()+1
@@ -87,6 +87,23 @@ func (s *Server) RotateUnlockKey(ctx context.Context, msg *controlv1.RotateUnloc
 	}
 	c := s.snapshot().Cluster()
 	return &controlv1.RotateUnlockKeyResponse{UnlockKey: formatUnlockKey(c), Number: c.GetUnlockNumber()}, nil
+}
+
+// checkStoredKey returns an error if a request brings its own key, and the job's place may lack that or the key of a manager.
+func checkStoredKey(snap *store.Snapshot, c *modelv1.Cluster, msg *controlv1.RotateUnlockKeyRequest) error {
+	switch held := c.GetUnlockKeyReservation(); {
+	case msg.GetUnlockKey() == "":
+		return nil
+	case held == nil || !bytes.Equal(held.GetJob(), msg.GetJob()):
+		return errOvertaken()
+	case c.GetUnlockNumber() != msg.GetReplaces() || len(outdatedUnlockKeys(snap, c)) > 0:
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the unlock key is not rotated, because not all managers use key %d any more", msg.GetReplaces()), "run the command again")
+	}
+	return nil
+}
+
+func errOvertaken() error {
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this run was too slow, and another one has taken over the unlock key"), "check the result of that run")
 }
 
 // ReserveUnlockKey takes, extends or releases the reservation of a job. A repeated request does no harm.
@@ -123,7 +140,7 @@ func nextReservation(held *modelv1.UnlockKeyReservation, msg *controlv1.ReserveU
 		}
 	case controlv1.ReservationAction_RESERVATION_ACTION_EXTEND:
 		if !own {
-			return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "this run was too slow, and another one has taken over the unlock key"), "check the result of that run")
+			return nil, errOvertaken()
 		}
 	case controlv1.ReservationAction_RESERVATION_ACTION_RELEASE:
 		if !own {

@@ -52,10 +52,10 @@ func TestHiddenFieldsOfPublicRecords(t *testing.T) {
 		{cluster, publicCluster(cluster), []string{
 			"condemnation.by", "condemned.stragglers", "former_leases", "history_at", "history_index", "longest_lease",
 			"manager_token", "previous_manager_token", "previous_worker_token",
-			"root.external.auth_key", "root.key", "root.last.stragglers", "root.rotation.by",
+			"root.ancestors", "root.external.auth_key", "root.key", "root.last.stragglers", "root.rotation.by",
 			"root.rotation.from.external.auth_key", "root.rotation.from.key",
 			"root.rotation.to.external.auth_key", "root.rotation.to.key",
-			"unlock_key", "worker_token",
+			"unlock_key", "unlock_key_reservation", "worker_token",
 		}},
 		{node, publicNode(node), []string{"lease_ended", "token_hash", "volumes_index", "wait.decided_by"}},
 	} {

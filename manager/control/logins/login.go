@@ -24,7 +24,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// A login beyond one of these limits is refused. They keep one person or pipeline from locking others out. A job is counted by its rules,
+// A login beyond one of these limits is refused. They keep one person or pipeline from using up the logins of the swarm. A job is counted by its rules,
 // because it can choose a part of its subject.
 const (
 	maxLogins             = 20_000

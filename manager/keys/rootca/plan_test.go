@@ -137,7 +137,7 @@ func (tc *testCluster) begin(msg *controlv1.RotateRootRequest) error {
 	}
 	next := Next{From: from}
 	if from != nil {
-		der, key, err := issue.NextRoot(tc.id, tc.now, tc.now.Add(time.Duration(len(tc.roots))*time.Second))
+		der, key, err := issue.NextRoot(tc.id, nil, tc.now.Add(time.Duration(len(tc.roots))*time.Second))
 		if err != nil {
 			tc.Fatal(err)
 		}
@@ -431,7 +431,7 @@ func TestExternalRootKeyIsNotStored(t *testing.T) {
 	t.Parallel()
 	tc := newTestCluster(t, 1, 0)
 	founding := bytes.Clone(tc.root().GetKey())
-	der, _, err := issue.NextRoot(tc.id, tc.now, tc.now.Add(time.Hour))
+	der, _, err := issue.NextRoot(tc.id, nil, tc.now.Add(time.Hour))
 	tc.must(err)
 	at := []*modelv1.ExternalCA{{Url: "https://one:8888", AuthKey: []byte("hidden")}}
 	c := proto.CloneOf(tc.store.Snapshot().Cluster())

@@ -144,12 +144,12 @@ func withDetail(detail string) string {
 }
 
 // mustRenew reports whether the rotation waits for a user's certificate. It ignores expired
-// ones, and logins after loginTimeout.
-func mustRenew(root *modelv1.RootCA, u *modelv1.User, now time.Time) bool {
+// ones, and logins after loginTimeout. Certificates expire by the clock, which the log time now can be ahead of.
+func mustRenew(root *modelv1.RootCA, u *modelv1.User, now, clock time.Time) bool {
 	if r := root.GetRotation(); u.GetLogin() != nil && now.UnixNano() >= min(r.GetPhaseAt()+int64(loginTimeout), r.GetDeadline()) {
 		return false
 	}
-	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > now.UnixNano() && store.Trusted(root, u.GetCurrent().GetIssuer())
+	return u.GetCurrent() != nil && u.GetCurrent().GetNotAfter() > clock.UnixNano() && store.Trusted(root, u.GetCurrent().GetIssuer())
 }
 
 // A count has the progress of a rotation.
@@ -176,8 +176,9 @@ func progress(snap *store.Snapshot, now time.Time) count {
 			out.node(g, n)
 		}
 	}
+	clock := now.Add(-max(0, time.Until(snap.Now())))
 	for u := range snap.Users() {
-		if mustRenew(root, u, now) && !g.unsigned {
+		if mustRenew(root, u, now, clock) && !g.unsigned {
 			out.user(g, u)
 		}
 	}

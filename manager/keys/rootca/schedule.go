@@ -9,7 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/skep-project/skep/ca/issue"
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
@@ -39,11 +39,11 @@ func CheckSchedule(c *modelv1.Cluster) error {
 func CheckTokenExpiry(c *modelv1.Cluster, t *modelv1.JoinToken, createdAt int64) error {
 	every := time.Duration(c.GetSpec().GetRootRotation())
 	lifetime := time.Duration(t.GetExpiresAt() - createdAt).Round(time.Second)
-	if every == 0 || t.GetEnd() != 0 || lifetime <= issue.MaxPreviousRoots*every {
+	if every == 0 || t.GetEnd() != 0 || lifetime <= ca.MaxPreviousRoots*every {
 		return nil
 	}
-	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a join token for %v does not fit --root-rotation %v, because it works through only %d rotations", lifetime, every, issue.MaxPreviousRoots),
-		fmt.Sprintf(`use a longer interval, or tokens with a --ttl of at most %v; "ctl swarm token ls" lists them`, issue.MaxPreviousRoots*every))
+	return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "a join token for %v does not fit --root-rotation %v, because it works through only %d rotations", lifetime, every, ca.MaxPreviousRoots),
+		fmt.Sprintf(`use a longer interval, or tokens with a --ttl of at most %v; "ctl swarm token ls" lists them`, ca.MaxPreviousRoots*every))
 }
 
 // isDue reports whether the leader should start a rotation at the log time now.

@@ -8208,7 +8208,9 @@ type RotateUnlockKeyRequest struct {
 	// From feature level 4.
 	UnlockKey string `protobuf:"bytes,2,opt,name=unlock_key,json=unlockKey,proto3" json:"unlock_key,omitempty"`
 	// With unlock_key: the number of the key that it replaces. The request is refused unless every manager uses that one.
-	Replaces      uint64 `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces uint64 `protobuf:"varint,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// With unlock_key: the job that has reserved the key. The request is refused if another one has taken over.
+	Job           []byte `protobuf:"bytes,4,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8262,6 +8264,13 @@ func (x *RotateUnlockKeyRequest) GetReplaces() uint64 {
 		return x.Replaces
 	}
 	return 0
+}
+
+func (x *RotateUnlockKeyRequest) GetJob() []byte {
+	if x != nil {
+		return x.Job
+	}
+	return nil
 }
 
 type RotateUnlockKeyResponse struct {
@@ -9774,13 +9783,14 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06behind\x18\x03 \x03(\tR\x06behind\"r\n" +
+	"\x06behind\x18\x03 \x03(\tR\x06behind\"\x84\x01\n" +
 	"\x16RotateUnlockKeyRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x02 \x01(\tR\tunlockKey\x12\x1a\n" +
-	"\breplaces\x18\x03 \x01(\x04R\breplaces\"P\n" +
+	"\breplaces\x18\x03 \x01(\x04R\breplaces\x12\x10\n" +
+	"\x03job\x18\x04 \x01(\fR\x03job\"P\n" +
 	"\x17RotateUnlockKeyResponse\x12\x1d\n" +
 	"\n" +
 	"unlock_key\x18\x01 \x01(\tR\tunlockKey\x12\x16\n" +

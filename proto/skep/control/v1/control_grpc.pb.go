@@ -263,7 +263,7 @@ type ControlClient interface {
 	WatchEvents(ctx context.Context, in *WatchEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchEventsResponse], error)
 	GetUnlockKey(ctx context.Context, in *GetUnlockKeyRequest, opts ...grpc.CallOption) (*GetUnlockKeyResponse, error)
 	RotateUnlockKey(ctx context.Context, in *RotateUnlockKeyRequest, opts ...grpc.CallOption) (*RotateUnlockKeyResponse, error)
-	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder RotateUnlockKey.
+	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder a rotation with a generated key.
 	ReserveUnlockKey(ctx context.Context, in *ReserveUnlockKeyRequest, opts ...grpc.CallOption) (*ReserveUnlockKeyResponse, error)
 	// Returns records of the audit trail. An export also contains the data that proves that
 	// the trail is complete.
@@ -1489,7 +1489,7 @@ type ControlServer interface {
 	WatchEvents(*WatchEventsRequest, grpc.ServerStreamingServer[WatchEventsResponse]) error
 	GetUnlockKey(context.Context, *GetUnlockKeyRequest) (*GetUnlockKeyResponse, error)
 	RotateUnlockKey(context.Context, *RotateUnlockKeyRequest) (*RotateUnlockKeyResponse, error)
-	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder RotateUnlockKey.
+	// Lets one job at a time write the unlock key to its place, which may have no lock of its own. It does not hinder a rotation with a generated key.
 	ReserveUnlockKey(context.Context, *ReserveUnlockKeyRequest) (*ReserveUnlockKeyResponse, error)
 	// Returns records of the audit trail. An export also contains the data that proves that
 	// the trail is complete.
