@@ -88,7 +88,7 @@ func leadsTo(link *modelv1.RootLink, next []byte) bool {
 	from, fromErr := x509.ParseCertificate(link.GetCertificate())
 	cross, crossErr := x509.ParseCertificate(link.GetCross())
 	to, toErr := x509.ParseCertificate(next)
-	// The certificate of a node or a user is signed by the root too, but is none of a CA.
+	// The certificate of a node or a user is signed by the root too, but is not a CA certificate.
 	return errors.Join(fromErr, crossErr, toErr) == nil && cross.BasicConstraintsValid && cross.IsCA &&
 		cross.CheckSignatureFrom(from) == nil && bytes.Equal(cross.RawSubjectPublicKeyInfo, to.RawSubjectPublicKeyInfo)
 }

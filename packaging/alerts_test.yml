@@ -20,7 +20,7 @@ tests:
       - {series: 'skep_raft_has_leader{job="skep-shop",instance="a"}', values: 1 1 stale}
     promql_expr_test:
       - &firing
-        expr: count by (alertname, instance, state, service) (ALERTS{alertstate="firing"})
+        expr: count by (alertname, instance, state, service, issuer) (ALERTS{alertstate="firing"})
         eval_time: 60m
         exp_samples:
           - {labels: '{alertname="SkepNoManager"}', value: 1}

@@ -47,7 +47,7 @@ an expired worker            yes   yes     yes    -       -       -        -    
 a worker                     yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -
 a demoted manager            yes   yes     yes    yes     -       -        -       -         -       -        -     -       -       -
 a manager                    yes   yes     yes    yes     yes     yes      -       -         -       -        -     -       -       -
-a manager, forwarding        -     yes     -      -       -       -        leader  leader    leader  leader   -     leader  leader  -
+a manager, forwarding        -     leader  -      -       -       -        leader  leader    leader  leader   -     leader  leader  -
 a discovery client           yes   yes     -      -       -       -        yes     yes       -       -        -     -       -       -
 a viewer                     yes   yes     -      -       -       -        yes     yes       yes     -        -     -       -       -
 an operator                  yes   yes     -      -       -       -        yes     yes       yes     yes      yes   -       -       -
