@@ -199,6 +199,10 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 	}
 	create(10)
 	r.task(11, 1) // on the network of the host
+	r.task(13, 1) // the same, but its container has run
+	r.do(&logv1.Operation{Op: &logv1.Operation_Report{Report: &logv1.Report{
+		Task: nodeN(13).Bytes(), Node: nodeN(1).Bytes(), Status: &modelv1.TaskStatus{State: modelv1.TaskState_TASK_STATE_RUNNING},
+	}}})
 	sent := func() map[byte]bool {
 		only := map[byte]bool{}
 		for _, a := range newAssignedWork(nodeN(1), &templates{}, featurelevel.Second).complete(r.Snapshot()).GetPut() {
@@ -206,14 +210,14 @@ func TestATaskOfARestoredStateOnlyContinues(t *testing.T) {
 		}
 		return only
 	}
-	if got, want := sent(), map[byte]bool{10: false, 11: false}; !maps.Equal(got, want) {
+	if got, want := sent(), map[byte]bool{10: false, 11: false, 13: false}; !maps.Equal(got, want) {
 		t.Errorf("before the restore, the tasks that only continue are %v, want %v", got, want)
 	}
 	c := proto.CloneOf(r.Snapshot().Cluster())
 	c.History, c.FeatureLevel = []byte("restored"), featurelevel.Second
 	r.do(&logv1.Operation{Op: &logv1.Operation_PutCluster{PutCluster: c}})
 	create(12)
-	if got, want := sent(), map[byte]bool{10: true, 11: false, 12: false}; !maps.Equal(got, want) {
+	if got, want := sent(), map[byte]bool{10: true, 11: false, 12: false, 13: true}; !maps.Equal(got, want) {
 		t.Errorf("after the restore, the tasks that only continue are %v, want %v", got, want)
 	}
 }

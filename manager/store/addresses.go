@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/taskstate"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -22,9 +23,9 @@ const AddressQuarantine = time.Minute
 
 // OnlyContinues reports whether the node of a task may continue its container, but must not start a new one. In the state
 // that a restore has replaced, the task can have ended and another one can have got its addresses. That container still
-// uses them until its node has connected.
+// uses them until its node has connected. A task that ran is never started again: its report would not replace the stored one.
 func (s *Snapshot) OnlyContinues(t *Task) bool {
-	return len(t.Attachments) > 0 && t.CreatedIndex <= s.Cluster().GetHistoryIndex()
+	return (len(t.Attachments) > 0 || t.Observed == taskstate.Running) && t.CreatedIndex <= s.Cluster().GetHistoryIndex()
 }
 
 // An Attachment is the address of a task or service in a network.
