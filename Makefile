@@ -224,7 +224,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/volume cli/browser cli/daemon cli/dockerapi cli/install cli/keys cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/userns agent/volume cli/browser cli/daemon cli/dockerapi cli/install cli/keys cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/imagetrust/imagetrusttest internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
 
 # These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
 REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state node/metrics

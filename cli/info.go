@@ -13,7 +13,9 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -195,6 +197,10 @@ type clusterInfo struct {
 	DrainDeadline time.Duration `json:",omitempty"`
 	// ContainerDefaults is the version of the defaults of new services. It is 0 below feature level 3.
 	ContainerDefaults uint32 `json:",omitempty"`
+	// ImageTrust is "warn" or "enforce" if the swarm has rules for images.
+	ImageTrust string `json:",omitempty"`
+	// DefaultUserns is "private" if new services get private users.
+	DefaultUserns string `json:",omitempty"`
 	// The network settings are empty below feature level 2. DataPathEncryption is on or off,
 	// DefaultNetwork is isolated or host. DataPathMTU is 0 if the MTU of the hosts applies.
 	DefaultAddrPool    []string `json:",omitempty"`
@@ -276,6 +282,12 @@ func (s *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
 	}
 	if g.GetFeatureLevel().GetLevel() >= featurelevel.Third {
 		s.Cluster.ContainerDefaults = clusterspec.ContainerDefaults(g.GetCluster().GetSpec())
+	}
+	if trust := g.GetCluster().GetImageTrust(); len(trust.GetRules()) > 0 {
+		s.Cluster.ImageTrust = imagetrust.Mode(trust)
+	}
+	if mode := g.GetCluster().GetSpec().GetDefaultUserns(); mode == modelv1.Userns_USERNS_PRIVATE {
+		s.Cluster.DefaultUserns = containerspec.UsernsName(mode)
 	}
 	if len(g.GetManagerAddresses()) > 0 {
 		s.RemoteManagers = g.GetManagerAddresses()

@@ -117,6 +117,8 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	if c.ContainerDefaults > 0 {
 		field(1, "Container Defaults", c.ContainerDefaults)
 	}
+	field(1, "Default Userns", c.DefaultUserns)
+	field(1, "Image Trust", c.ImageTrust)
 	if c.SubnetSize > 0 {
 		field(1, "Default Network", c.DefaultNetwork)
 		field(1, "Default Address Pool", strings.Join(c.DefaultAddrPool, " "))

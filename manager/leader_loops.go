@@ -113,6 +113,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 		// Addresses that were released become free without an event, so the step also runs
 		// every few seconds.
 		{name: "networks", action: "KeepNetworks", watch: []store.Key{node, {Kind: store.KindNetwork}}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.Step(ctx, m.db) }},
+		{name: "address check", action: "KeepNetworks", watch: []store.Key{cluster}, pause: 5 * time.Second, step: func(ctx context.Context) error { return networks.StartAddressCheck(ctx, m.db) }},
 		{name: "subnets", action: "KeepNetworks", pause: time.Second, step: func(ctx context.Context) error { return control.GrowNetworks(ctx, m.db) }},
 		{name: "secrets", action: "RotateSecret", watch: []store.Key{{Kind: store.KindSecret}, {Kind: store.KindService}}, pause: time.Minute,
 			step: func(ctx context.Context) error { return control.RotateSecrets(ctx, m.db, m.cfg.Log) }},

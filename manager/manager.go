@@ -38,7 +38,7 @@ import (
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
-// Config configures a Manager. Only Peers, Dial, ResolveImage and ImagePlatforms are optional.
+// Config configures a Manager. Only Peers, Dial, ResolveImage, ImagePlatforms and FindImage are optional.
 type Config struct {
 	// Dir is the directory of the log and snapshots.
 	Dir string
@@ -74,6 +74,8 @@ type Config struct {
 	ResolveImage control.ImageResolver
 	// ImagePlatforms asks an image's registry for its platforms. If nil, they are unknown.
 	ImagePlatforms control.PlatformLister
+	// FindImage asks an image's registry for its signatures. If nil, no image gets a proof.
+	FindImage control.ImageFinder
 	// Observer receives every change of the state, so that a test can check each one. May be nil.
 	Observer store.Observer
 	// Log receives log records.

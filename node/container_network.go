@@ -63,8 +63,8 @@ func (n *Node) newContainerNetwork(me *keystore.Node, key sealed.Secret) (*conta
 }
 
 // Attach implements [exec.Network]. The container can resolve names when it returns.
-func (c *containerNetwork) Attach(ctx context.Context, task id.ID, createdIndex uint64) (exec.NetworkNamespace, error) {
-	ns, err := c.Manager.Attach(ctx, task, createdIndex)
+func (c *containerNetwork) Attach(ctx context.Context, task id.ID, createdIndex uint64, create exec.NamespaceCreator) (exec.NetworkNamespace, error) {
+	ns, err := c.Manager.Attach(ctx, task, createdIndex, create)
 	if err == nil && !c.server.awaitNames(ctx) && ctx.Err() == nil {
 		c.server.log.LogAttrs(ctx, slog.LevelWarn, "the DNS server does not have the names of a new container yet, starting it anyway", slog.String("task", task.String()))
 	}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
@@ -31,6 +32,14 @@ type DockerSocket struct {
 	AllContainers bool
 	// OwnVolumes limits the volumes at the socket to those of this node.
 	OwnVolumes bool
+}
+
+// describeSockets returns the sockets for the description of the node, so that an admin learns of them.
+func describeSockets(sockets []DockerSocket) (out []*modelv1.DockerSocket) {
+	for _, s := range sockets {
+		out = append(out, &modelv1.DockerSocket{Path: strings.ToValidUTF8(s.Path, "?"), Role: s.Role})
+	}
+	return out
 }
 
 // DockerAPI is the translation of Docker's API, which the caller of Run provides.
@@ -128,14 +137,14 @@ func (a inventoryAgent) ListVolumes(ctx context.Context, req *dispatchv1.ListVol
 var errNoRegistries = errors.New("this node has no container runtime that resolves images")
 
 func (a inventoryAgent) ResolveImage(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error) {
-	if resolve, _ := a.member.registries(); resolve != nil {
+	if resolve, _, _ := a.member.registries(); resolve != nil {
 		return resolve(ctx, image, auth)
 	}
 	return "", errNoRegistries
 }
 
 func (a inventoryAgent) ImagePlatforms(ctx context.Context, image string, auth *modelv1.RegistryAuth) ([]string, error) {
-	if _, platforms := a.member.registries(); platforms != nil {
+	if _, platforms, _ := a.member.registries(); platforms != nil {
 		return platforms(ctx, image, auth)
 	}
 	return nil, errNoRegistries

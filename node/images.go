@@ -4,7 +4,9 @@ import (
 	"context"
 
 	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
 
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -15,17 +17,18 @@ import (
 type imageRuntime interface {
 	ResolveImage(ctx context.Context, image string, auth *modelv1.RegistryAuth) (string, error)
 	ImagePlatforms(ctx context.Context, image string, auth *modelv1.RegistryAuth) ([]string, error)
+	FindImage(ctx context.Context, image reference.Canonical, auth *modelv1.RegistryAuth, withSignatures bool) ([]imagetrust.Signature, error)
 	Images(ctx context.Context) ([]*localv1.Image, error)
 	PruneImages(ctx context.Context, all, dryRun bool) (removed []*localv1.Image, freed int64, err error)
 }
 
 // registries returns the functions with which the manager side asks registries; nil if the
 // runtime has none.
-func (mem *member) registries() (control.ImageResolver, control.PlatformLister) {
+func (mem *member) registries() (control.ImageResolver, control.PlatformLister, control.ImageFinder) {
 	if rt, ok := mem.runtime.(imageRuntime); ok {
-		return rt.ResolveImage, rt.ImagePlatforms
+		return rt.ResolveImage, rt.ImagePlatforms, rt.FindImage
 	}
-	return nil, nil
+	return nil, nil, nil
 }
 
 // ListImages returns the images of this node.

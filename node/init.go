@@ -23,6 +23,7 @@ import (
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
@@ -91,7 +92,7 @@ func (n *Node) initSwarm(ctx context.Context, req *localv1.InitRequest, by *logv
 			Id: cluster.Bytes(), History: history.Bytes(), Spec: firstSettings(req.GetSpec()),
 			Root:        root,
 			WorkerToken: newDefaultToken(req.GetSpec()), ManagerToken: newDefaultToken(req.GetSpec()),
-			FeatureLevel: featurelevel.First, UnlockKey: unlock.Reveal(), UnlockNumber: number, Fips: req.GetFips(),
+			FeatureLevel: featurelevel.First, UnlockKey: unlock.Reveal(), UnlockNumber: number, Fips: req.GetFips(), ChecksAddresses: true,
 		}}},
 		{Op: &logv1.Operation_PutNode{PutNode: &modelv1.Node{
 			Id:   node.Bytes(),
@@ -152,6 +153,7 @@ func orEmpty(s *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 func firstSettings(requested *modelv1.ClusterSpec) *modelv1.ClusterSpec {
 	s := proto.CloneOf(orEmpty(requested))
 	s.ContainerDefaults = cmp.Or(s.GetContainerDefaults(), clusterspec.LatestDefaults)
+	s.DefaultUserns = containerspec.StoredUserns(s.GetDefaultUserns(), modelv1.Userns_USERNS_HOST)
 	return s
 }
 
@@ -340,7 +342,7 @@ func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containe
 		StateDir: filepath.Join(n.cfg.StateDir, agentDir), RunDir: n.cfg.RunDir, HostsDir: n.cfg.HostsDir,
 		CredentialHelpers: n.cfg.CredentialHelpers, CredentialHelperEnv: n.cfg.CredentialHelperEnv,
 		CgroupParent: n.cfg.CgroupParent, Network: network, Volumes: n.volumes, Output: output, Guards: guards, ImageCleanupAbove: n.cfg.ImageCleanupAbove,
-		Devices: n.cfg.Devices, GenericResources: n.cfg.GenericResources, Log: n.cfg.Log,
+		Devices: n.cfg.Devices, UsernsIDs: n.cfg.UsernsIDs, GenericResources: n.cfg.GenericResources, Log: n.cfg.Log,
 	})
 }
 

@@ -167,11 +167,11 @@ func (mem *member) openManager(ctx context.Context, ms managerState) (*manager.M
 	if err != nil {
 		return nil, nil, err
 	}
-	resolve, platforms := mem.registries()
+	resolve, platforms, find := mem.registries()
 	m, err := manager.Open(manager.Config{
 		Dir: mem.node.cfg.StateDir, Node: mem.identity.Node, Cluster: mem.identity.Cluster, Credential: mem.node.holder, Ring: ring,
 		Server: mem.node.server, Hello: mem.node.hello(), Address: mem.advertised(), Peers: ms.managerPeers(), Managers: mem.managers, Vault: mem, Dial: mem.node.cfg.Environment.dial(), Log: mem.node.cfg.Log,
-		IsRemoved: mem.isRemoved, ResolveImage: resolve, ImagePlatforms: platforms, Observer: mem.node.cfg.Environment.observer(),
+		IsRemoved: mem.isRemoved, ResolveImage: resolve, ImagePlatforms: platforms, FindImage: find, Observer: mem.node.cfg.Environment.observer(),
 	})
 	if errors.Is(err, sealed.ErrUnknownKey) {
 		err = errors.Join(err, mem.fetchRing(ctx))

@@ -115,6 +115,7 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 		Description: &modelv1.NodeDescription{
 			Hostname: n.cfg.Hostname, Version: version.Version, FeatureLevel: version.FeatureLevel,
 			Address: endpoint{advertise: me.Settings.Advertise}.host(), DataAddressChosen: me.Settings.DataPath != "", Fips: n.cfg.FIPS,
+			DockerSockets: describeSockets(n.cfg.DockerSockets),
 		},
 		PinnedVolumes: n.volumes.Pinned, VolumesChanged: n.volumes.Changed(), HostRoutes: n.hostRoutes, HostAddresses: n.hostAddresses,
 		DataAddress: mem.dataAddress, StreamHandlers: mem.streamHandlers(),

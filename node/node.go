@@ -31,6 +31,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skep-project/skep/agent/containerd/supervisor"
+	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/agent/volume"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/keystore"
@@ -73,6 +74,8 @@ type Config struct {
 	CredentialHelperEnv []string
 	// Devices are patterns for the devices of the host that containers may get.
 	Devices []string
+	// UsernsIDs are the ids for containers with private users. Zero means userns.DefaultPool.
+	UsernsIDs userns.Pool
 	// GenericResources are the amounts of the resources that the operator defines, by kind.
 	GenericResources map[string]int64
 	// TunnelOnly is as in network.Config.

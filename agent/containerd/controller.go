@@ -172,6 +172,10 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	if err := os.MkdirAll(c.taskDir(c.ContainerID()), 0o700); err != nil {
 		return c.createError(err)
 	}
+	ids, err := c.allocateIDs(ctx, tmpl, about.Config)
+	if err != nil {
+		return c.createError(err)
+	}
 	ns, err := c.attach(ctx, tmpl)
 	if err != nil {
 		return err
@@ -197,7 +201,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 		return taskstate.Reject(err)
 	}
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
-	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard())
+	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withUserNamespace(ids, volumes))
 	snapshotter, err := c.snapshotter(ctx)
 	if err != nil {
 		return err
@@ -209,10 +213,10 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 	}
 	_, err = c.client.NewContainer(ctx, id,
 		client.WithSnapshotter(snapshotter),
-		client.WithNewSnapshot(id, img),
+		client.WithNewSnapshot(id, img, mappedSnapshot(ids)...),
 		c.fillVolumes(append(declared, volumes...)),
 		client.WithImage(img),
-		client.WithRuntime(runcRuntime, &options.Options{}),
+		client.WithRuntime(runcRuntime, &options.Options{IoUid: ids.Root(), IoGid: ids.Root()}), // programs open their output again as /dev/stdout
 		client.WithNewSpec(spec...),
 		withHealthCheck(tmpl, img),
 		client.WithAdditionalContainerLabels(c.labels(tmpl.GetContainer(), about.Config)))
@@ -329,6 +333,9 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 		return nil, err
 	}
 	if err := errors.Join(c.mountFiles(ctx), c.mountVolumes(ctx)); err != nil {
+		return nil, err
+	}
+	if err := c.mountProc(ctx); err != nil { // last, because the other steps unmount it
 		return nil, err
 	}
 	output, err := c.output(spec.Process != nil && spec.Process.Terminal)

@@ -105,6 +105,9 @@ var dockerCapabilities = []string{
 	"CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
 }
 
+// The sysctl pingGroups has the first and the last group that may send pings.
+const pingGroups, allGroups = "net.ipv4.ping_group_range", "0 2147483647"
+
 // inOwnNetwork returns the defaults of a container with a network namespace of its own. There
 // NET_RAW gives no access to the traffic of others, so the container gets the capabilities and
 // settings that it has in Docker: each user may also send pings and use ports below 1024.
@@ -112,7 +115,7 @@ func (d defaultSet) inOwnNetwork(host hostSupport) defaultSet {
 	d.capabilities = dockerCapabilities
 	d.sysctls = map[string]string{"net.ipv4.ip_unprivileged_port_start": "0"}
 	if host.allGroups {
-		d.sysctls["net.ipv4.ping_group_range"] = "0 2147483647"
+		d.sysctls[pingGroups] = allGroups
 	}
 	return d
 }

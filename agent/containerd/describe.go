@@ -36,7 +36,10 @@ func (r *Runtime) Describe(ctx context.Context) (*modelv1.NodeDescription, error
 		},
 		Devices: r.devices.List(),
 	}
-	d.Runtime, err = r.versions(r.withNamespace(ctx))
+	ctx = r.withNamespace(ctx)
+	if d.Runtime, err = r.versions(ctx); err == nil {
+		d.UsernsFault, err = r.usernsFault(ctx)
+	}
 	return d, r.wrapError("describe node", err)
 }
 

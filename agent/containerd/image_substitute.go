@@ -38,6 +38,26 @@ func (r *Runtime) substitute(ctx context.Context, ref string, service id.ID, awa
 	return nil, away
 }
 
+// loadedName returns the name of a loaded image that has the repository and the digest of ref, or else ref. A load names an
+// image by its tag, and a service with trusted images names it by its digest.
+func (r *Runtime) loadedName(ctx context.Context, ref string) string {
+	wanted, _ := reference.ParseNormalizedNamed(ref) // nil after an error
+	pinned, hasDigest := wanted.(reference.Canonical)
+	if !hasDigest {
+		return ref
+	}
+	same, _ := r.client.ImageService().List(ctx, "target.digest=="+pinned.Digest().String()) // the next call reports an error
+	if slices.ContainsFunc(same, func(img images.Image) bool { return img.Name == ref }) {
+		return ref
+	}
+	for _, img := range same {
+		if img.Labels[labelPulled] == "" && isImage(img, wanted) {
+			return img.Name
+		}
+	}
+	return ref
+}
+
 // substitutes returns the images that a service may run as ref without the registry, the last pulled one first.
 func substitutes(all []images.Image, ref string, service id.ID) []images.Image {
 	wanted, err := reference.ParseNormalizedNamed(ref)

@@ -10,6 +10,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 
 	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/placeholder"
 	"github.com/skep-project/skep/internal/taskstate"
@@ -28,7 +29,11 @@ func (c *controller) attach(ctx context.Context, tmpl *modelv1.TaskTemplate) (*e
 	if c.cfg.Network == nil {
 		return nil, errNoNetwork
 	}
-	ns, err := c.cfg.Network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex)
+	create, err := c.namespaceCreator()
+	if err != nil {
+		return nil, err
+	}
+	ns, err := c.cfg.Network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex, create)
 	switch {
 	case errors.Is(err, taskstate.ErrRejected):
 		return nil, err
@@ -52,7 +57,7 @@ func (c *controller) restoreNetwork(ctx context.Context) error {
 	return err
 }
 
-// detach deletes the network namespace of a container, whose name is the id of its task.
+// detach deletes the namespaces of a container, whose name is the id of its task, and frees its user ids.
 func (r *Runtime) detach(ctx context.Context, container string) error {
 	task, err := id.Parse(container)
 	if err == nil && r.cfg.Network != nil {
@@ -61,7 +66,10 @@ func (r *Runtime) detach(ctx context.Context, container string) error {
 	if err != nil {
 		return fmt.Errorf("disconnect container %s from its networks: %w", container, err)
 	}
-	return nil
+	if err := userns.Delete(r.usernsPath(container)); err != nil {
+		return err
+	}
+	return r.ranges.Release(task)
 }
 
 // removeTaskFiles ends the task's guard, deletes its network namespace, its log and its directories, and ends its use of

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/exec/exectest"
+	"github.com/skep-project/skep/agent/network/netns"
 	"github.com/skep-project/skep/internal/id"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -39,13 +40,16 @@ func newLoopbackNetwork(t testing.TB, dir string) *loopbackNetwork {
 	return &loopbackNetwork{Network: exectest.NewNetwork(dir), dir: dir}
 }
 
-func (n *loopbackNetwork) Attach(ctx context.Context, task id.ID, createdIndex uint64) (exec.NetworkNamespace, error) {
-	ns, err := n.Network.Attach(ctx, task, createdIndex)
+func (n *loopbackNetwork) Attach(ctx context.Context, task id.ID, createdIndex uint64, create exec.NamespaceCreator) (exec.NetworkNamespace, error) {
+	ns, err := n.Network.Attach(ctx, task, createdIndex, nil)
 	if err != nil {
 		return ns, err
 	}
 	if _, err := os.Stat(ns.Path); err == nil {
 		return ns, nil
+	}
+	if create != nil {
+		return ns, errors.Join(create(ns.Path), netns.Do(ns.Path, loopbackUp))
 	}
 	return ns, createNamespace(ns.Path)
 }
@@ -208,7 +212,7 @@ func TestNamespaceOfInterruptedCreationIsUsedOrRemoved(t *testing.T) {
 	for name, interrupt := range map[string]func(ctx context.Context, task id.ID) error{
 		"before the namespace exists": func(context.Context, id.ID) error { return context.Canceled },
 		"after the namespace exists": func(ctx context.Context, task id.ID) error {
-			_, err := th.network.Attach(ctx, task, 0)
+			_, err := th.network.Attach(ctx, task, 0, nil)
 			return errors.Join(err, context.Canceled)
 		},
 	} {
@@ -244,6 +248,6 @@ type interrupted struct {
 	attach func(ctx context.Context, task id.ID) error
 }
 
-func (i interrupted) Attach(ctx context.Context, task id.ID, _ uint64) (exec.NetworkNamespace, error) {
+func (i interrupted) Attach(ctx context.Context, task id.ID, _ uint64, _ exec.NamespaceCreator) (exec.NetworkNamespace, error) {
 	return exec.NetworkNamespace{}, i.attach(ctx, task)
 }

@@ -76,6 +76,9 @@ func (c *controller) processSettings(ctx context.Context, found client.Container
 		if err := errors.Join(c.setUser(ctx, root, spec, withoutEmptyGroup(s.User), nil), root.Close()); err != nil {
 			return nil, err
 		}
+		if err := checkUser(root.IDs, spec.Process.User); err != nil {
+			return nil, err
+		}
 	}
 	p := spec.Process
 	p.Args, p.Terminal, p.Cwd = s.Args, s.Terminal && !s.Detached, orDefault(s.Dir, p.Cwd)

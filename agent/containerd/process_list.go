@@ -35,9 +35,10 @@ func (r *Runtime) Processes(task id.ID) ([]exec.ProcessInfo, error) {
 		return nil, err
 	}
 	var found []exec.ProcessInfo
+	ids := r.ranges.Of(task)
 	for _, pid := range pids {
 		if p, err := processInfo(fmt.Sprintf("/proc/%d", pid), boot); err == nil { // otherwise it has just ended
-			p.PID = pid
+			p.PID, p.UID = pid, ids.ToContainer(p.UID)
 			found = append(found, p)
 		}
 	}

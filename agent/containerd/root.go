@@ -34,6 +34,7 @@ func (r *Runtime) OpenRoot(ctx context.Context, task id.ID) (*tarcopy.Tree, erro
 	if err != nil {
 		return nil, r.wrapError(what, err)
 	}
+	root.IDs = r.ranges.Of(task)
 	// The process may have ended, and another one got its id. Its root can be that of the host.
 	if !inCgroup(running.Pid(), task) {
 		return nil, errors.Join(exec.ErrGone, root.Close())

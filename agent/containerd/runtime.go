@@ -13,6 +13,7 @@
 package containerd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
@@ -34,6 +36,7 @@ import (
 	"github.com/skep-project/skep/agent/containerd/devices"
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/logs"
+	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/internal/hostsfile"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/keylock"
@@ -87,6 +90,8 @@ type Config struct {
 	Volumes exec.Volumes
 	// Devices are patterns for the devices of the host that containers may get, see package devices.
 	Devices []string
+	// UsernsIDs are the ids for containers with private users. Zero means userns.DefaultPool.
+	UsernsIDs userns.Pool
 	// GenericResources are the amounts of the resources that the operator defines, by kind.
 	GenericResources map[string]int64
 	// Log receives the runtime's log records. Required.
@@ -106,6 +111,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.HostsDir = orDefault(c.HostsDir, hostsfile.DefaultDir)
 	c.CgroupParent = orDefault(c.CgroupParent, "/skep")
 	c.RunDir = orDefault(c.RunDir, c.StateDir)
+	c.UsernsIDs = cmp.Or(c.UsernsIDs, userns.DefaultPool)
 	c.Address = strings.TrimPrefix(c.Address, "unix://")
 	if c.LogBytes == 0 {
 		c.LogBytes = 10 << 20
@@ -140,6 +146,8 @@ func check(ok bool, format string, args ...any) error {
 type Runtime struct {
 	cfg        Config
 	host       hostSupport
+	ranges     *userns.Ranges
+	hasUserns  atomic.Bool // see usernsFault
 	client     *client.Client
 	conn       *grpc.ClientConn // used by client
 	locks      keylock.Locks    // by container; "image REFERENCE" for the services of an image
@@ -179,6 +187,10 @@ func New(cfg Config) (*Runtime, error) {
 	if err := os.MkdirAll(filepath.Join(cfg.StateDir, "tasks"), 0o700); err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", err)
 	}
+	ranges, err := userns.OpenRanges(filepath.Join(cfg.StateDir, "ids"), cfg.UsernsIDs)
+	if err != nil {
+		return nil, fmt.Errorf("containerd runtime: %w", err)
+	}
 	conn, err := dial(cfg.Address)
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", err)
@@ -187,7 +199,7 @@ func New(cfg Config) (*Runtime, error) {
 	if err != nil {
 		return nil, fmt.Errorf("containerd runtime: %w", errors.Join(err, conn.Close()))
 	}
-	r := &Runtime{cfg: cfg, host: thisHost(), client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
+	r := &Runtime{cfg: cfg, host: thisHost(), ranges: ranges, client: c, conn: conn, helpers: make(chan struct{}, maxHelpers), launches: fairSlots{slots: newSlots()},
 		devices: offers, discardLog: newDiscardLog(), cleanupInterval: cleanupInterval, startTimeout: startTimeout}
 	r.former = r.formerProcesses()
 	return r, nil

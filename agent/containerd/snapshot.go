@@ -24,7 +24,7 @@ func (r *Runtime) readSnapshot(mounts []containerdmount.Mount, read func(root st
 		err = errors.Join(err, containerdmount.UnmountMounts(mounts, root, 0))
 		_ = os.Remove(root) // an empty directory does no harm
 	}()
-	for _, m := range containerdmount.RemoveVolatileOption(mounts) {
+	for _, m := range containerdmount.RemoveIDMapOption(containerdmount.RemoveVolatileOption(mounts)) { // with the owners of the image
 		m.Options = readOnlyOptions(m.Options)
 		if err := m.Mount(root); err != nil {
 			return fmt.Errorf("mount the files of the image: %w", err)

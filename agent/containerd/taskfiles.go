@@ -14,6 +14,7 @@ import (
 
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/idmap"
 	"github.com/skep-project/skep/internal/sealed"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -61,7 +62,7 @@ func (c *controller) mountFiles(ctx context.Context) error {
 		return err
 	}
 	for i, r := range refs {
-		if err = writeTaskFile(root, strconv.Itoa(i), contents[i], r); err != nil {
+		if err = writeTaskFile(root, strconv.Itoa(i), contents[i], r, c.ranges.Of(c.spec.Task)); err != nil {
 			err = fmt.Errorf("write secret or config %s: %w", r.GetName(), err)
 			break
 		}
@@ -83,13 +84,15 @@ func mountTmpfs(dir string, size, files int) error {
 
 // writeTaskFile writes a secret or config. The owner is set before the mode, because a change of
 // the owner clears some bits of the mode.
-func writeTaskFile(root *os.Root, name string, data sealed.Secret, r *modelv1.FileReference) error {
+func writeTaskFile(root *os.Root, name string, data sealed.Secret, r *modelv1.FileReference, ids idmap.Map) error {
+	uid, _ := ids.ToHost(r.GetUid()) // namedIDs has both
+	gid, _ := ids.ToHost(r.GetGid())
 	f, err := root.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
 	_, err = f.Write(data.Reveal())
-	return errors.Join(err, f.Chown(int(r.GetUid()), int(r.GetGid())), unix.Fchmod(int(f.Fd()), r.GetMode()), f.Close())
+	return errors.Join(err, f.Chown(int(uid), int(gid)), unix.Fchmod(int(f.Fd()), r.GetMode()), f.Close())
 }
 
 // unmountFiles removes the tmpfs and the parts of volumes from the host. A container that was created

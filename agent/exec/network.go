@@ -14,8 +14,8 @@ type Network interface {
 	// other tasks of its networks. createdIndex is the index of the log entry that created the
 	// task: Attach waits for network state of this index or a later one. It returns
 	// [taskstate.ErrRejected] if this host can never connect the task. Repeated calls return the same
-	// values, also after a reboot, when Attach creates the namespace again.
-	Attach(ctx context.Context, task id.ID, createdIndex uint64) (NetworkNamespace, error)
+	// values, also after a reboot, when Attach creates the namespace again. create may be nil.
+	Attach(ctx context.Context, task id.ID, createdIndex uint64, create NamespaceCreator) (NetworkNamespace, error)
 	// Drain returns when no node sends new connections to a task that is to be stopped. Open
 	// connections stay. It returns nil at once if the task gets none, for example because its
 	// service has no other task to which they could go.
@@ -23,6 +23,10 @@ type Network interface {
 	// Detach deletes the network namespace of a task. It returns nil if there is none.
 	Detach(ctx context.Context, task id.ID) error
 }
+
+// A NamespaceCreator creates a network namespace and mounts it at path. With it, a user namespace can own the network of its
+// container. Attach calls it only if the task has no namespace.
+type NamespaceCreator func(path string) error
 
 // A NetworkNamespace is the network namespace of one task. Its loopback interface is up.
 type NetworkNamespace struct {

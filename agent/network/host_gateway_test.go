@@ -17,7 +17,7 @@ func TestAContainerReachesItsHostAtTheAddressFromAttach(t *testing.T) {
 	closed := s.Task(1, s.Service("closed", private, ""), private, "10.0.2.11")
 	h.set(s, 1)
 	c := h.attach("open", open)
-	ns, err := h.manager.Attach(t.Context(), networktest.TaskID(open), open.GetCreatedIndex())
+	ns, err := h.manager.Attach(t.Context(), networktest.TaskID(open), open.GetCreatedIndex(), nil)
 	must(t, err)
 	expect(t, c, ns.Host.String(), "host saw 169.254.77.2")
 	expectRefused(t, h.attach("closed", closed), ns.Host.String(), syscall.EHOSTUNREACH)

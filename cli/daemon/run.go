@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skep-project/skep/agent/userns"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/spec"
 	"github.com/skep-project/skep/internal/containerspec"
@@ -36,6 +37,10 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 	devices, generic, err := offers(c)
 	if err != nil {
 		return err
+	}
+	ids, err := userns.ParsePool(c.String("userns-ids"))
+	if err != nil {
+		return iostreams.UsageError("--userns-ids %v", err)
 	}
 	address, err := metricsAddress(c.String("metrics-addr"), c.Bool("metrics-allow-remote"))
 	if err != nil {
@@ -66,7 +71,7 @@ func run(c *cli.Context, s *iostreams.Streams) error {
 		StateDir: c.String("state-dir"), RunDir: c.String("run-dir"),
 		Hostname: c.String("hostname"), Advertise: c.String("advertise-addr"), Containerd: c.String("containerd"),
 		HostsDir: s.Getenv("SKEP_HOSTS_DIR"), CgroupParent: s.Getenv("SKEP_CGROUP_PARENT"), LogDir: s.Getenv("SKEP_LOG_DIR"),
-		ImageCleanupAbove: c.Int("image-cleanup-above"), Devices: devices, GenericResources: generic,
+		ImageCleanupAbove: c.Int("image-cleanup-above"), Devices: devices, UsernsIDs: ids, GenericResources: generic,
 		CredentialHelpers: helpers, CredentialHelperEnv: helperEnv(os.Environ()),
 		BootIDFile: s.Getenv("SKEP_BOOT_ID_FILE"), TunnelOnly: s.Getenv("SKEP_TUNNEL_ONLY") == "1", HostDown: hostShutdown(ctx), Metrics: address, Log: log,
 		UnlockCommand: c.String("unlock-command"), UnlockEnv: unlockEnv(s.Getenv),

@@ -1,5 +1,5 @@
 // Package image implements "ctl image", which lists and prunes the images in this host's
-// container runtime, and sends images to nodes.
+// container runtime, sends images to nodes, and changes the rules for trusted images.
 //
 // It owns the columns and the confirmation prompt. The daemon decides which images no
 // task needs.
@@ -17,8 +17,8 @@ import (
 func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "image",
-		Usage:       "list and remove the images of this host, and load images on nodes",
-		Subcommands: []*cli.Command{load(s), ls(s), prune(s)},
+		Usage:       "list and remove the images of this host, load images on nodes, and choose which images are trusted",
+		Subcommands: []*cli.Command{load(s), ls(s), prune(s), trust(s)},
 	}
 }
 

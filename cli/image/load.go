@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -97,8 +98,12 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 	}
 	defer done()
 	var errs []error
+	var last []*controlv1.LoadedImage
 	for _, n := range nodes {
 		loaded, err := l.load(ctx, n.ref, archive())
+		if len(loaded) > 0 {
+			last = loaded
+		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -114,6 +119,7 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 			}
 		}
 	}
+	l.explainTrust(ctx, last)
 	if len(errs) > 0 && len(errs) < len(nodes) {
 		errs = append(errs, &iostreams.Error{
 			Code: iostreams.ExitPartial, Err: fmt.Errorf("%d of %d nodes have not loaded the images", len(errs), len(nodes)),
@@ -121,6 +127,22 @@ func (l loader) loadAll(ctx context.Context, nodes []target, in io.Reader) error
 		})
 	}
 	return errors.Join(errs...)
+}
+
+// explainTrust shows the digests of loaded images if the swarm has rules, because only a rule for its digest trusts such an image.
+func (l loader) explainTrust(ctx context.Context, loaded []*controlv1.LoadedImage) {
+	if len(loaded) == 0 {
+		return
+	}
+	ctx, stop := context.WithTimeout(ctx, l.limit)
+	defer stop()
+	if rules, _ := readTrust(ctx, l.api); len(rules.GetRules()) == 0 { // the load has succeeded, so an error only loses the advice
+		return
+	}
+	for _, img := range loaded {
+		name, _, _ := strings.Cut(formatter.Image(img.GetName(), true), "@")
+		l.api.Streams().Info("services must name it as %s@%s, after: ctl image trust add %[1]s@%[2]s", name, img.GetDigest())
+	}
 }
 
 // repeatable returns a function that reads in from its beginning, up to the given number of times. It copies a pipe

@@ -138,6 +138,9 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 	resp.network.print(det, now)
 	det.Field("Engine Version", d.GetVersion())
 	det.Field("Runtime", d.GetRuntime())
+	if fault := d.GetUsernsFault(); fault != "" {
+		det.Field("Private Users", "not possible: "+fault)
+	}
 	det.Field("FIPS 140-3", formatter.FIPS(d.GetFips(), ""))
 	det.Items("Engine Labels", formatter.Labels(d.GetEngineLabels()))
 	if t := newTLSInfo(resp.GetRoots()); t != nil {

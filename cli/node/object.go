@@ -57,6 +57,8 @@ type resources struct {
 type engine struct {
 	EngineVersion string
 	Runtime       string `json:",omitempty"`
+	// UsernsFault is the reason why the node cannot run containers with private users.
+	UsernsFault string `json:",omitempty"`
 	// FIPS reports whether the daemon runs in FIPS 140-3 mode.
 	FIPS   bool              `json:",omitempty"`
 	Labels map[string]string `json:",omitempty"`
@@ -118,7 +120,7 @@ func newDescription(d *modelv1.NodeDescription, roots [][]byte) description {
 		Hostname:  d.GetHostname(),
 		Platform:  platform{Architecture: d.GetArchitecture(), OS: d.GetOs()},
 		Resources: newResources(d),
-		Engine:    engine{EngineVersion: d.GetVersion(), Runtime: d.GetRuntime(), Labels: d.GetEngineLabels(), FIPS: d.GetFips()},
+		Engine:    engine{EngineVersion: d.GetVersion(), Runtime: d.GetRuntime(), UsernsFault: d.GetUsernsFault(), Labels: d.GetEngineLabels(), FIPS: d.GetFips()},
 		TLSInfo:   newTLSInfo(roots),
 	}
 }

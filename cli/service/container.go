@@ -12,17 +12,19 @@ import (
 )
 
 type containerSpec struct {
-	Image           string
-	Labels          map[string]string `json:",omitempty"`
-	Command         []string          `json:",omitempty"`
-	Args            []string          `json:",omitempty"`
-	Hostname        string            `json:",omitempty"`
-	Env             []string          `json:",omitempty"`
-	Dir             string            `json:",omitempty"`
-	User            string            `json:",omitempty"`
-	Groups          []string          `json:",omitempty"`
-	Privileges      privileges        `json:",omitzero"`
-	StopSignal      string            `json:",omitempty"`
+	Image    string
+	Labels   map[string]string `json:",omitempty"`
+	Command  []string          `json:",omitempty"`
+	Args     []string          `json:",omitempty"`
+	Hostname string            `json:",omitempty"`
+	Env      []string          `json:",omitempty"`
+	Dir      string            `json:",omitempty"`
+	User     string            `json:",omitempty"`
+	Groups   []string          `json:",omitempty"`
+	// UsernsMode is "private", or empty for the users of the host.
+	UsernsMode      string     `json:",omitempty"`
+	Privileges      privileges `json:",omitzero"`
+	StopSignal      string     `json:",omitempty"`
 	StopGracePeriod time.Duration
 	TTY             bool              `json:",omitempty"`
 	Init            bool              `json:",omitempty"`
@@ -132,6 +134,9 @@ func newContainer(t *modelv1.TaskTemplate) containerSpec {
 		Privileges:  privileges{noNewPrivileges(t)},
 		Healthcheck: newHealthcheck(c.GetHealth()),
 		DNSConfig:   dnsConfig{c.GetDns().GetNameservers(), c.GetDns().GetSearch(), c.GetDns().GetOptions()},
+	}
+	if containerspec.HasPrivateUsers(t) {
+		out.UsernsMode = containerspec.UsernsName(c.GetUserns())
 	}
 	for _, r := range t.GetSecrets() {
 		out.Secrets = append(out.Secrets, secretReference{newFileTarget(r, secretDir), formatter.ID(r.GetFile()), r.GetName()})

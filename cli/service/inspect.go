@@ -12,6 +12,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/objects"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -38,6 +39,9 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 		d.Field("Exclusive", "true")
 	}
 	d.Field("Refusal", svc.GetRefusal())
+	if t := newImageTrust(v); t != nil {
+		d.Field("Image Trust", map[bool]string{true: "trusted", false: "not trusted"}[t.Trusted]+": "+t.Reason)
+	}
 	prettyJob(d, v)
 	if u := svc.GetUpdate(); u.GetState() != modelv1.UpdateState_UPDATE_STATE_UNSPECIFIED {
 		d.Block("UpdateStatus", func(det *formatter.Details) {
@@ -118,6 +122,9 @@ func prettyContainer(d *formatter.Details, t *modelv1.TaskTemplate) {
 			det.Field("Init", "true")
 		}
 		det.Field("User", c.GetUser())
+		if containerspec.HasPrivateUsers(t) {
+			det.Field("User Namespace", containerspec.UsernsName(c.GetUserns()))
+		}
 		if noNewPrivileges(t) {
 			det.Field("No New Privileges", "true")
 		}

@@ -24,6 +24,20 @@ type object struct {
 	Endpoint      endpoint
 	Revision      revision
 	Removing      bool `json:",omitempty"`
+	// ImageTrust is absent if the swarm has no rules for images.
+	ImageTrust *imageTrust `json:",omitempty"`
+}
+
+type imageTrust struct {
+	Trusted bool
+	Reason  string
+}
+
+func newImageTrust(v *controlv1.ServiceView) *imageTrust {
+	if len(v.GetImages()) == 0 {
+		return nil
+	}
+	return &imageTrust{v.GetImages()[0].GetTrusted(), v.GetImages()[0].GetReason()}
 }
 
 // WithEmptyParts implements formatter.Partial.
@@ -33,6 +47,9 @@ func (o object) WithEmptyParts() any {
 	}
 	if o.JobStatus == nil {
 		o.JobStatus = &jobStatus{}
+	}
+	if o.ImageTrust == nil {
+		o.ImageTrust = &imageTrust{}
 	}
 	if o.PreviousSpec == nil {
 		o.PreviousSpec = &previousSpec{}
@@ -157,6 +174,7 @@ func newObject(v *controlv1.ServiceView) object {
 		Endpoint:      newEndpoint(v),
 		Revision:      revision{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()},
 		Removing:      svc.GetRemoving(),
+		ImageTrust:    newImageTrust(v),
 	}
 	if v.GetPreviousTemplate() != nil {
 		o.PreviousSpec = &previousSpec{newTemplate(svc.GetSpec(), v.GetPreviousTemplate())}

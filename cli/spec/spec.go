@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/servicemode"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -118,6 +119,7 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 	if err := p.err(svc, tpl); err != nil {
 		return nil, nil, err
 	}
+	tpl.Container.Userns = containerspec.RequestedUserns(tpl.GetContainer().GetUserns(), was.GetContainer().GetUserns())
 	if proto.Equal(was, tpl) {
 		tpl = nil
 	}
@@ -254,6 +256,7 @@ func (p *parser) container(c *modelv1.ContainerSpec) {
 	set(p, &c.StopSignal, "stop-signal", p.f.String)
 	set(p, &c.ReadOnly, "read-only", p.f.Bool)
 	set(p, &c.NoNewPrivileges, "no-new-privileges", p.f.Bool)
+	setEnum(p, &c.Userns, "userns", containerspec.UsernsModes, "private or host")
 	set(p, &c.Tty, "tty", p.f.Bool)
 	set(p, &c.Init, "init", p.f.Bool)
 	c.Health = p.health(c.Health)

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/rpc"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // checkLevel adds a fault for each service with a setting that the swarm cannot run yet. It leaves out an empty entrypoint
@@ -25,14 +26,19 @@ func (d *deployment) checkLevel(ctx context.Context) error {
 			return err
 		}
 		text := err.Error() + "; " + rpc.FeatureLevelHint
-		if c := s.Template.GetContainer(); clusterspec.IsNoEntrypoint(c.GetCommand()) {
+		c := s.Template.GetContainer()
+		if c.GetUserns() == modelv1.Userns_USERNS_HOST { // as all containers of this swarm
+			c.Userns = modelv1.Userns_USERNS_UNSPECIFIED
+		}
+		noEntrypoint := clusterspec.IsNoEntrypoint(c.GetCommand())
+		if noEntrypoint {
 			c.Command = nil
 		}
-		if featurelevel.FourthLevelSetting(s.Template) == "" {
+		if featurelevel.FourthLevelSetting(s.Template) != "" {
+			d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: text})
+		} else if noEntrypoint {
 			d.streams().Warn(d.describe(stackspec.Fault{Path: s.Path.With("entrypoint"), Text: "no effect: " + text}))
-			continue
 		}
-		d.Faults = append(d.Faults, stackspec.Fault{Path: s.Path, Text: text})
 	}
 	return nil
 }

@@ -54,6 +54,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ContainerSpec.hosts":        "extra_hosts",
 	"skep.model.v1.ContainerSpec.health":       "healthcheck",
 	"skep.model.v1.ContainerSpec.mounts":       "volumes",
+	"skep.model.v1.ContainerSpec.userns":       "userns_mode",
 	"skep.model.v1.Resources.nano_cpus":        "cpus",
 	"skep.model.v1.Resources.memory_bytes":     "memory",
 	"skep.model.v1.Resources.generic":          "generic_resources",

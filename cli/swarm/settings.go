@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -114,6 +115,10 @@ var settings = []setting{
 	{"data-path-mtu", "limit the packets of networks between hosts to `BYTES`, at least 1280, if the path between them loses larger ones (0: the MTU of the hosts)", "0", setDataPathMTU},
 	{"default-network", "isolated or host: the network of new services without --network; isolated reaches the outside, but no other container", "isolated", setDefaultNetwork},
 	{"container-defaults", "give new services this `VERSION` of the defaults of containers: with 2, the latest, programs such as sudo gain privileges, as in Docker; with 1 they do not", "latest", setContainerDefaults},
+	{"default-userns", "give new services the users `MODE`, host or private; with private, the root of a container is nobody on its node", "host", func(s *modelv1.ClusterSpec, text string) error {
+		s.DefaultUserns = containerspec.UsernsModes[text]
+		return want(s.GetDefaultUserns() != modelv1.Userns_USERNS_UNSPECIFIED, "host or private")
+	}},
 	{"task-history-limit", "keep `NUMBER` tasks for each slot (negative: all)", "5", func(s *modelv1.ClusterSpec, text string) (err error) {
 		s.TaskHistory, err = strconv.ParseInt(text, 10, 32)
 		return want(err == nil && s.GetTaskHistory() != 0, "a whole number from 1 up, or a negative one for all")

@@ -130,6 +130,9 @@ func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old
 	if old.GetDrainDeadline() != spec.GetDrainDeadline() {
 		return conn.NeedFeatureLevel(ctx, api, "--drain-deadline", featurelevel.Fourth)
 	}
+	if old.GetDefaultUserns() != spec.GetDefaultUserns() {
+		return conn.NeedFeatureLevel(ctx, api, "--default-userns", featurelevel.Fourth)
+	}
 	if old.GetRootRotation() != spec.GetRootRotation() {
 		return conn.NeedFeatureLevel(ctx, api, "--root-rotation", featurelevel.Fourth)
 	}

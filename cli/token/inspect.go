@@ -57,7 +57,7 @@ var verdicts = map[modelv1.TokenVerdict]string{
 func newObject(t *modelv1.JoinToken, now time.Time) object {
 	o := object{
 		ID: formatter.ID(t.GetId()), CreatedAt: formatter.Time(t.GetMeta().GetCreatedAt()), CreatedBy: t.GetCreatedBy(),
-		Description: t.GetDescription(), Role: role(t.GetRole()), Status: status(t, now),
+		Description: t.GetDescription(), Role: role(t.GetRole()), Status: formatter.TokenStatus(t, now),
 		ExpiresAt: formatter.Time(t.GetExpiresAt()), EndedAt: formatter.Time(t.GetEndedAt()), EndReason: t.GetEndReason(),
 		Uses: t.GetUses(), Name: t.GetName(), From: t.GetFrom(), Labels: t.GetLabels(), Approve: t.GetApprove(), UsedBy: []use{},
 		GoneAfter: time.Duration(t.GetGoneAfter()),

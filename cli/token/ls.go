@@ -35,8 +35,10 @@ var filters = map[string]func(t *modelv1.JoinToken, now time.Time, want string) 
 	"id": func(t *modelv1.JoinToken, _ time.Time, want string) bool {
 		return strings.HasPrefix(formatter.ID(t.GetId()), want)
 	},
-	"role":   func(t *modelv1.JoinToken, _ time.Time, want string) bool { return role(t.GetRole()) == want },
-	"status": func(t *modelv1.JoinToken, now time.Time, want string) bool { return status(t, now) == want },
+	"role": func(t *modelv1.JoinToken, _ time.Time, want string) bool { return role(t.GetRole()) == want },
+	"status": func(t *modelv1.JoinToken, now time.Time, want string) bool {
+		return formatter.TokenStatus(t, now) == want
+	},
 	"label": func(t *modelv1.JoinToken, _ time.Time, want string) bool {
 		key, value, whole := strings.Cut(want, "=")
 		have, ok := t.GetLabels()[key]
@@ -102,7 +104,7 @@ func rows(tokens []*modelv1.JoinToken, now time.Time, passes func(*modelv1.JoinT
 			continue
 		}
 		out = append(out, formatter.Row{
-			"ID": formatter.ID(t.GetId()), "Role": role(t.GetRole()), "Status": status(t, now),
+			"ID": formatter.ID(t.GetId()), "Role": role(t.GetRole()), "Status": formatter.TokenStatus(t, now),
 			"Uses":    fmt.Sprintf("%d/%d", len(t.GetUsed()), t.GetUses()),
 			"Expires": expires(t.GetExpiresAt(), now), "Created": formatter.Ago(t.GetMeta().GetCreatedAt(), now.UnixNano()),
 			"CreatedBy": t.GetCreatedBy(), "Description": t.GetDescription(),

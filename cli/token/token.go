@@ -6,7 +6,6 @@ package token
 
 import (
 	"context"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -41,19 +40,6 @@ func revoke(s *iostreams.Streams) *cli.Command {
 	}.Command(s)
 	c.Name, c.Aliases = "revoke", []string{"rm", "remove"}
 	return c
-}
-
-// status returns the status of a token for lists.
-func status(t *modelv1.JoinToken, now time.Time) string {
-	switch {
-	case t.GetEnd() == modelv1.TokenEnd_TOKEN_END_REVOKED:
-		return "revoked"
-	case t.GetEnd() == modelv1.TokenEnd_TOKEN_END_USED_UP:
-		return "used"
-	case t.GetEnd() != 0 || !now.Before(time.Unix(0, t.GetExpiresAt())):
-		return "expired"
-	}
-	return "active"
 }
 
 func role(r modelv1.Role) string {

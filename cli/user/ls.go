@@ -1,9 +1,7 @@
 package user
 
 import (
-	"cmp"
 	"context"
-	"math"
 	"slices"
 	"time"
 
@@ -54,7 +52,7 @@ func rows(users []*modelv1.User, now time.Time) []formatter.Row {
 		out = append(out, formatter.Row{
 			"ID": formatter.ID(u.GetId()), "Name": u.GetName(), "Role": formatter.UserRole(u.GetRole(), u.GetGrants()),
 			"Created": formatter.FormatDuration(max(0, now.Sub(time.Unix(0, u.GetMeta().GetCreatedAt())))) + " ago",
-			"Expires": expires(min(u.GetCurrent().GetNotAfter(), cmp.Or(u.GetLogin().GetEndsAt(), math.MaxInt64)), now), "Subject": u.GetLogin().GetSubject(),
+			"Expires": expires(formatter.UserEnd(u), now), "Subject": u.GetLogin().GetSubject(),
 		})
 	}
 	return out

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -12,10 +13,13 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
 )
 
 // registry answers requests for the digest and the platforms of a tag, for every registry. It serves no
-// images, the image "missing" does not exist, and it denies the image "private".
+// images, the image "missing" does not exist, and it denies the image "private". Only signed.example.com is another one:
+// that of package imagetrusttest.
 type registry struct {
 	hostsDir string // directory with the hosts.toml that redirects to it
 
@@ -25,14 +29,12 @@ type registry struct {
 
 func newRegistry(t *testing.T) *registry {
 	r := &registry{hostsDir: t.TempDir(), pushes: map[string]int{}}
-	server := httptest.NewServer(r)
-	t.Cleanup(server.Close)
-	dir := filepath.Join(r.hostsDir, "_default")
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, "hosts.toml"), fmt.Appendf(nil, "server = %q\n", server.URL), 0o644); err != nil {
-		t.Fatal(err)
+	for host, handler := range map[string]http.Handler{"_default": r, "signed.example.com": imagetrusttest.NewRegistry(t, true)} {
+		server, dir := httptest.NewServer(handler), filepath.Join(r.hostsDir, host)
+		t.Cleanup(server.Close)
+		if err := errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "hosts.toml"), fmt.Appendf(nil, "server = %q\n", server.URL), 0o644)); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return r
 }
@@ -69,4 +71,14 @@ func (r *registry) push(ts *testscript.TestScript, neg bool, args []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pushes[args[0]]++
+}
+
+// publicKey returns the command cosignkey NAME FILE, which writes a key of package imagetrusttest.
+func publicKey(t *testing.T) func(*testscript.TestScript, bool, []string) {
+	return func(ts *testscript.TestScript, neg bool, args []string) {
+		if neg || len(args) != 2 {
+			ts.Fatalf("usage: cosignkey NAME FILE")
+		}
+		ts.Check(os.WriteFile(ts.MkAbs(args[1]), imagetrusttest.Key(t, args[0]), 0o644))
+	}
 }

@@ -120,6 +120,7 @@ func TestDaemon(t *testing.T) {
 			"ready": ready, "small": mountSmall, "word": word, "until": until, "page": page, "documented": documented,
 			"cut": truncate, "absent": absent, "showcerts": showcerts,
 			"guide": writeGuide, "cfssl": theirs.cfssl, "listening": listening, "push": images.push, "issuer": issuer,
+			"cosignkey": publicKey(t), "mend": mend,
 		},
 	})
 }

@@ -39,6 +39,17 @@ func CapabilityName(name string) string {
 	return full
 }
 
+// IsDefaultCapability reports whether each container with a network of its own has a capability, as in Docker.
+func IsDefaultCapability(name string) bool {
+	full, _ := Capability(name)
+	return slices.Contains(defaultCapabilities, full)
+}
+
+var defaultCapabilities = []string{
+	"CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_MKNOD",
+	"CAP_NET_BIND_SERVICE", "CAP_NET_RAW", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
+}
+
 // capabilities lists the capabilities of Linux 6.
 //
 // Source: linux/capability.h.

@@ -102,6 +102,11 @@ func expandedTexts(t *modelv1.TaskTemplate) []string {
 // OfNode returns the highest level that a node's agent supports.
 func OfNode(d *modelv1.NodeDescription) uint32 { return max(First, d.GetFeatureLevel()) }
 
+// HasOlderAgent reports whether a node has reported an agent that does not support a level.
+func HasOlderAgent(n *modelv1.Node, level uint32) bool {
+	return n.GetDescription().GetVersion() != "" && OfNode(n.GetDescription()) < level
+}
+
 // OfMember returns the highest level that a manager supports.
 func OfMember(m *modelv1.Member) uint32 { return max(First, m.GetFeatureLevel()) }
 

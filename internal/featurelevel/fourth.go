@@ -19,6 +19,8 @@ func FourthLevelSetting(t *modelv1.TaskTemplate) string {
 		return clusterspec.HostGateway
 	case clusterspec.IsNoEntrypoint(t.GetContainer().GetCommand()):
 		return "an empty entrypoint"
+	case t.GetContainer().GetUserns() != modelv1.Userns_USERNS_UNSPECIFIED:
+		return "a choice of the user namespace"
 	}
 	return ""
 }

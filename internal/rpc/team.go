@@ -101,6 +101,15 @@ func (c *call) context(ctx context.Context) context.Context {
 	return WithCaller(ctx, c.caller)
 }
 
+// MayOperate reports whether the caller may change services, in the whole swarm or in one of its teams.
+func MayOperate(ctx context.Context) bool {
+	if c, inTeams := ctx.Value(teamCallKey{}).(*call); inTeams {
+		return slices.ContainsFunc(c.teams, func(t TeamRole) bool { return Grants(t.Role, rpcv1.Need_NEED_OPERATE) })
+	}
+	caller, known := FromContext(ctx)
+	return known && (caller.UserRole == modelv1.UserRole_USER_ROLE_UNSPECIFIED || Grants(RoleInTeam(caller.UserRole), rpcv1.Need_NEED_OPERATE))
+}
+
 // serveTeams calls serve with the implementation for the caller's teams. serve returns the request that it has handled.
 func (c *call) serveTeams(ctx context.Context, impl any, serve func(impl any) (request any, err error)) error {
 	server, ok := impl.(TeamServer)

@@ -73,6 +73,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateUser": admins, "Control/ListUsers": admins, "Control/GetUser": admins, "Control/RemoveUser": admins, "Control/ReissueUser": admins,
 	"Control/CreateToken": admins, "Control/ListTokens": admins, "Control/GetToken": admins, "Control/RevokeToken": admins,
 	"Control/AcceptNode": admins, "Control/RejectNode": admins,
+	"Control/UpdateImageTrust": admins, "Control/CheckImages": operators, "Control/CheckSwarm": admins,
 	"Control/CreateTeam": admins, "Control/UpdateTeam": admins, "Control/RemoveTeam": admins, "Control/ListTeams": viewers, "Control/GetTeam": viewers,
 	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins, "Control/ReadNodeReport": admins,
 	"Control/CreateIssuer": admins, "Control/UpdateIssuer": admins, "Control/RemoveIssuer": admins, "Control/ListIssuers": admins, "Control/GetIssuer": admins,

@@ -87,6 +87,8 @@ func (f *findings) container(c *modelv1.ContainerSpec) {
 	f.Labels("container label", c.GetLabels())
 	f.Labels("sysctl", c.GetSysctls())
 	c.CapAdd, c.CapDrop = f.capabilities("add", c.GetCapAdd()), f.capabilities("drop", c.GetCapDrop())
+	_, known := modelv1.Userns_name[int32(c.GetUserns())]
+	f.Check(known, "userns %d: want host or private", c.GetUserns())
 	f.ulimits(c.GetUlimits())
 	f.mounts(c.GetMounts())
 	f.dns(c.GetDns())

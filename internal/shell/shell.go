@@ -8,6 +8,8 @@ package shell
 
 import (
 	"regexp"
+	"strings"
+	"unicode"
 
 	"github.com/skep-project/skep/internal/id"
 )
@@ -19,6 +21,21 @@ var plain = regexp.MustCompile(`^\w[\w.-]*$`)
 
 // IsPlain reports whether a name is one word that means the same in a shell, in a URL and in a path, and is no option.
 func IsPlain(name string) bool { return len(name) <= maxPlain && plain.MatchString(name) }
+
+var unquoted = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// Quote returns text as one word for a POSIX shell.
+func Quote(text string) string {
+	if unquoted.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// IsVisible reports whether a terminal shows each character of text, so that a copy of it has the same ones.
+func IsVisible(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
+}
 
 // NodeRef returns what names a node in a command: its name if that is plain, and otherwise its whole id. The managers take
 // "self" and the form of an id for other nodes, so these names also give the id.

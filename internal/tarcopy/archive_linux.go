@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/idmap"
 )
 
 // kernelFiles are the file systems whose files have no real size. A copy of / leaves them out.
@@ -37,7 +39,7 @@ func (t *Tree) Archive(to io.Writer, name string, follow bool, begin func(Source
 	if err := begin(source); err != nil {
 		return err
 	}
-	a := &archiver{Writer: tar.NewWriter(to)}
+	a := &archiver{Writer: tar.NewWriter(to), ids: t.IDs}
 	if err := a.add(f, source.Name); err != nil {
 		return err
 	}
@@ -47,6 +49,7 @@ func (t *Tree) Archive(to io.Writer, name string, follow bool, begin func(Source
 // An archiver adds files to an archive.
 type archiver struct {
 	*tar.Writer
+	ids idmap.Map
 	// links has the first name of each file with several names. It is nil if each name gets its own copy,
 	// and attributes and special files are left out.
 	links map[inode]string
@@ -65,7 +68,8 @@ func (a *archiver) add(f *os.File, name string) error {
 	if err != nil {
 		return err
 	}
-	h := &tar.Header{Name: name, Mode: int64(s.Mode & 0o7777), Uid: int(s.Uid), Gid: int(s.Gid), ModTime: time.Unix(s.Mtim.Unix()), Format: tar.FormatPAX}
+	h := &tar.Header{Name: name, Mode: int64(s.Mode & 0o7777), ModTime: time.Unix(s.Mtim.Unix()), Format: tar.FormatPAX}
+	h.Uid, h.Gid = int(a.ids.ToContainer(s.Uid)), int(a.ids.ToContainer(s.Gid))
 	switch s.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
 		h.Typeflag, h.Name = tar.TypeDir, name+"/"

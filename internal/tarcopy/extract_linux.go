@@ -5,19 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/idmap"
 )
 
 // Extract writes an archive to a path. source describes the archive of [Tree.Archive] and decides
 // the names; another archive is refused. Without it, the archive goes into the directory to as it is. owner keeps the owners and
-// all bits of the modes; otherwise new files belong to this process. Attributes of directories that
+// all bits of the modes; otherwise new files belong to this process, or to the root of IDs. Attributes of directories that
 // exist do not change.
 func (t *Tree) Extract(from io.Reader, to string, source *Source, owner bool) error {
-	return t.extract(from, to, source, &extractor{owner: owner})
+	// An id-mapped mount has no owner for the files of the host's root.
+	return idmap.ThreadUser{Files: t.IDs.Root()}.Run(func() error { return t.extract(from, to, source, &extractor{owner: owner, ids: t.IDs}) })
 }
 
 func (t *Tree) extract(from io.Reader, to string, source *Source, e *extractor) error {
@@ -57,6 +61,7 @@ type extractor struct {
 	naming
 	existing *os.File // gets the content of the only entry; nil if the target does not exist
 	owner    bool
+	ids      idmap.Map
 	// all is true for [Tree.ExtractAll]: the copy also gets extended attributes and the times of links.
 	all  bool
 	dirs []*tar.Header // directories that were made, with their new names
@@ -66,6 +71,9 @@ func (e *extractor) extract(h *tar.Header, content io.Reader) error {
 	at := e.pathOf(h.Name)
 	if at == "." {
 		return nil // the destination itself
+	}
+	if err := e.mapOwner(h); err != nil {
+		return fmt.Errorf("write %s: %w", at, err)
 	}
 	dir, err := e.openParent(path.Dir(at))
 	if err != nil {
@@ -91,6 +99,20 @@ func (e *extractor) extract(h *tar.Header, content io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", at, err)
 	}
+	return nil
+}
+
+// mapOwner replaces the owner of an entry by its ids on the host.
+func (e *extractor) mapOwner(h *tar.Header) error {
+	if !e.owner || e.ids == nil {
+		return nil
+	}
+	uid, hasUser := e.ids.ToHost(uint32(h.Uid))
+	gid, hasGroup := e.ids.ToHost(uint32(h.Gid))
+	if !hasUser || !hasGroup || uint64(h.Uid|h.Gid) > math.MaxUint32 {
+		return fmt.Errorf("the private users of the container do not include its owner %d:%d; copy it without --archive", h.Uid, h.Gid)
+	}
+	h.Uid, h.Gid = int(uid), int(gid)
 	return nil
 }
 

@@ -8,11 +8,16 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/idmap"
 )
 
 // A Tree is a directory below which it resolves all paths. The kernel does this in one step, so that
 // a change of a link has no effect between a check and a use.
 type Tree struct {
+	// IDs translates the owners of files to those in archives, which are the ones that the container sees.
+	IDs idmap.Map
+
 	dir     *os.File // opened with O_PATH
 	resolve uint64
 }

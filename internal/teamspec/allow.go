@@ -32,6 +32,7 @@ const (
 	AllowResource   AllowKind = "resource"
 	AllowSysctl     AllowKind = "sysctl"
 	AllowUlimit     AllowKind = "ulimit"
+	AllowUserns     AllowKind = "userns"
 	AllowVolume     AllowKind = "volume"
 )
 
@@ -53,6 +54,7 @@ var allowKinds = map[AllowKind]struct {
 	AllowResource:   {"the kind of a generic resource", matching(`^[^\s=]+$`)},
 	AllowSysctl:     {"the name of a sysctl, without a value", matching(`^[\w./-]+$`)},
 	AllowUlimit:     {"the name of a ulimit, without a value", matching(`^[a-z]+$`)},
+	AllowUserns:     {"host", matching(`^host$`)},
 	AllowVolume:     {"options with spaces between them, such as type=nfs device=:/export o=addr=10.0.0.9", normalVolumeOptions},
 }
 
@@ -89,6 +91,9 @@ func Allowed(team *modelv1.TeamSpec, kind AllowKind) (values []string) {
 func Allows(team *modelv1.TeamSpec, kind AllowKind, value string) bool {
 	return slices.Contains(team.GetAllow(), string(kind)+"="+value)
 }
+
+// AllowsHostUsers reports whether the containers of a team may run without private users.
+func AllowsHostUsers(team *modelv1.TeamSpec) bool { return Allows(team, AllowUserns, "host") }
 
 // CommonHost returns a host name or wildcard that both teams may use, or "".
 func CommonHost(a, b *modelv1.TeamSpec) string {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/volumespec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -67,7 +68,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"LogDriver":         {free: "tag labels", checked: "name max_size max_files", check: with((*Check).logs)},
 	"ContainerSpec": {
 		free:    "image command args env dir user groups hostname stop_signal read_only cap_drop tty init ulimits hosts dns health devices no_new_privileges",
-		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj", check: with((*Check).container),
+		checked: "labels mounts stop_grace_period cap_add sysctls oom_score_adj userns", check: with((*Check).container),
 	},
 	"Mount": {
 		free:    "target read_only tmpfs_size tmpfs_mode volume_nocopy volume_subpath volume_driver check_options wait_for_pin",
@@ -94,12 +95,11 @@ const (
 	maxLogFiles    = 100
 )
 
-// A team needs no allowance for these values. The capabilities are those that each container has.
+// A team needs no allowance for these values.
 const (
-	freeCapabilities = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT"
-	freeUlimits      = "as core cpu data fsize memlock nofile nproc stack"
-	freeLogDrivers   = "local none" // in the journal, a tag could pose as a service of the host
-	freeSysctls      = "net.core.somaxconn net.ipv4.ip_local_port_range net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range " +
+	freeUlimits    = "as core cpu data fsize memlock nofile nproc stack"
+	freeLogDrivers = "local none" // in the journal, a tag could pose as a service of the host
+	freeSysctls    = "net.core.somaxconn net.ipv4.ip_local_port_range net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range " +
 		"net.ipv4.tcp_fin_timeout net.ipv4.tcp_keepalive_intvl net.ipv4.tcp_keepalive_probes net.ipv4.tcp_keepalive_time net.ipv4.tcp_syncookies"
 )
 
@@ -145,12 +145,27 @@ func (c *Check) template(t *modelv1.TaskTemplate) {
 	c.require(len(t.GetNetworks()) > 0, "the network of the host")
 	c.require(t.GetLimits().GetMemoryBytes() > 0, NoMemoryLimit)
 	c.require(t.GetDefaults() > 0, "version 0 of the container defaults")
+	c.users(t)
 	for _, r := range t.GetSecrets() {
 		c.File("secret", r.GetName())
 	}
 	for _, r := range t.GetConfigs() {
 		c.File("config", r.GetName())
 	}
+}
+
+// HostUsers begins the violation of a template without private users.
+const HostUsers = "the users of the host"
+
+func (c *Check) users(t *modelv1.TaskTemplate) {
+	if containerspec.HasPrivateUsers(t) || len(t.GetNetworks()) == 0 { // no admin can allow the network of the host
+		return
+	}
+	what := HostUsers
+	if conflict := containerspec.UsernsConflict(t); conflict != "" {
+		what += ", which " + conflict + " needs"
+	}
+	c.requireAllowed(AllowUserns, "host", what)
 }
 
 // File checks that a service may use the secret or config with a name.
@@ -190,7 +205,9 @@ func (c *Check) logs(d *modelv1.LogDriver) {
 func (c *Check) container(s *modelv1.ContainerSpec) {
 	c.labelsOf(s)
 	for _, name := range s.GetCapAdd() {
-		c.named(AllowCapability, "capability", normalCapability(name), freeCapabilities)
+		if !containerspec.IsDefaultCapability(name) {
+			c.named(AllowCapability, "capability", normalCapability(name), "")
+		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.GetSysctls())) {
 		c.named(AllowSysctl, "sysctl", name, freeSysctls)

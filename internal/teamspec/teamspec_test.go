@@ -97,7 +97,7 @@ func wantDecision(t *testing.T, m proto.Message, want string, allow ...string) {
 
 func TestSettingsThatCanGiveAHostAwayAreRefused(t *testing.T) {
 	t.Parallel()
-	const bind, volume, template = "Mount type: MOUNT_TYPE_BIND ", "Mount type: MOUNT_TYPE_VOLUME ", `TaskTemplate defaults: 1 limits {memory_bytes: 1} networks {network: "isolated"} `
+	const bind, volume, template = "Mount type: MOUNT_TYPE_BIND ", "Mount type: MOUNT_TYPE_VOLUME ", `TaskTemplate defaults: 1 limits {memory_bytes: 1} networks {network: "isolated"} container {userns: USERNS_PRIVATE} `
 	const cifs = volume + `volume_options: [{key: "type" value: "cifs"}, {key: "device" value: "//nas/a"}, {key: "o" value: `
 	for text, want := range map[string]string{
 		bind + `source: "/srv/rw/"`: free, bind + `source: "/srv/rw" read_only: true`: free, bind + `source: "/srv/ro" read_only: true`: free,
@@ -109,8 +109,9 @@ func TestSettingsThatCanGiveAHostAwayAreRefused(t *testing.T) {
 		cifs + `"password=a"}]`: "volume=device=//nas/a o=password=(hidden) type=cifs", cifs + `"password=a,,bind"}]`: never, cifs + `"password={{.Service.Labels.a}}"}]`: never,
 		template: free, "TaskTemplate defaults: 1 limits {memory_bytes: 1}": never, `TaskTemplate limits {memory_bytes: 1} networks {network: "shop"}`: never,
 		`TaskTemplate defaults: 1 networks {network: "shop"}`: never, "ReplicatedJob completions: 10001": never, "ContainerSpec " + strings.Repeat("mounts {type: MOUNT_TYPE_TMPFS} ", 101): never,
-		template + `networks {network: "front"}`: "network=front",
-		template + `configs {name: "bank_a"}`:    never, template + `secrets {name: "shop_a"}`: free, template + "host_ports {published: 22}": "port=22",
+		strings.Replace(template, "USERNS_PRIVATE", "USERNS_UNSPECIFIED", 1): "userns=host",
+		template + `networks {network: "front"}`:                             "network=front",
+		template + `configs {name: "bank_a"}`:                                never, template + `secrets {name: "shop_a"}`: free, template + "host_ports {published: 22}": "port=22",
 		"PublishedPort published: 8099": free, "PublishedPort published: 30000": free, "PublishedPort published: 32768": "port=32768",
 		`ContainerSpec cap_add: "CAP_CHOWN" user: "0"`: free, `ContainerSpec cap_add: "ALL"`: "cap=ALL", "ContainerSpec oom_score_adj: -1": never,
 		"ContainerSpec stop_grace_period: 600000000001": never, `ContainerSpec sysctls {key: "kernel.shmmax"}`: "sysctl=kernel.shmmax", `ContainerSpec sysctls {key: "net.core.somaxconn"}`: free,

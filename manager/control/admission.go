@@ -51,6 +51,9 @@ type wanted struct {
 	latestDefaults bool
 	auth           *modelv1.RegistryAuth
 	spelling       []byte
+	// image is about the new image of the service, and proofs are about those that it has.
+	image  imageAnswer
+	proofs []*modelv1.ImageProof
 }
 
 // An origin is a set of the ways in which a change arises. Rollbacks and rotations use settings that the managers have accepted
@@ -61,10 +64,11 @@ const (
 	newSettings origin = 1 << iota // create and update
 	rollback
 	fileRotation
-	teamRules // new rules forbid the previous revision
+	teamRules  // new rules forbid the previous revision
+	imageCheck // registries have shown more proofs; nothing else changes
 
-	anyRequest = newSettings | rollback
-	anyOrigin  = anyRequest | fileRotation | teamRules
+	anyRequest  = newSettings | rollback
+	anyRevision = anyRequest | fileRotation | teamRules
 )
 
 // admissionSteps is the only way in for a service. A new rule is a new line.
@@ -74,19 +78,23 @@ var admissionSteps = []struct {
 }{
 	{(*admission).findTeam, anyRequest},
 	{(*admission).chooseDefaults, newSettings},
+	{(*admission).pinImage, newSettings},
 	{(*admission).resolveAndValidate, newSettings},
 	{(*admission).claimName, newSettings},
 	{(*admission).checkAgainstOld, newSettings},
 	{(*admission).inherit, newSettings},
+	{(*admission).chooseUserns, newSettings},
 	{(*admission).prepareMountsAndHostPorts, newSettings},
 	{(*admission).limitTasksOfTeam, newSettings},
 	{(*admission).checkFeatureLevel, newSettings},
-	{(*admission).revise, anyOrigin},
+	{(*admission).revise, anyRevision},
 	{(*admission).checkTeamRules, anyRequest},
-	{(*admission).claimNetworksAndFiles, anyOrigin},
+	{(*admission).keepImageProofs, anyRequest | imageCheck},
+	{(*admission).checkImageTrust, anyRequest},
+	{(*admission).claimNetworksAndFiles, anyRevision},
 	{(*admission).publishPorts, anyRequest | teamRules},
 	{(*admission).keepClientData, anyRequest},
-	{(*admission).store, anyOrigin},
+	{(*admission).store, anyRevision | imageCheck},
 	{(*admission).checkTeamLimits, anyRequest},
 	{(*admission).warn, anyRequest},
 }
@@ -253,6 +261,7 @@ func (e settingError) Unwrap() error { return e.error }
 const (
 	portsSetting   = "ports"
 	volumesSetting = "volumes"
+	imageSetting   = "image"
 )
 
 func inSetting(setting string, err error) error {

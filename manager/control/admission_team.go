@@ -22,7 +22,7 @@ func (a *admission) findTeam() error {
 	if a.name = cmp.Or(a.old.GetSpec().GetName(), a.spec.GetName()); a.name == "" {
 		a.name = randomServiceName(a.tx.Snapshot)
 	}
-	a.tx.ExpectTeamRules()
+	a.tx.ExpectAdmissionRules()
 	if a.team = a.tx.TeamOf(a.name); a.team == nil {
 		return teams.CheckName(a.tx.Snapshot, "service", a.name)
 	}

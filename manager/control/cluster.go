@@ -18,6 +18,7 @@ import (
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/control/request"
+	"github.com/skep-project/skep/manager/control/swarmcheck"
 	"github.com/skep-project/skep/manager/keys/rootca"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -64,6 +65,15 @@ func (s *Server) GetCluster(context.Context, *controlv1.GetClusterRequest) (*con
 	slices.Sort(resp.ManagerAddresses)
 	resp.FeatureLevel = featureLevelStatus(snap)
 	return resp, nil
+}
+
+// CheckSwarm returns where the swarm is weaker than it could be.
+func (s *Server) CheckSwarm(context.Context, *controlv1.CheckSwarmRequest) (*controlv1.CheckSwarmResponse, error) {
+	snap := s.snapshot()
+	if _, err := cluster(snap); err != nil {
+		return nil, err
+	}
+	return &controlv1.CheckSwarmResponse{Checks: swarmcheck.Run(snap)}, nil
 }
 
 // UpdateCluster replaces the spec of the cluster.
@@ -186,6 +196,8 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	f.Check(known, "expired renewal: want auto, approve or never")
 	_, known = modelv1.WitnessMode_name[int32(spec.GetWitness())]
 	f.Check(known, "witness: want manual or auto")
+	_, known = modelv1.Userns_name[int32(spec.GetDefaultUserns())]
+	f.Check(known, "default userns: want host or private")
 	f.Check(spec.GetExpiredGrace() >= 0, "expired grace %v: want 0 or more", time.Duration(spec.GetExpiredGrace()))
 	grace := clusterspec.ExclusiveGrace(spec)
 	f.Check(grace >= clusterspec.MinExclusiveGrace && grace <= clusterspec.MaxExclusiveGrace,

@@ -93,6 +93,8 @@ type Config struct {
 	ResolveImage ImageResolver
 	// ImagePlatforms gets the platforms of an image from its registry. If nil, they are unknown.
 	ImagePlatforms PlatformLister
+	// FindImage gets the proof of an image from its registry. If nil, only rules for digests trust an image.
+	FindImage ImageFinder
 	// CallNode sends a request to the agent of a node and stores the answer in response. Nil
 	// disables the methods that need it.
 	CallNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error

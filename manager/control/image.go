@@ -8,6 +8,7 @@ import (
 	"github.com/distribution/reference"
 
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/lookup"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -28,8 +29,8 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 	if s.cfg.ResolveImage == nil {
 		return nil, rpc.Errorf(errdefs.ErrNotImplemented, "this manager has no container runtime that resolves images")
 	}
-	if _, err := reference.ParseNormalizedNamed(msg.GetImage()); err != nil {
-		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(msg.GetImage()), err)
+	if err := s.checkMayAsk(msg.GetImage()); err != nil {
+		return nil, err
 	}
 	auth := cmp.Or(msg.GetRegistryAuth(), s.storedAuth(msg))
 	image, err := s.cfg.ResolveImage(ctx, msg.GetImage(), auth)
@@ -45,6 +46,19 @@ func (s *Server) ResolveImage(ctx context.Context, msg *controlv1.ResolveImageRe
 	}
 }
 
+// checkMayAsk returns an error for an invalid image. With enforced rules, it also keeps a team from making a manager call a
+// registry that no rule names.
+func (s *Server) checkMayAsk(text string) error {
+	image, err := reference.ParseNormalizedNamed(text)
+	if err != nil {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(text), err)
+	}
+	if snap := s.snapshot(); snap.IsForTeams() && snap.Cluster().GetImageTrust().GetEnforce() && !imagetrust.CoversRepository(snap.Cluster().GetImageTrust(), image) {
+		return rpc.Errorf(errdefs.ErrFailedPrecondition, "no rule allows the repository %s", image.Name())
+	}
+	return nil
+}
+
 // storedAuth returns the credentials that the service of a request has for the registry of the image. It returns nil if
 // there are none, or if the request has its own.
 func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.RegistryAuth {
@@ -55,8 +69,13 @@ func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.Registr
 	if err != nil { // the update that follows reports it
 		return nil
 	}
+	return authFor(svc, msg.GetImage())
+}
+
+// authFor returns the credentials that a service has for the registry of an image, or nil. svc may be nil.
+func authFor(svc *modelv1.Service, image string) *modelv1.RegistryAuth {
 	for _, auth := range svc.GetRegistryAuths() {
-		if auth.GetRegistry() == registryOf(msg.GetImage()) {
+		if auth.GetRegistry() == registryOf(image) {
 			return auth
 		}
 	}
@@ -66,7 +85,7 @@ func (s *Server) storedAuth(msg *controlv1.ResolveImageRequest) *modelv1.Registr
 // platforms returns the platforms of a resolved image if the request asks for them. Without them, the digest is
 // still useful, so an error gives none.
 func (s *Server) platforms(ctx context.Context, image string, auth *modelv1.RegistryAuth, msg *controlv1.ResolveImageRequest) []string {
-	if !msg.GetPlatforms() || s.cfg.ImagePlatforms == nil {
+	if !msg.GetPlatforms() || s.cfg.ImagePlatforms == nil || s.checkMayAsk(image) != nil {
 		return nil
 	}
 	found, err := s.cfg.ImagePlatforms(ctx, image, auth)

@@ -21,15 +21,15 @@ import (
 
 // PreviewService returns what an update of a service would do to its tasks. It runs the code of UpdateService and of the
 // reconcile loop on a copy of the state.
-func (s *Server) PreviewService(_ context.Context, msg *controlv1.PreviewServiceRequest) (*controlv1.PreviewServiceResponse, error) {
+func (s *Server) PreviewService(ctx context.Context, msg *controlv1.PreviewServiceRequest) (*controlv1.PreviewServiceResponse, error) {
 	snap := s.snapshot()
 	svc, err := lookup.Service(snap, msg.GetUpdate().GetRef())
 	if err != nil {
 		return nil, err
 	}
-	x := idOf(svc.GetId())
+	x, image := idOf(svc.GetId()), s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg.GetUpdate()))
 	after, err := snap.Try(func(tx *store.Tx) error {
-		_, _, err := applyUpdate(tx, x, msg.GetUpdate())
+		_, _, err := applyUpdate(tx, x, msg.GetUpdate(), image)
 		return err
 	})
 	if err != nil {

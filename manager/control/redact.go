@@ -30,6 +30,7 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), Spec: c.GetSpec(), Root: publicRoot(c.GetRoot()),
 		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
 		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
+		ImageTrust: c.GetImageTrust(), ChecksAddresses: c.GetChecksAddresses(),
 	}
 	if condemnation := c.GetCondemnation(); condemnation != nil {
 		out.Condemnation = &modelv1.Condemnation{

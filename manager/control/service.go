@@ -69,20 +69,22 @@ func (s *Server) GetService(ctx context.Context, msg *controlv1.GetServiceReques
 // CreateService creates a service and its first revision.
 func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateServiceRequest) (*controlv1.CreateServiceResponse, error) {
 	var warnings []string
+	var image imageAnswer
 	newID := func(snap *store.Snapshot) (id.ID, error) {
+		image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryNewImage(snap, nil, msg.GetTemplate(), msg.GetRegistryAuth()))
 		return id.New(), s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
 	}
 	a, aboutData, err := s.ChangeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
-		warnings, err = createService(tx, x, msg)
+		warnings, err = createService(tx, x, msg, image)
 		return err
 	})
 	return &controlv1.CreateServiceResponse{Id: a.Object.Bytes(), Warnings: append(warnings, aboutData...)}, err
 }
 
-func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest) (warnings []string, err error) {
+func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest, image imageAnswer) (warnings []string, err error) {
 	a := newAdmission(tx, x, newSettings)
 	a.chooseTarget, a.wanted = a.applySettings, wanted{
-		spec: msg.GetSpec(), networks: networkEdit{add: msg.GetNetworks()}, auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(),
+		spec: msg.GetSpec(), networks: networkEdit{add: msg.GetNetworks()}, auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image,
 		template: cmp.Or(proto.CloneOf(msg.GetTemplate()), &modelv1.TaskTemplate{}), // so that one error reports all missing fields
 	}
 	err = a.admit()
@@ -92,18 +94,19 @@ func createService(tx *store.Tx, x id.ID, msg *controlv1.CreateServiceRequest) (
 // UpdateService replaces the spec of a service and, if it differs, the template. It can
 // also roll back to the previous revision.
 func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*controlv1.UpdateServiceResponse, error) {
-	checked := msg
+	checked, image := msg, imageAnswer{}
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		svc, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
 			err = s.CheckOptions(ctx, snap, svc, templateToCheck(snap, svc, msg))
+			image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg))
 			checked = s.withoutFormerPlatforms(ctx, snap, svc, msg)
 		}
 		return idOf(svc.GetId()), err
 	}
 	var changed, warnings []string
 	a, aboutData, err := s.ChangeService(ctx, msg, find, func(tx *store.Tx, x id.ID) (err error) {
-		changed, warnings, err = applyUpdate(tx, x, checked)
+		changed, warnings, err = applyUpdate(tx, x, checked, image)
 		return err
 	})
 	if err != nil {
@@ -116,14 +119,14 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 }
 
 // applyUpdate applies msg to a service. changed describes the defaults that it gets.
-func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest) (changed, warnings []string, err error) {
+func applyUpdate(tx *store.Tx, x id.ID, msg *controlv1.UpdateServiceRequest, image imageAnswer) (changed, warnings []string, err error) {
 	if err := checkEditable(tx.Service(x), msg); err != nil {
 		return nil, nil, err
 	}
 	a := newAdmission(tx, x, newSettings)
 	a.chooseTarget, a.wanted = a.applySettings, wanted{
 		spec: msg.GetSpec(), networks: networkEdit{remove: msg.GetNetworksRm(), add: msg.GetNetworksAdd()}, latestDefaults: msg.GetLatestDefaults(),
-		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(),
+		auth: msg.GetRegistryAuth(), spelling: msg.GetDockerSpelling(), image: image,
 	}
 	if msg.GetRollback() {
 		a.origin, a.chooseTarget = rollback, a.rollBack

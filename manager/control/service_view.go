@@ -6,6 +6,7 @@ import (
 	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/internal/volumespec"
 	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -39,6 +40,7 @@ func (v serviceViewer) view(svc *modelv1.Service) *controlv1.ServiceView {
 		view.Desired = uint64(count.Wanted) //nolint:gosec // never negative
 		view.LeftOut = v.leftOut(svc)
 	}
+	view.Images = lookup.ImageVerdicts(snap, svc)
 	countRun(snap, view)
 	if svc.GetRemoving() {
 		view.Desired = 0

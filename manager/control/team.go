@@ -164,7 +164,7 @@ func (s *Server) RemoveTeam(ctx context.Context, msg *controlv1.RemoveTeamReques
 			return rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "team %s still has users", msg.GetRef()),
 				"remove them first: ctl user rm "+strings.Join(users[:min(len(users), teams.MaxGrants)], " "))
 		}
-		return errors.Join(tx.Delete(store.KindTeam, x.Bytes()), tx.RenewTeamRules())
+		return errors.Join(tx.Delete(store.KindTeam, x.Bytes()), tx.RenewAdmissionRules())
 	})
 	return &controlv1.RemoveTeamResponse{Id: a.Object.Bytes()}, err
 }

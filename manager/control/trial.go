@@ -32,9 +32,9 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 		return nil, rpc.Errorf(errdefs.ErrResourceExhausted, "trial of %d changes: at most %d", n, maxTrialChanges)
 	}
 	t, resp := trial{snap: s.snapshot(), volumes: s.NewTrial(), brokenRules: map[*controlv1.TrialRefusal]*teamspec.Check{}}, &controlv1.TryChangesResponse{}
-	objectMissing := false
+	objectMissing, images := false, s.trialImages(ctx, t.snap, msg.GetChanges())
 	for i, change := range msg.GetChanges() {
-		after, err := t.try(ctx, change)
+		after, err := t.try(ctx, change, images[i])
 		switch {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
@@ -51,7 +51,7 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 			objectMissing = objectMissing || change.GetCreateNetwork() != nil || change.GetCreateFile() != nil
 		}
 		if settingOf(err) != volumesSetting { // the volumes come last, so another refusal can hide theirs
-			if _, err := t.try(ctx, withoutClaims(change)); settingOf(err) == volumesSetting {
+			if _, err := t.try(ctx, withoutClaims(change), images[i]); settingOf(err) == volumesSetting {
 				resp.Refusals = append(resp.Refusals, trialRefusal(i, err))
 			}
 		}
@@ -61,6 +61,23 @@ func (s *Server) TryChanges(ctx context.Context, msg *controlv1.TryChangesReques
 		refusal.Hint = check.Hint()
 	}
 	return resp, nil
+}
+
+// trialImages returns what the registries say about the image of each change. A viewer cannot make a manager call one.
+func (s *Server) trialImages(ctx context.Context, snap *store.Snapshot, changes []*controlv1.TrialChange) []imageAnswer {
+	if !rpc.MayOperate(ctx) {
+		return slices.Repeat([]imageAnswer{{assumed: true}}, len(changes))
+	}
+	queries := make([]imageQuery, len(changes))
+	for i, change := range changes {
+		if r := change.GetCreateService(); r != nil {
+			queries[i] = queryNewImage(snap, nil, r.GetTemplate(), r.GetRegistryAuth())
+		} else if r := change.GetUpdateService(); r != nil {
+			svc, _ := lookup.Service(snap, r.GetRef()) // the trial reports a missing one
+			queries[i] = queryUpdate(snap, svc, r)
+		}
+	}
+	return s.askRegistries(ctx, snap.Cluster().GetImageTrust(), queries)
 }
 
 func trialRefusal(change int, err error) *controlv1.TrialRefusal {
@@ -98,7 +115,7 @@ type trial struct {
 }
 
 // try returns the state after one more change.
-func (t *trial) try(ctx context.Context, change *controlv1.TrialChange) (*store.Snapshot, error) {
+func (t *trial) try(ctx context.Context, change *controlv1.TrialChange, image imageAnswer) (*store.Snapshot, error) {
 	switch r := change.GetRequest().(type) {
 	case *controlv1.TrialChange_CreateNetwork:
 		return t.snap.Try(func(tx *store.Tx) error { return admitNetwork(tx, id.New(), r.CreateNetwork.GetSpec()) })
@@ -110,11 +127,11 @@ func (t *trial) try(ctx context.Context, change *controlv1.TrialChange) (*store.
 	case *controlv1.TrialChange_CreateService:
 		svc := &modelv1.Service{Id: id.New().Bytes(), Spec: r.CreateService.GetSpec()}
 		return t.changeService(ctx, svc, r.CreateService.GetTemplate(), func(tx *store.Tx) error {
-			_, err := createService(tx, idOf(svc.GetId()), r.CreateService)
+			_, err := createService(tx, idOf(svc.GetId()), r.CreateService, image)
 			return err
 		})
 	case *controlv1.TrialChange_UpdateService:
-		return t.updateService(ctx, r.UpdateService)
+		return t.updateService(ctx, r.UpdateService, image)
 	case *controlv1.TrialChange_RemoveService:
 		x, err := idOrError(lookup.Service(t.snap, r.RemoveService.GetRef()))
 		if err != nil {
@@ -125,7 +142,7 @@ func (t *trial) try(ctx context.Context, change *controlv1.TrialChange) (*store.
 	return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "trial: this version does not know the kind of the change")
 }
 
-func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceRequest) (*store.Snapshot, error) {
+func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceRequest, image imageAnswer) (*store.Snapshot, error) {
 	svc, err := lookup.Service(t.snap, msg.GetRef())
 	if err != nil {
 		return nil, err
@@ -135,7 +152,7 @@ func (t *trial) updateService(ctx context.Context, msg *controlv1.UpdateServiceR
 	// An update compares passwords with the stored ones, so its refusals could confirm the guess of a viewer.
 	volumespec.ReplacePasswords(msg.GetTemplate(), id.New().String())
 	return t.changeService(ctx, svc, templateToCheck(t.snap, svc, msg), func(tx *store.Tx) error {
-		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg)
+		_, _, err := applyUpdate(tx, idOf(svc.GetId()), msg, image)
 		return err
 	})
 }

@@ -79,7 +79,7 @@ func TestATrialUsesNoStoredPassword(t *testing.T) {
 	stored := optionsIn(w.Snapshot())
 	for _, sent := range []string{stored, volumespec.HidePasswords(stored)} {
 		change := w.Edit("web", func(r *controlv1.UpdateServiceRequest) { r.Template.Container.Mounts[0].VolumeOptions["o"] = sent })
-		after, err := (&trial{snap: w.Snapshot(), volumes: w.NewTrial()}).try(w.Ctx(), change)
+		after, err := (&trial{snap: w.Snapshot(), volumes: w.NewTrial()}).try(w.Ctx(), change, imageAnswer{})
 		if err != nil || optionsIn(after) == stored {
 			t.Errorf("options %q: error %v, or the trial has the stored password", sent, err)
 		}

@@ -89,7 +89,10 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		WireguardNextKey: d.GetWireguardNextKey()[:min(maxDigest, len(d.GetWireguardNextKey()))],
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
 		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
-		Addresses: sanitizeAddresses(d.GetAddresses()),
+		Addresses: sanitizeAddresses(d.GetAddresses()), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason),
+	}
+	for _, s := range d.GetDockerSockets()[:min(maxSockets, len(d.GetDockerSockets()))] {
+		out.DockerSockets = append(out.DockerSockets, &modelv1.DockerSocket{Path: rpc.OneLine(s.GetPath(), maxName), Role: s.GetRole()})
 	}
 	if a, err := netip.ParseAddr(d.GetDataAddress()); err == nil && a.Is4() {
 		out.DataAddress, out.DataAddressChosen = a.String(), d.GetDataAddressChosen()
@@ -151,3 +154,6 @@ func sanitizeStatus(s *modelv1.TaskStatus) *modelv1.TaskStatus {
 		Error: rpc.OneLine(s.GetError(), maxReason),
 	}
 }
+
+// maxSockets limits the sockets for Docker's API in a description. Further ones are dropped.
+const maxSockets = 64

@@ -193,6 +193,8 @@ func fill(m protoreflect.Message) {
 			m.Mutable(f).Map().Set(protoreflect.ValueOfString("gpu").MapKey(), protoreflect.ValueOfInt64(1))
 		case f.IsMap():
 			m.Mutable(f).Map().Set(protoreflect.ValueOfString("k").MapKey(), protoreflect.ValueOfString("v"))
+		case f.IsList() && f.Message() != nil:
+			fill(m.Mutable(f).List().AppendMutable().Message())
 		case f.IsList(): // the routes and the devices
 			m.Mutable(f).List().Append(protoreflect.ValueOfString("10.0.0.0/16"))
 		case f.Kind() == protoreflect.MessageKind:

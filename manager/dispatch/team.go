@@ -45,14 +45,16 @@ func (w *assignedWork) followTeams(snap *store.Snapshot, a *dispatchv1.Assignmen
 // storable returns a description without the fields that the feature level of the swarm does not allow. It keeps the
 // whole one for addWithheld.
 func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.NodeDescription) *modelv1.NodeDescription {
-	if snap.FeatureLevel() >= featurelevel.Fourth || desc.GetPromotionFault() == "" && len(desc.GetAddresses()) == 0 {
-		delete(agg.withheld, node)
+	delete(agg.withheld, node)
+	if snap.FeatureLevel() >= featurelevel.Fourth || desc == nil {
 		return desc
 	}
-	agg.withheld[node] = desc
-	desc = proto.CloneOf(desc)
-	desc.PromotionFault, desc.Addresses = "", nil
-	return desc
+	known := proto.CloneOf(desc)
+	known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets = "", nil, "", nil
+	if !proto.Equal(known, desc) {
+		agg.withheld[node] = desc
+	}
+	return known
 }
 
 // addWithheld queues the whole descriptions after the feature level has risen, because an agent sends its own only after

@@ -1,7 +1,7 @@
-// Package networks gives the nodes their numbers in the data path, and deletes networks that
-// are being removed.
+// Package networks gives the nodes their numbers in the data path, deletes networks that
+// are being removed, and turns on the check of addresses between nodes.
 //
-// The leader calls Step. Package control creates networks and starts their removal, and package
+// The leader calls Step and StartAddressCheck. Package control creates networks and starts their removal, and package
 // reconcile gives addresses to tasks.
 //
 // Invariants: two nodes never have the same number. A network is deleted only after each of its

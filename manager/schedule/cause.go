@@ -24,6 +24,7 @@ const (
 	Faulty // the node has a condition
 	OldVersion
 	NoNetworks
+	NoUserns // the node cannot run containers with private users
 	NoEncryption
 	NoIPv4
 	Unreadable

@@ -87,6 +87,16 @@ var filters = []*filter{
 		},
 	},
 	{
+		cause:   NoUserns,
+		refuses: func(s *nodeLoad, g *Group) bool { return g.PrivateUsers && s.UsernsFault != "" },
+		words: func(_ *Group, refused []*nodeLoad) string {
+			return countEach(refused, func(s *nodeLoad) string { return s.UsernsFault }, func(fault string) (one, many string) {
+				fault = "cannot run containers with private users: " + cutCause(fault)
+				return fault, fault
+			})
+		},
+	},
+	{
 		cause:   NoEncryption,
 		refuses: func(s *nodeLoad, g *Group) bool { return g.Networks && g.Encrypted && !s.Encrypts },
 		words:   fixed("cannot encrypt the packets of networks", "cannot encrypt the packets of networks"),

@@ -24,6 +24,7 @@ import (
 	"slices"
 
 	"github.com/skep-project/skep/internal/constraint"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/portspec"
@@ -46,6 +47,8 @@ type Node struct {
 	Cloned bool
 	// NetworkFault is true if the node cannot connect containers to networks.
 	NetworkFault bool
+	// UsernsFault is the reason why the node cannot run containers with private users, or "".
+	UsernsFault string
 	// Encrypts is true if the node can encrypt the packets of networks.
 	Encrypts bool
 	// OnlyIPv6 is true if other nodes reach this one only over IPv6.
@@ -97,6 +100,7 @@ func NodeOf(n *modelv1.Node) Node {
 		Stopping:        n.GetStatus().GetFarewell() == modelv1.Farewell_FAREWELL_HOST_DOWN,
 		Cloned:          len(n.GetStatus().GetTwinBoot()) > 0,
 		NetworkFault:    d.GetNetworkFault() != "",
+		UsernsFault:     d.GetUsernsFault(),
 		Encrypts:        len(d.GetWireguardKey()) > 0,
 		OnlyIPv6:        d.GetDataAddress() == "" && isIPv6(d.GetAddress()),
 		Condition:       conditionOf(n.GetStatus()),
@@ -144,6 +148,8 @@ type Group struct {
 	FeatureLevel uint32
 	// Networks is true if the tasks connect to networks.
 	Networks bool
+	// PrivateUsers is true if the containers have a user namespace.
+	PrivateUsers bool
 	// Encrypted is true if nodes must encrypt the packets of networks. It is a setting of the
 	// cluster, so GroupOf leaves it false.
 	Encrypted bool
@@ -182,6 +188,7 @@ func GroupOf(service id.ID, r *modelv1.Revision, team *modelv1.Team) (Group, err
 		Service:      service,
 		FeatureLevel: r.GetFeatureLevel(),
 		Networks:     len(t.GetNetworks()) > 0,
+		PrivateUsers: containerspec.HasPrivateUsers(t),
 		Reserve:      ResourcesOf(t.GetReservations()),
 		MaxPerNode:   t.GetPlacement().GetMaxReplicasPerNode(),
 		Platforms:    t.GetPlacement().GetPlatforms(),

@@ -70,6 +70,8 @@ type ObjectCounts struct {
 	Tasks, Nodes, Availability map[string]int
 	// MissingTasks has the number of tasks that a service lacks, by its name, for the services that lack any.
 	MissingTasks map[string]int
+	// UntrustedServices counts the services whose current settings have an image that the rules for images do not trust.
+	UntrustedServices int
 	// NextExpiry is the earliest expiry of all nodes' certificates; zero without one.
 	NextExpiry time.Time
 	// Certificates counts the nodes' current certificates: "good", "late" (the renewal is
@@ -96,7 +98,7 @@ func CountObjects(snap *store.Snapshot, now time.Time) ObjectCounts {
 		c.Availability[a] = 0
 	}
 	lost := c.nodes(snap, now)
-	c.MissingTasks = missingTasks(snap, lost)
+	c.MissingTasks, c.UntrustedServices = missingTasks(snap, lost), untrustedServices(snap)
 	var states [1024 / 32]int // states are multiples of 32
 	unknown := 0
 	for t := range snap.Tasks() {

@@ -3,10 +3,11 @@ package store
 import (
 	"fmt"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/invariant"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
-	"google.golang.org/protobuf/proto"
 )
 
 // Apply changes the state by one committed entry and returns the result of each

@@ -12,7 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/imagetrust"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -50,6 +52,8 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	}
 	defaults := clusterspec.ContainerDefaults(spec)
 	t.addIf(clusterspec.ContainerDefaults(old) != defaults && featurelevel.OfCluster(b) >= featurelevel.Third, "container defaults %d", defaults)
+	t.addIf(old.GetDefaultUserns() != spec.GetDefaultUserns() && featurelevel.OfCluster(b) >= featurelevel.Fourth, "default userns %s", containerspec.UsernsName(spec.GetDefaultUserns()))
+	t.addIf(!a.GetChecksAddresses() && b.GetChecksAddresses(), "nodes check the addresses of containers")
 	t.addIf(len(b.GetCondemnation().GetNodes()) > len(a.GetCondemnation().GetNodes()), "managers that may be compromised: %s", compromisedNames(b.GetCondemnation()))
 	t.addIf(a.GetCondemnation() != nil && b.GetCondemnation() == nil, "nothing that managers knew which may be compromised counts any more")
 	if featurelevel.OfCluster(b) >= featurelevel.Third {
@@ -58,6 +62,9 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	if every := b.GetSpec().GetRootRotation(); every != old.GetRootRotation() && featurelevel.OfCluster(b) >= featurelevel.Fourth {
 		t.addIf(every != 0, "root rotation every %v", time.Duration(every))
 		t.addIf(every == 0, "no scheduled root rotation")
+	}
+	for _, text := range imagetrust.Changes(a.GetImageTrust(), b.GetImageTrust()) {
+		t.addIf(true, "%s", text)
 	}
 	t.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())
 	t.standingToken("manager", a.GetManagerToken(), b.GetManagerToken())

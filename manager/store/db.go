@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 // Proposer appends a transaction to the raft log. Propose returns after this store has

@@ -89,10 +89,12 @@ func clusterForTeams(c *modelv1.Cluster) *modelv1.Cluster {
 	return &modelv1.Cluster{
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), HistoryIndex: c.GetHistoryIndex(), HistoryAt: c.GetHistoryAt(),
 		FeatureLevel: c.GetFeatureLevel(), Fips: c.GetFips(), LongestLease: c.GetLongestLease(), FormerLeases: c.GetFormerLeases(),
-		Root: &modelv1.RootCA{Certificates: c.GetRoot().GetCertificates()},
+		ImageTrust: c.GetImageTrust(),
+		Root:       &modelv1.RootCA{Certificates: c.GetRoot().GetCertificates()},
 		Spec: &modelv1.ClusterSpec{
 			Name: spec.GetName(), HeartbeatPeriod: spec.GetHeartbeatPeriod(), Lease: spec.GetLease(), TaskHistory: spec.GetTaskHistory(), Networks: spec.GetNetworks(),
 			ExclusiveGrace: spec.GetExclusiveGrace(), ContainerDefaults: spec.GetContainerDefaults(), DrainDeadline: spec.GetDrainDeadline(),
+			DefaultUserns: spec.GetDefaultUserns(),
 		},
 	}
 }
@@ -120,7 +122,7 @@ func (tx *Tx) run(fn func(*Tx) error) error {
 	if err := fn(tx); err != nil || tx.scope == nil {
 		return err
 	}
-	tx.ExpectTeamRules()
+	tx.ExpectAdmissionRules()
 	for _, op := range tx.unit.GetOperations() {
 		if !tx.mayWrite(objectOfOperation(op)) {
 			return fmt.Errorf("the change concerns an object outside of the user's teams: %w", errdefs.ErrPermissionDenied)

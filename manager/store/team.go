@@ -18,8 +18,8 @@ import (
 
 // Only the versions of these claims matter. They order transactions that write no common object.
 const (
-	// ClaimTeamRules is renewed by each change of any team. Its key is empty, and its owner is the cluster.
-	ClaimTeamRules = "team-rules"
+	// ClaimAdmissionRules is renewed by each change of any team or of the rules for images. Its key is empty, and its owner is the cluster.
+	ClaimAdmissionRules = "admission-rules"
 	// ClaimTeamUse is renewed by each change that counts against the limits of a team. Its key is the name of its owner, the team.
 	ClaimTeamUse = "team-use"
 )
@@ -71,19 +71,19 @@ func (tx *Tx) PutTeam(t *modelv1.Team) error {
 	}
 	t = proto.CloneOf(t)
 	t.Meta = nil
-	return errors.Join(tx.write(KindTeam, t.GetId(), &logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: t}}), tx.RenewTeamRules())
+	return errors.Join(tx.write(KindTeam, t.GetId(), &logv1.Operation{Op: &logv1.Operation_PutTeam{PutTeam: t}}), tx.RenewAdmissionRules())
 }
 
-// ExpectTeamRules makes the transaction conflict with each change of a team, also with the creation of the first one.
-func (tx *Tx) ExpectTeamRules() {
+// ExpectAdmissionRules makes the transaction conflict with each change of a team or of the rules for images, also with the first one.
+func (tx *Tx) ExpectAdmissionRules() {
 	if tx.FeatureLevel() >= featurelevel.Fourth {
-		tx.expectBase(KindClaim, ClaimKey(ClaimTeamRules, ""))
+		tx.expectBase(KindClaim, ClaimKey(ClaimAdmissionRules, ""))
 	}
 }
 
-// RenewTeamRules makes the transaction count as a change of a team, see ExpectTeamRules.
-func (tx *Tx) RenewTeamRules() error {
-	return tx.renewClaim(ClaimTeamRules, "", asID(tx.Cluster().GetId()))
+// RenewAdmissionRules makes the transaction count as such a change, see ExpectAdmissionRules.
+func (tx *Tx) RenewAdmissionRules() error {
+	return tx.renewClaim(ClaimAdmissionRules, "", asID(tx.Cluster().GetId()))
 }
 
 // RenewTeamUse makes the transaction conflict with each other one that calls it for the team. So two of them cannot

@@ -1,11 +1,12 @@
 package store
 
 import (
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
-	"google.golang.org/protobuf/proto"
 )
 
 // A Tx is a transaction in progress. It reads a snapshot that includes its own writes,

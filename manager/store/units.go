@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 )
 
 // Limits for one proposal and for the proposals in flight.

@@ -26,6 +26,7 @@ var clusterMetrics = []metric{
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Tasks })),
 	values(prometheus.GaugeValue, "cluster_missing_tasks", "Tasks that a service needs and that do not run; absent for other services and for jobs.", []string{"service"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.MissingTasks })),
+	gauge("cluster_untrusted_services", "Services with an image that the rules for images do not trust.", ofManager(func(m *manager.Stats) float64 { return float64(m.Objects.UntrustedServices) })),
 	values(prometheus.GaugeValue, "cluster_nodes", "Nodes of the swarm by state.", []string{"state"},
 		perLabel(func(m *manager.Stats) map[string]int { return m.Objects.Nodes })),
 	values(prometheus.GaugeValue, "cluster_nodes_availability", "Nodes of the swarm by availability.", []string{"availability"},

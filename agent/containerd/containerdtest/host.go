@@ -98,6 +98,9 @@ func Start(t testing.TB) *Host {
 	bin := Binaries(t)
 	// Not t.TempDir, because the path of a socket must be short.
 	dir, err := os.MkdirTemp("", "skep")
+	if err == nil {
+		err = os.Chmod(dir, 0o711) //nolint:gosec // search only, for containers with private users
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -131,6 +131,10 @@ func (s *Supervisor) lock() (unlock func(), err error) {
 			return nil, err
 		}
 	}
+	// Containers with private users reach their root directory through it, whatever the umask is.
+	if err := os.Chmod(s.cfg.RunDir, 0o711); err != nil { //nolint:gosec // search only
+		return nil, err
+	}
 	return detached.Lock(s.cfg.RunDir, "containerd.lock")
 }
 

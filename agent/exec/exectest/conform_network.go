@@ -37,11 +37,11 @@ func ConformNetwork(t *testing.T, host func(t *testing.T) NetworkHost) {
 			h.Deliver(index-1, id.New(), netip.MustParseAddr("10.0.1.10"))
 			early, stop := context.WithTimeout(ctx, 10*time.Millisecond)
 			defer stop()
-			if _, err := n.Attach(early, task, index); err == nil {
+			if _, err := n.Attach(early, task, index, nil); err == nil {
 				t.Error("attach returned before the network state had the task")
 			}
 			h.Deliver(index, task, addresses...)
-			ns, err := n.Attach(ctx, task, index)
+			ns, err := n.Attach(ctx, task, index, nil)
 			must(t, "attach", err)
 			if !slices.Equal(ns.Addresses, addresses) || ns.Path == "" || !ns.Nameserver.IsValid() {
 				t.Errorf("attach returned %+v, want a path, the addresses %v and a name server", ns, addresses)
@@ -53,7 +53,7 @@ func ConformNetwork(t *testing.T, host func(t *testing.T) NetworkHost) {
 				n := h.Network()
 				h.Deliver(index, task, addresses...)
 				for range 2 {
-					ns, err := n.Attach(ctx, task, index)
+					ns, err := n.Attach(ctx, task, index, nil)
 					must(t, "attach", err)
 					if first.Path == "" {
 						first = ns
@@ -86,7 +86,7 @@ func ConformNetwork(t *testing.T, host func(t *testing.T) NetworkHost) {
 			n := h.Network()
 			h.Deliver(index, task, addresses...)
 			for range 2 {
-				_, err := n.Attach(ctx, task, index)
+				_, err := n.Attach(ctx, task, index, nil)
 				must(t, "attach", err)
 				must(t, "detach", n.Detach(ctx, task))
 			}

@@ -159,7 +159,7 @@ func (c *controller) attach(ctx context.Context) error {
 		return nil
 	}
 	c.recordRemains()
-	_, err := c.host.network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex)
+	_, err := c.host.network.Attach(ctx, c.spec.Task, c.spec.CreatedIndex, nil)
 	if errors.Is(err, taskstate.ErrRejected) {
 		c.host.mu.Lock()
 		defer c.host.mu.Unlock()
@@ -195,7 +195,7 @@ func (c *controller) Start(ctx context.Context) error {
 		return script.StartErr
 	}
 	if len(found.spec.Template.GetNetworks()) > 0 { // the host may have been rebooted
-		if _, err := c.host.network.Attach(ctx, c.spec.Task, found.spec.CreatedIndex); err != nil {
+		if _, err := c.host.network.Attach(ctx, c.spec.Task, found.spec.CreatedIndex, nil); err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,7 @@ func (n *Network) changed() {
 }
 
 // Attach creates the namespace of a task.
-func (n *Network) Attach(ctx context.Context, task id.ID, createdIndex uint64) (exec.NetworkNamespace, error) {
+func (n *Network) Attach(ctx context.Context, task id.ID, createdIndex uint64, _ exec.NamespaceCreator) (exec.NetworkNamespace, error) {
 	for {
 		ns, update, err := n.tryAttach(task, createdIndex)
 		if update == nil {

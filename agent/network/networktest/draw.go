@@ -16,6 +16,7 @@ import (
 // DrawState returns a random state of node 1. Few values make changes of the same object likely.
 func DrawState(t *rapid.T, ids []id.ID) *dispatchv1.NetworkState {
 	s := NewSwarm("10.99.0.11", "10.99.0.12", "10.99.0.13")
+	s.ChecksAddresses = rapid.Bool().Draw(t, "checks addresses")
 	for n := range uint32(3) {
 		if n > 0 && rapid.IntRange(0, 3).Draw(t, "peer is absent") == 0 {
 			delete(s.Hosts, n+1)

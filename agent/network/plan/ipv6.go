@@ -164,12 +164,12 @@ func (r Ruleset) copyToIPv6(from Ruleset, subnets []netip.Prefix) {
 	}
 	for e, value := range from.Elements {
 		switch e.Set {
-		case "ports", "node_marks", "node_zones":
+		case "ports", "node_marks", "node_zones", "checked_links":
 		case "port_backends":
 			value = elementToIPv6(value)
 		case "published":
 			e.Key = elementToIPv6(e.Key)
-		case "vips", "backends", "hairpin", "metadata_clients":
+		case "vips", "backends", "hairpin", "metadata_clients", "placed":
 			if !contain(subnets, e.Key) {
 				continue
 			}

@@ -34,4 +34,5 @@ func (o *Objects) addWireGuard(s *state.State, u Underlay) {
 	}
 	o.VXLAN = VXLAN{s.Self, s.Self.TunnelAddress(), overlay.VXLANPort, u.MTU - overlay.VXLANHeaders}
 	o.addPeers(&reachable)
+	o.addSenders(&reachable)
 }

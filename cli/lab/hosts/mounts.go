@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skep-project/skep/internal/openroot"
 )
 
 // The lab's paths as the processes of a host see them.
@@ -65,6 +67,9 @@ func setupMounts(s spec) error {
 		unix.Sethostname([]byte(s.Name)),
 	); err != nil {
 		return fmt.Errorf("host %s: %w", s.Name, err)
+	}
+	if openroot.Needed() {
+		return openroot.Enter()
 	}
 	return nil
 }

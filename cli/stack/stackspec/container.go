@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,7 +28,10 @@ func (t *translator) container(at Path, s types.ServiceConfig) *modelv1.Containe
 		Hostname: s.Hostname, Labels: t.labels(s.Labels), Mounts: t.mounts(at, s), StopSignal: s.StopSignal, ReadOnly: s.ReadOnly,
 		CapAdd: s.CapAdd, CapDrop: s.CapDrop, Tty: s.Tty, Init: valueOr(s.Init, false), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
 		OomScoreAdj: s.OomScoreAdj, Hosts: t.hosts(at, s.ExtraHosts), Dns: t.dns(at, s), Health: t.health(at.With("healthcheck"), s.HealthCheck),
-		Devices: t.devices(at.With("devices"), s.Devices), NoNewPrivileges: noNewPrivileges,
+		Devices: t.devices(at.With("devices"), s.Devices), NoNewPrivileges: noNewPrivileges, Userns: containerspec.UsernsModes[s.UserNSMode],
+	}
+	if s.UserNSMode != "" && out.GetUserns() == modelv1.Userns_USERNS_UNSPECIFIED { // no fault, because Docker Swarm ignores it
+		t.warn(at.With("userns_mode"), "no effect: %q; want private or host", s.UserNSMode)
 	}
 	if s.Entrypoint != nil && len(s.Entrypoint) == 0 { // [] or ""; null keeps that of the image
 		out.Command = clusterspec.NoEntrypoint()

@@ -11,7 +11,7 @@ import (
 const serviceKeys = "attach cap_add cap_drop command configs cpus depends_on deploy develop devices dns dns_opt dns_search entrypoint env_file environment " +
 	"expose extends extra_hosts gpus group_add healthcheck hostname image init isolation label_file labels logging mem_limit mem_reservation mem_swappiness " +
 	"memswap_limit name network_mode networks oom_score_adj pids_limit ports profiles read_only restart scale secrets security_opt shm_size " +
-	"stop_grace_period stop_signal sysctls tmpfs tty ulimits user volumes working_dir"
+	"stop_grace_period stop_signal sysctls tmpfs tty ulimits user userns_mode volumes working_dir"
 
 // ignoredServiceKeys lists the keys of a service that have no effect in a swarm, each with the reason.
 // Docker ignores them too, so they are no faults.
@@ -28,7 +28,6 @@ var ignoredServiceKeys = map[string]string{
 	"pid":            "containers have a process namespace of their own",
 	"privileged":     "services cannot get all permissions of a host; cap_add and devices add single ones",
 	"pull_policy":    "a node pulls an image that it does not have",
-	"userns_mode":    "containers have no user namespace",
 }
 
 // checkKeys adds a fault for each key of a part of the project that is set, but is neither in served nor

@@ -173,7 +173,7 @@ func attachContainers(ctx context.Context, m *network.Manager, state *dispatchv1
 			return nil, err
 		}
 		began := time.Now()
-		if _, err := m.Attach(ctx, task, t.GetCreatedIndex()); err != nil {
+		if _, err := m.Attach(ctx, task, t.GetCreatedIndex(), nil); err != nil {
 			return nil, err
 		}
 		took = append(took, time.Since(began))

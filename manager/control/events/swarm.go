@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/imagetrust"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -40,6 +42,9 @@ func (eb *eventBuilder) swarm(old, c *modelv1.Cluster) {
 	}
 	if !bytes.Equal(old.GetManagerToken(), c.GetManagerToken()) && len(c.GetManagerToken()) > 0 {
 		eb.add(eb.swarmEntry(), "token-rotated", "", map[string]string{"role": "manager"})
+	}
+	if changes := imagetrust.Changes(old.GetImageTrust(), c.GetImageTrust()); len(changes) > 0 {
+		eb.add(eb.swarmEntry(), "update", "", map[string]string{"imagetrust": strings.Join(changes, ", ")})
 	}
 	eb.root(old.GetRoot(), c.GetRoot())
 	eb.condemnation(old.GetCondemnation(), c)
@@ -155,6 +160,7 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "subnetlength", decimal(uint64(old.GetNetworks().GetSubnetLength())), decimal(uint64(now.GetNetworks().GetSubnetLength())))
 	addChange(out, "defaultnetwork", clusterspec.DefaultNetwork(old), clusterspec.DefaultNetwork(now))
 	addChange(out, "containerdefaults", decimal(uint64(clusterspec.ContainerDefaults(old))), decimal(uint64(clusterspec.ContainerDefaults(now))))
+	addChange(out, "defaultuserns", containerspec.UsernsName(old.GetDefaultUserns()), containerspec.UsernsName(now.GetDefaultUserns()))
 	addLabelChanges(out, old.GetLabels(), now.GetLabels())
 	return out
 }

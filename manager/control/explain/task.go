@@ -332,7 +332,7 @@ func RefusalLines(refusals []reconcile.Refusal) (lines []string) {
 
 // remedies lists the causes for which a node gets no task, the easiest to correct first.
 var remedies = []schedule.Cause{
-	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoEncryption, schedule.NoIPv4,
+	schedule.Drained, schedule.Paused, schedule.Faulty, schedule.NoNetworks, schedule.NoUserns, schedule.NoEncryption, schedule.NoIPv4,
 	schedule.LacksMemory, schedule.LacksCPU, schedule.LacksGeneric, schedule.PortInUse, schedule.ReplicaLimit,
 	schedule.Disconnected, schedule.ShuttingDown, schedule.Down, schedule.Cloned, schedule.OldVersion, schedule.Unreadable,
 	schedule.ViolatedConstraint, schedule.OtherPlatform, schedule.NoDevice, // the task is meant for the other nodes, if there are any

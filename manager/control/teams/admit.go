@@ -47,7 +47,7 @@ func AdmitVersion(tx *store.Tx, kind, name string) error {
 }
 
 func check(tx *store.Tx, kind, name string, run func(*modelv1.Team, *teamspec.Check) error) error {
-	tx.ExpectTeamRules()
+	tx.ExpectAdmissionRules()
 	team := tx.TeamOf(name)
 	if team == nil {
 		return CheckName(tx.Snapshot, kind, name)

@@ -46,7 +46,7 @@ func TestATeamAdoptsItsObjectsWithoutARestart(t *testing.T) {
 
 func TestAnAdoptionIsRefusedWhileAnObjectBreaksARule(t *testing.T) {
 	t.Parallel()
-	const onNode2 = `networks {ref: "isolated"} template {limits {memory_bytes: 536870912} placement {constraints: "node.hostname==dev02"} container {mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`
+	const onNode2 = `networks {ref: "isolated"} template {limits {memory_bytes: 536870912} placement {constraints: "node.hostname==dev02"} container {userns: USERNS_PRIVATE mounts {type: MOUNT_TYPE_VOLUME source: "shop_data" target: "/data"}}}`
 	for want, tt := range map[string]struct {
 		settings string
 		then     func(*world)
@@ -142,7 +142,7 @@ func TestAWithdrawnPortIsFreeWithTheRollbackThatHadIt(t *testing.T) {
 func TestAnUpdateWithoutLimitsKeepsThoseOfTheService(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.must(w.service(w.Server, "shop_db", `networks {ref: "isolated"} template {limits {memory_bytes: 6442450944}}`))
+	w.must(w.service(w.Server, "shop_db", `networks {ref: "isolated"} template {limits {memory_bytes: 6442450944}}`, privateUsers))
 	w.must(w.team("shop", ""))
 	w.must(nil, w.Update("shop_db", func(r *controlv1.UpdateServiceRequest) { r.Template.Limits = nil }))
 	if got := w.View("shop_db").GetTemplate().GetLimits(); got.GetMemoryBytes() != 6<<30 || got.GetPids() != 4096 {

@@ -48,5 +48,5 @@ func Hold(tx *store.Tx, grants []*modelv1.Grant) error {
 			return lookup.NotFound("team", faults.Truncate(g.GetTeam()))
 		}
 	}
-	return tx.RenewTeamRules()
+	return tx.RenewAdmissionRules()
 }

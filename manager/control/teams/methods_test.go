@@ -39,6 +39,7 @@ var openMethods = map[string]string{
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}}`,
 	"ListServices": "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
+	"CheckImages":  `image: "alpine" | service: "shop_web"`,
 	"ResolveImage": `image: "alpine"`, "ReadServiceLogs": `refs: "shop_web"`, "WatchStats": "nodes: true", "ListProcesses": `ref: "shop_web"`,
 	"Exec": `start {ref: "shop_web" command: "sh"}`, "CopyFrom": `ref: "shop_web" path: "/a"`, "CopyTo": `start {ref: "shop_web" path: "/a"}`,
 	"CreateNetwork": `spec {name: "shop_new"}`, "ListNetworks": "", "GetNetwork": `ref: "front"`, "RemoveNetwork": `ref: "shop_idle"`,
@@ -55,6 +56,7 @@ func TestNoMethodShowsOrChangesAnotherTeam(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(w *world) {
 		w.Store.Observe(w.Events)
+		w.must(w.changeTrust(`add {pattern: "*"}`))
 		w.populate("shop")
 		alone := w.freeze()
 		w.populate("bank")

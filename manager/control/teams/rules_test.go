@@ -20,7 +20,7 @@ import (
 
 const (
 	bindsRoot = `template {container {mounts {type: MOUNT_TYPE_BIND source: "/" target: "/host"}} placement {constraints: "node.role==worker"} limits {memory_bytes: 536870912}} networks {ref: "isolated"}`
-	onWorkers = `template {placement {constraints: "node.role==worker"} limits {memory_bytes: 536870912}} networks {ref: "isolated"}`
+	onWorkers = `template {container {userns: USERNS_PRIVATE} placement {constraints: "node.role==worker"} limits {memory_bytes: 536870912}} networks {ref: "isolated"}`
 )
 
 func replicas(n int) string { return fmt.Sprintf("spec {replicated {replicas: %d}}", n) }

@@ -85,11 +85,13 @@ func (w *world) as(team string) controlv1.ControlServer {
 	return s.(controlv1.ControlServer)
 }
 
-// service creates a service. settings is a part of the request.
-func (w *world) service(s controlv1.ControlServer, name, settings string) (*controlv1.CreateServiceResponse, error) {
+// service creates a service. settings are parts of the request.
+func (w *world) service(s controlv1.ControlServer, name string, settings ...string) (*controlv1.CreateServiceResponse, error) {
 	req := swarmtest.Web()
 	req.Spec.Name = name
-	proto.Merge(req, parse(w.T, &controlv1.CreateServiceRequest{}, settings))
+	for _, part := range settings {
+		proto.Merge(req, parse(w.T, &controlv1.CreateServiceRequest{}, part))
+	}
 	return s.CreateService(w.Ctx(), req)
 }
 

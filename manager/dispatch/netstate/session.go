@@ -158,7 +158,10 @@ func (s *Session) currentDataPath(snap *store.Snapshot) *dispatchv1.DataPath {
 	}
 	settings := snap.Cluster().GetSpec().GetNetworks()
 	encryption := cmp.Or(settings.GetEncryption(), modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_WIREGUARD)
-	return &dispatchv1.DataPath{Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu()}
+	return &dispatchv1.DataPath{
+		Number: s.number, Encryption: encryption, Port: clusterspec.DataPathPort(settings), Mtu: settings.GetDataPathMtu(),
+		ChecksAddresses: snap.Cluster().GetChecksAddresses(),
+	}
 }
 
 // compareNetworks returns what a node needs if its sets change from was to is: the new and

@@ -71,6 +71,9 @@ const (
 	Control_RotateConfig_FullMethodName         = "/skep.control.v1.Control/RotateConfig"
 	Control_RemoveConfig_FullMethodName         = "/skep.control.v1.Control/RemoveConfig"
 	Control_ResolveImage_FullMethodName         = "/skep.control.v1.Control/ResolveImage"
+	Control_UpdateImageTrust_FullMethodName     = "/skep.control.v1.Control/UpdateImageTrust"
+	Control_CheckImages_FullMethodName          = "/skep.control.v1.Control/CheckImages"
+	Control_CheckSwarm_FullMethodName           = "/skep.control.v1.Control/CheckSwarm"
 	Control_ListTasks_FullMethodName            = "/skep.control.v1.Control/ListTasks"
 	Control_Exec_FullMethodName                 = "/skep.control.v1.Control/Exec"
 	Control_CopyFrom_FullMethodName             = "/skep.control.v1.Control/CopyFrom"
@@ -210,6 +213,12 @@ type ControlClient interface {
 	// Asks the image's registry for the current digest of a tag. The answering manager uses
 	// its own registry settings.
 	ResolveImage(ctx context.Context, in *ResolveImageRequest, opts ...grpc.CallOption) (*ResolveImageResponse, error)
+	// Changes the rules for images, which GetCluster returns.
+	UpdateImageTrust(ctx context.Context, in *UpdateImageTrustRequest, opts ...grpc.CallOption) (*UpdateImageTrustResponse, error)
+	// Asks the registries for the signatures of images, and compares them with the rules.
+	CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (*CheckImagesResponse, error)
+	// Returns where the swarm is weaker than it could be.
+	CheckSwarm(ctx context.Context, in *CheckSwarmRequest, opts ...grpc.CallOption) (*CheckSwarmResponse, error)
 	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksResponse, error)
 	// Runs a program in the container of a running task. The program ends with the stream.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecRequest, ExecResponse], error)
@@ -753,6 +762,36 @@ func (c *controlClient) ResolveImage(ctx context.Context, in *ResolveImageReques
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ResolveImageResponse)
 	err := c.cc.Invoke(ctx, Control_ResolveImage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) UpdateImageTrust(ctx context.Context, in *UpdateImageTrustRequest, opts ...grpc.CallOption) (*UpdateImageTrustResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(UpdateImageTrustResponse)
+	err := c.cc.Invoke(ctx, Control_UpdateImageTrust_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (*CheckImagesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckImagesResponse)
+	err := c.cc.Invoke(ctx, Control_CheckImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) CheckSwarm(ctx context.Context, in *CheckSwarmRequest, opts ...grpc.CallOption) (*CheckSwarmResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckSwarmResponse)
+	err := c.cc.Invoke(ctx, Control_CheckSwarm_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1436,6 +1475,12 @@ type ControlServer interface {
 	// Asks the image's registry for the current digest of a tag. The answering manager uses
 	// its own registry settings.
 	ResolveImage(context.Context, *ResolveImageRequest) (*ResolveImageResponse, error)
+	// Changes the rules for images, which GetCluster returns.
+	UpdateImageTrust(context.Context, *UpdateImageTrustRequest) (*UpdateImageTrustResponse, error)
+	// Asks the registries for the signatures of images, and compares them with the rules.
+	CheckImages(context.Context, *CheckImagesRequest) (*CheckImagesResponse, error)
+	// Returns where the swarm is weaker than it could be.
+	CheckSwarm(context.Context, *CheckSwarmRequest) (*CheckSwarmResponse, error)
 	ListTasks(context.Context, *ListTasksRequest) (*ListTasksResponse, error)
 	// Runs a program in the container of a running task. The program ends with the stream.
 	Exec(grpc.BidiStreamingServer[ExecRequest, ExecResponse]) error
@@ -1676,6 +1721,15 @@ func (UnimplementedControlServer) RemoveConfig(context.Context, *RemoveConfigReq
 }
 func (UnimplementedControlServer) ResolveImage(context.Context, *ResolveImageRequest) (*ResolveImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResolveImage not implemented")
+}
+func (UnimplementedControlServer) UpdateImageTrust(context.Context, *UpdateImageTrustRequest) (*UpdateImageTrustResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method UpdateImageTrust not implemented")
+}
+func (UnimplementedControlServer) CheckImages(context.Context, *CheckImagesRequest) (*CheckImagesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckImages not implemented")
+}
+func (UnimplementedControlServer) CheckSwarm(context.Context, *CheckSwarmRequest) (*CheckSwarmResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckSwarm not implemented")
 }
 func (UnimplementedControlServer) ListTasks(context.Context, *ListTasksRequest) (*ListTasksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTasks not implemented")
@@ -2639,6 +2693,60 @@ func _Control_ResolveImage_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).ResolveImage(ctx, req.(*ResolveImageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_UpdateImageTrust_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UpdateImageTrustRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).UpdateImageTrust(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_UpdateImageTrust_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).UpdateImageTrust(ctx, req.(*UpdateImageTrustRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CheckImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckImagesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CheckImages(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CheckImages_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CheckImages(ctx, req.(*CheckImagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_CheckSwarm_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckSwarmRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).CheckSwarm(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_CheckSwarm_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).CheckSwarm(ctx, req.(*CheckSwarmRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3654,6 +3762,18 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ResolveImage",
 			Handler:    _Control_ResolveImage_Handler,
+		},
+		{
+			MethodName: "UpdateImageTrust",
+			Handler:    _Control_UpdateImageTrust_Handler,
+		},
+		{
+			MethodName: "CheckImages",
+			Handler:    _Control_CheckImages_Handler,
+		},
+		{
+			MethodName: "CheckSwarm",
+			Handler:    _Control_CheckSwarm_Handler,
 		},
 		{
 			MethodName: "ListTasks",

@@ -1572,9 +1572,11 @@ type DataPath struct {
 	// UDP port.
 	Port uint32 `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
 	// As data_path_mtu in skep.model.v1.NetworkSettings.
-	Mtu           uint32 `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mtu uint32 `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	// As in skep.model.v1.Cluster.
+	ChecksAddresses bool `protobuf:"varint,5,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *DataPath) Reset() {
@@ -1633,6 +1635,13 @@ func (x *DataPath) GetMtu() uint32 {
 		return x.Mtu
 	}
 	return 0
+}
+
+func (x *DataPath) GetChecksAddresses() bool {
+	if x != nil {
+		return x.ChecksAddresses
+	}
+	return false
 }
 
 // NetworkPeer is another node that runs one of the tasks. A node that runs a task with a
@@ -2945,14 +2954,15 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
 	"changed_at\x18\x06 \x01(\x03R\tchangedAt\x123\n" +
 	"\x05teams\x18\a \x03(\v2\x1d.skep.dispatch.v1.NetworkTeamR\x05teams\x123\n" +
-	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\x8b\x01\n" +
+	"\x05hosts\x18\b \x03(\v2\x1d.skep.dispatch.v1.NetworkHostR\x05hosts\"\xb6\x01\n" +
 	"\bDataPath\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12A\n" +
 	"\n" +
 	"encryption\x18\x02 \x01(\x0e2!.skep.model.v1.DataPathEncryptionR\n" +
 	"encryption\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\rR\x04port\x12\x10\n" +
-	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\xb5\x01\n" +
+	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12)\n" +
+	"\x10checks_addresses\x18\x05 \x01(\bR\x0fchecksAddresses\"\xb5\x01\n" +
 	"\vNetworkPeer\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12#\n" +

@@ -1201,6 +1201,58 @@ func (UpdateState) EnumDescriptor() ([]byte, []int) {
 	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{21}
 }
 
+// Userns is the user namespace of a container.
+type Userns int32
+
+const (
+	Userns_USERNS_UNSPECIFIED Userns = 0
+	// Root in the container is root on the host.
+	Userns_USERNS_HOST Userns = 1
+	// The container has user and group ids that nothing else on its host has.
+	Userns_USERNS_PRIVATE Userns = 2
+)
+
+// Enum value maps for Userns.
+var (
+	Userns_name = map[int32]string{
+		0: "USERNS_UNSPECIFIED",
+		1: "USERNS_HOST",
+		2: "USERNS_PRIVATE",
+	}
+	Userns_value = map[string]int32{
+		"USERNS_UNSPECIFIED": 0,
+		"USERNS_HOST":        1,
+		"USERNS_PRIVATE":     2,
+	}
+)
+
+func (x Userns) Enum() *Userns {
+	p := new(Userns)
+	*p = x
+	return p
+}
+
+func (x Userns) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Userns) Descriptor() protoreflect.EnumDescriptor {
+	return file_skep_model_v1_model_proto_enumTypes[22].Descriptor()
+}
+
+func (Userns) Type() protoreflect.EnumType {
+	return &file_skep_model_v1_model_proto_enumTypes[22]
+}
+
+func (x Userns) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Userns.Descriptor instead.
+func (Userns) EnumDescriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+}
+
 type MountType int32
 
 const (
@@ -1237,11 +1289,11 @@ func (x MountType) String() string {
 }
 
 func (MountType) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[22].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[23].Descriptor()
 }
 
 func (MountType) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[22]
+	return &file_skep_model_v1_model_proto_enumTypes[23]
 }
 
 func (x MountType) Number() protoreflect.EnumNumber {
@@ -1250,7 +1302,7 @@ func (x MountType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MountType.Descriptor instead.
 func (MountType) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{22}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
 }
 
 // TaskState is the state of a task. It only increases: a task never returns to an earlier
@@ -1321,11 +1373,11 @@ func (x TaskState) String() string {
 }
 
 func (TaskState) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[23].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[24].Descriptor()
 }
 
 func (TaskState) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[23]
+	return &file_skep_model_v1_model_proto_enumTypes[24]
 }
 
 func (x TaskState) Number() protoreflect.EnumNumber {
@@ -1334,7 +1386,7 @@ func (x TaskState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TaskState.Descriptor instead.
 func (TaskState) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 // UserRole is a set of permissions.
@@ -1391,11 +1443,11 @@ func (x UserRole) String() string {
 }
 
 func (UserRole) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[24].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[25].Descriptor()
 }
 
 func (UserRole) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[24]
+	return &file_skep_model_v1_model_proto_enumTypes[25]
 }
 
 func (x UserRole) Number() protoreflect.EnumNumber {
@@ -1404,7 +1456,7 @@ func (x UserRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UserRole.Descriptor instead.
 func (UserRole) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 // TokenEnd states why a join token is no longer valid.
@@ -1446,11 +1498,11 @@ func (x TokenEnd) String() string {
 }
 
 func (TokenEnd) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[25].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[26].Descriptor()
 }
 
 func (TokenEnd) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[25]
+	return &file_skep_model_v1_model_proto_enumTypes[26]
 }
 
 func (x TokenEnd) Number() protoreflect.EnumNumber {
@@ -1459,7 +1511,7 @@ func (x TokenEnd) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TokenEnd.Descriptor instead.
 func (TokenEnd) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 // TokenVerdict states whether a node that used a join token was accepted.
@@ -1502,11 +1554,11 @@ func (x TokenVerdict) String() string {
 }
 
 func (TokenVerdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[26].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[27].Descriptor()
 }
 
 func (TokenVerdict) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[26]
+	return &file_skep_model_v1_model_proto_enumTypes[27]
 }
 
 func (x TokenVerdict) Number() protoreflect.EnumNumber {
@@ -1515,7 +1567,7 @@ func (x TokenVerdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TokenVerdict.Descriptor instead.
 func (TokenVerdict) EnumDescriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 type RenewalWait_Verdict int32
@@ -1553,11 +1605,11 @@ func (x RenewalWait_Verdict) String() string {
 }
 
 func (RenewalWait_Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_skep_model_v1_model_proto_enumTypes[27].Descriptor()
+	return file_skep_model_v1_model_proto_enumTypes[28].Descriptor()
 }
 
 func (RenewalWait_Verdict) Type() protoreflect.EnumType {
-	return &file_skep_model_v1_model_proto_enumTypes[27]
+	return &file_skep_model_v1_model_proto_enumTypes[28]
 }
 
 func (x RenewalWait_Verdict) Number() protoreflect.EnumNumber {
@@ -1699,8 +1751,13 @@ type Cluster struct {
 	Backups *BackupStatus `protobuf:"bytes,36,opt,name=backups,proto3" json:"backups,omitempty"`
 	// The job that may write the unlock key to its place. Absent: none. From feature level 4.
 	UnlockKeyReservation *UnlockKeyReservation `protobuf:"bytes,37,opt,name=unlock_key_reservation,json=unlockKeyReservation,proto3" json:"unlock_key_reservation,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Absent: services may get any image. It is not in the spec, which clients replace as a whole. From feature level 4.
+	ImageTrust *ImageTrust `protobuf:"bytes,38,opt,name=image_trust,json=imageTrust,proto3" json:"image_trust,omitempty"`
+	// A node accepts from another one only the addresses of the containers that run there. The leader sets it when all agents
+	// have feature level 4, and it is never cleared.
+	ChecksAddresses bool `protobuf:"varint,39,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -1906,6 +1963,20 @@ func (x *Cluster) GetUnlockKeyReservation() *UnlockKeyReservation {
 		return x.UnlockKeyReservation
 	}
 	return nil
+}
+
+func (x *Cluster) GetImageTrust() *ImageTrust {
+	if x != nil {
+		return x.ImageTrust
+	}
+	return nil
+}
+
+func (x *Cluster) GetChecksAddresses() bool {
+	if x != nil {
+		return x.ChecksAddresses
+	}
+	return false
 }
 
 type UnlockKeyReservation struct {
@@ -2489,7 +2560,9 @@ type ClusterSpec struct {
 	// UpdateNodeRequest.deadline for requests without one, in nanoseconds. From feature level 4.
 	DrainDeadline int64 `protobuf:"varint,35,opt,name=drain_deadline,json=drainDeadline,proto3" json:"drain_deadline,omitempty"`
 	// Age of the root CA at which the leader starts a rotation, in nanoseconds. 0: it starts none. From feature level 4.
-	RootRotation  int64 `protobuf:"varint,36,opt,name=root_rotation,json=rootRotation,proto3" json:"root_rotation,omitempty"`
+	RootRotation int64 `protobuf:"varint,36,opt,name=root_rotation,json=rootRotation,proto3" json:"root_rotation,omitempty"`
+	// The ContainerSpec.userns of new services. Unspecified: USERNS_HOST; in a request, the swarm keeps its value. From feature level 4.
+	DefaultUserns Userns `protobuf:"varint,37,opt,name=default_userns,json=defaultUserns,proto3,enum=skep.model.v1.Userns" json:"default_userns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2690,6 +2763,13 @@ func (x *ClusterSpec) GetRootRotation() int64 {
 		return x.RootRotation
 	}
 	return 0
+}
+
+func (x *ClusterSpec) GetDefaultUserns() Userns {
+	if x != nil {
+		return x.DefaultUserns
+	}
+	return Userns_USERNS_UNSPECIFIED
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -4032,7 +4112,11 @@ type NodeDescription struct {
 	PromotionFault string `protobuf:"bytes,27,opt,name=promotion_fault,json=promotionFault,proto3" json:"promotion_fault,omitempty"`
 	// IP addresses of the host, except loopback and link-local ones. At most 64. The containers of teams do not
 	// reach them. Written from feature level 4.
-	Addresses     []string `protobuf:"bytes,28,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Addresses []string `protobuf:"bytes,28,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// Reason why the host cannot run containers with private users, as text. Empty: it can. Written from feature level 4.
+	UsernsFault string `protobuf:"bytes,29,opt,name=userns_fault,json=usernsFault,proto3" json:"userns_fault,omitempty"`
+	// The sockets at which the daemon serves Docker's API. At most 64. Written from feature level 4.
+	DockerSockets []*DockerSocket `protobuf:"bytes,30,rep,name=docker_sockets,json=dockerSockets,proto3" json:"docker_sockets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4228,6 +4312,73 @@ func (x *NodeDescription) GetAddresses() []string {
 	return nil
 }
 
+func (x *NodeDescription) GetUsernsFault() string {
+	if x != nil {
+		return x.UsernsFault
+	}
+	return ""
+}
+
+func (x *NodeDescription) GetDockerSockets() []*DockerSocket {
+	if x != nil {
+		return x.DockerSockets
+	}
+	return nil
+}
+
+// A DockerSocket gives its role to every program that can open it.
+type DockerSocket struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Role          UserRole               `protobuf:"varint,2,opt,name=role,proto3,enum=skep.model.v1.UserRole" json:"role,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DockerSocket) Reset() {
+	*x = DockerSocket{}
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DockerSocket) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DockerSocket) ProtoMessage() {}
+
+func (x *DockerSocket) ProtoReflect() protoreflect.Message {
+	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DockerSocket.ProtoReflect.Descriptor instead.
+func (*DockerSocket) Descriptor() ([]byte, []int) {
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *DockerSocket) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DockerSocket) GetRole() UserRole {
+	if x != nil {
+		return x.Role
+	}
+	return UserRole_USER_ROLE_UNSPECIFIED
+}
+
 // Resources are the CPU time and memory of a host, or those that a task reserves.
 type Resources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4242,7 +4393,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4254,7 +4405,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[23]
+	mi := &file_skep_model_v1_model_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4267,7 +4418,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{23}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Resources) GetNanoCpus() int64 {
@@ -4338,7 +4489,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4350,7 +4501,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[24]
+	mi := &file_skep_model_v1_model_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4363,7 +4514,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{24}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeStatus) GetState() NodeState {
@@ -4494,7 +4645,7 @@ type NodeCondition struct {
 
 func (x *NodeCondition) Reset() {
 	*x = NodeCondition{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4506,7 +4657,7 @@ func (x *NodeCondition) String() string {
 func (*NodeCondition) ProtoMessage() {}
 
 func (x *NodeCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[25]
+	mi := &file_skep_model_v1_model_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4519,7 +4670,7 @@ func (x *NodeCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCondition.ProtoReflect.Descriptor instead.
 func (*NodeCondition) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{25}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeCondition) GetType() NodeConditionType {
@@ -4569,7 +4720,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4581,7 +4732,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[26]
+	mi := &file_skep_model_v1_model_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4594,7 +4745,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{26}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Certificate) GetGeneration() uint64 {
@@ -4693,7 +4844,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4856,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[27]
+	mi := &file_skep_model_v1_model_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4869,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{27}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Member) GetMeta() *Meta {
@@ -4799,7 +4950,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4811,7 +4962,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[28]
+	mi := &file_skep_model_v1_model_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4824,7 +4975,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{28}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Claim) GetKind() string {
@@ -4882,7 +5033,7 @@ type File struct {
 
 func (x *File) Reset() {
 	*x = File{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +5045,7 @@ func (x *File) String() string {
 func (*File) ProtoMessage() {}
 
 func (x *File) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[29]
+	mi := &file_skep_model_v1_model_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4907,7 +5058,7 @@ func (x *File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use File.ProtoReflect.Descriptor instead.
 func (*File) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{29}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *File) GetMeta() *Meta {
@@ -4994,7 +5145,7 @@ type FileSpec struct {
 
 func (x *FileSpec) Reset() {
 	*x = FileSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5006,7 +5157,7 @@ func (x *FileSpec) String() string {
 func (*FileSpec) ProtoMessage() {}
 
 func (x *FileSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[30]
+	mi := &file_skep_model_v1_model_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5019,7 +5170,7 @@ func (x *FileSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSpec.ProtoReflect.Descriptor instead.
 func (*FileSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{30}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FileSpec) GetName() string {
@@ -5065,7 +5216,7 @@ type FileReference struct {
 
 func (x *FileReference) Reset() {
 	*x = FileReference{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5228,7 @@ func (x *FileReference) String() string {
 func (*FileReference) ProtoMessage() {}
 
 func (x *FileReference) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[31]
+	mi := &file_skep_model_v1_model_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5241,7 @@ func (x *FileReference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReference.ProtoReflect.Descriptor instead.
 func (*FileReference) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{31}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FileReference) GetFile() []byte {
@@ -5159,7 +5310,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5171,7 +5322,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[32]
+	mi := &file_skep_model_v1_model_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5184,7 +5335,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{32}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Network) GetMeta() *Meta {
@@ -5246,7 +5397,7 @@ type NetworkSpec struct {
 
 func (x *NetworkSpec) Reset() {
 	*x = NetworkSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5258,7 +5409,7 @@ func (x *NetworkSpec) String() string {
 func (*NetworkSpec) ProtoMessage() {}
 
 func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[33]
+	mi := &file_skep_model_v1_model_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5271,7 +5422,7 @@ func (x *NetworkSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkSpec.ProtoReflect.Descriptor instead.
 func (*NetworkSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{33}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NetworkSpec) GetName() string {
@@ -5342,7 +5493,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5505,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[34]
+	mi := &file_skep_model_v1_model_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5518,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{34}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Attachment) GetNetwork() []byte {
@@ -5430,14 +5581,16 @@ type Service struct {
 	DockerSpelling []byte `protobuf:"bytes,40,opt,name=docker_spelling,json=dockerSpelling,proto3" json:"docker_spelling,omitempty"`
 	// Only for a job: since the versions after this one, only the reconcile loop has written the service, to record its
 	// runs. An update may be based on any of them. 0: only on the current version. Stored from feature level 3 on.
-	EditedAfter   uint64 `protobuf:"varint,41,opt,name=edited_after,json=editedAfter,proto3" json:"edited_after,omitempty"`
+	EditedAfter uint64 `protobuf:"varint,41,opt,name=edited_after,json=editedAfter,proto3" json:"edited_after,omitempty"`
+	// What managers have seen in registries of the images that the service uses. Stored from feature level 4 on.
+	ImageProofs   []*ImageProof `protobuf:"bytes,42,rep,name=image_proofs,json=imageProofs,proto3" json:"image_proofs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5449,7 +5602,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[35]
+	mi := &file_skep_model_v1_model_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5462,7 +5615,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{35}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Service) GetMeta() *Meta {
@@ -5591,6 +5744,13 @@ func (x *Service) GetEditedAfter() uint64 {
 	return 0
 }
 
+func (x *Service) GetImageProofs() []*ImageProof {
+	if x != nil {
+		return x.ImageProofs
+	}
+	return nil
+}
+
 // RegistryAuth contains the credentials for one registry: a user name and password, or
 // one of the two tokens.
 type RegistryAuth struct {
@@ -5610,7 +5770,7 @@ type RegistryAuth struct {
 
 func (x *RegistryAuth) Reset() {
 	*x = RegistryAuth{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5622,7 +5782,7 @@ func (x *RegistryAuth) String() string {
 func (*RegistryAuth) ProtoMessage() {}
 
 func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[36]
+	mi := &file_skep_model_v1_model_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5635,7 +5795,7 @@ func (x *RegistryAuth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegistryAuth.ProtoReflect.Descriptor instead.
 func (*RegistryAuth) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{36}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RegistryAuth) GetRegistry() string {
@@ -5703,7 +5863,7 @@ type ServiceSpec struct {
 
 func (x *ServiceSpec) Reset() {
 	*x = ServiceSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5875,7 @@ func (x *ServiceSpec) String() string {
 func (*ServiceSpec) ProtoMessage() {}
 
 func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[37]
+	mi := &file_skep_model_v1_model_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5888,7 @@ func (x *ServiceSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSpec.ProtoReflect.Descriptor instead.
 func (*ServiceSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{37}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ServiceSpec) GetName() string {
@@ -5880,7 +6040,7 @@ type PublishedPort struct {
 
 func (x *PublishedPort) Reset() {
 	*x = PublishedPort{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5892,7 +6052,7 @@ func (x *PublishedPort) String() string {
 func (*PublishedPort) ProtoMessage() {}
 
 func (x *PublishedPort) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[38]
+	mi := &file_skep_model_v1_model_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5905,7 +6065,7 @@ func (x *PublishedPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedPort.ProtoReflect.Descriptor instead.
 func (*PublishedPort) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{38}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PublishedPort) GetPublished() uint32 {
@@ -5939,7 +6099,7 @@ type Replicated struct {
 
 func (x *Replicated) Reset() {
 	*x = Replicated{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5951,7 +6111,7 @@ func (x *Replicated) String() string {
 func (*Replicated) ProtoMessage() {}
 
 func (x *Replicated) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[39]
+	mi := &file_skep_model_v1_model_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5964,7 +6124,7 @@ func (x *Replicated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replicated.ProtoReflect.Descriptor instead.
 func (*Replicated) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{39}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Replicated) GetReplicas() uint64 {
@@ -5983,7 +6143,7 @@ type Global struct {
 
 func (x *Global) Reset() {
 	*x = Global{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6155,7 @@ func (x *Global) String() string {
 func (*Global) ProtoMessage() {}
 
 func (x *Global) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[40]
+	mi := &file_skep_model_v1_model_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6168,7 @@ func (x *Global) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Global.ProtoReflect.Descriptor instead.
 func (*Global) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{40}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
 }
 
 // UpdateConfig states how tasks are replaced. Managers fill in the defaults before they
@@ -6035,7 +6195,7 @@ type UpdateConfig struct {
 
 func (x *UpdateConfig) Reset() {
 	*x = UpdateConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6047,7 +6207,7 @@ func (x *UpdateConfig) String() string {
 func (*UpdateConfig) ProtoMessage() {}
 
 func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[41]
+	mi := &file_skep_model_v1_model_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6060,7 +6220,7 @@ func (x *UpdateConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateConfig.ProtoReflect.Descriptor instead.
 func (*UpdateConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{41}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateConfig) GetParallelism() uint64 {
@@ -6141,7 +6301,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6153,7 +6313,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[42]
+	mi := &file_skep_model_v1_model_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6166,7 +6326,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{42}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RestartPolicy) GetCondition() RestartCondition {
@@ -6218,7 +6378,7 @@ type UpdateStatus struct {
 
 func (x *UpdateStatus) Reset() {
 	*x = UpdateStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6230,7 +6390,7 @@ func (x *UpdateStatus) String() string {
 func (*UpdateStatus) ProtoMessage() {}
 
 func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[43]
+	mi := &file_skep_model_v1_model_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6243,7 +6403,7 @@ func (x *UpdateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateStatus.ProtoReflect.Descriptor instead.
 func (*UpdateStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{43}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdateStatus) GetState() UpdateState {
@@ -6297,7 +6457,7 @@ type Revision struct {
 
 func (x *Revision) Reset() {
 	*x = Revision{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6469,7 @@ func (x *Revision) String() string {
 func (*Revision) ProtoMessage() {}
 
 func (x *Revision) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[44]
+	mi := &file_skep_model_v1_model_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6482,7 @@ func (x *Revision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revision.ProtoReflect.Descriptor instead.
 func (*Revision) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{44}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Revision) GetMeta() *Meta {
@@ -6392,7 +6552,7 @@ type TaskTemplate struct {
 
 func (x *TaskTemplate) Reset() {
 	*x = TaskTemplate{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6404,7 +6564,7 @@ func (x *TaskTemplate) String() string {
 func (*TaskTemplate) ProtoMessage() {}
 
 func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[45]
+	mi := &file_skep_model_v1_model_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6417,7 +6577,7 @@ func (x *TaskTemplate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskTemplate.ProtoReflect.Descriptor instead.
 func (*TaskTemplate) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{45}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TaskTemplate) GetContainer() *ContainerSpec {
@@ -6509,7 +6669,7 @@ type NetworkMembership struct {
 
 func (x *NetworkMembership) Reset() {
 	*x = NetworkMembership{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6521,7 +6681,7 @@ func (x *NetworkMembership) String() string {
 func (*NetworkMembership) ProtoMessage() {}
 
 func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[46]
+	mi := &file_skep_model_v1_model_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6534,7 +6694,7 @@ func (x *NetworkMembership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkMembership.ProtoReflect.Descriptor instead.
 func (*NetworkMembership) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{46}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NetworkMembership) GetNetwork() []byte {
@@ -6567,7 +6727,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6579,7 +6739,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[47]
+	mi := &file_skep_model_v1_model_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6592,7 +6752,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{47}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Limits) GetNanoCpus() int64 {
@@ -6649,7 +6809,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6821,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[48]
+	mi := &file_skep_model_v1_model_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6674,7 +6834,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{48}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Placement) GetConstraints() []string {
@@ -6744,13 +6904,16 @@ type ContainerSpec struct {
 	// Programs gain no privileges from setuid, setgid or file capabilities. With TaskTemplate.defaults
 	// below 2 they never do. Managers store it from feature level 3.
 	NoNewPrivileges bool `protobuf:"varint,41,opt,name=no_new_privileges,json=noNewPrivileges,proto3" json:"no_new_privileges,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The users of the container. In a request without a value, a service keeps its own, and a new one gets the default.
+	// Managers store only USERNS_PRIVATE, so that older agents can run the other services.
+	Userns        Userns `protobuf:"varint,42,opt,name=userns,proto3,enum=skep.model.v1.Userns" json:"userns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ContainerSpec) Reset() {
 	*x = ContainerSpec{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6762,7 +6925,7 @@ func (x *ContainerSpec) String() string {
 func (*ContainerSpec) ProtoMessage() {}
 
 func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[49]
+	mi := &file_skep_model_v1_model_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6775,7 +6938,7 @@ func (x *ContainerSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerSpec.ProtoReflect.Descriptor instead.
 func (*ContainerSpec) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{49}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ContainerSpec) GetImage() string {
@@ -6953,6 +7116,13 @@ func (x *ContainerSpec) GetNoNewPrivileges() bool {
 	return false
 }
 
+func (x *ContainerSpec) GetUserns() Userns {
+	if x != nil {
+		return x.Userns
+	}
+	return Userns_USERNS_UNSPECIFIED
+}
+
 // DNSConfig contains settings for name resolution in a container. Each list replaces that of
 // the host's resolv.conf; an empty one does not.
 type DNSConfig struct {
@@ -6970,7 +7140,7 @@ type DNSConfig struct {
 
 func (x *DNSConfig) Reset() {
 	*x = DNSConfig{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6982,7 +7152,7 @@ func (x *DNSConfig) String() string {
 func (*DNSConfig) ProtoMessage() {}
 
 func (x *DNSConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[50]
+	mi := &file_skep_model_v1_model_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6995,7 +7165,7 @@ func (x *DNSConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNSConfig.ProtoReflect.Descriptor instead.
 func (*DNSConfig) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{50}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DNSConfig) GetNameservers() []string {
@@ -7030,7 +7200,7 @@ type Ulimit struct {
 
 func (x *Ulimit) Reset() {
 	*x = Ulimit{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7042,7 +7212,7 @@ func (x *Ulimit) String() string {
 func (*Ulimit) ProtoMessage() {}
 
 func (x *Ulimit) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[51]
+	mi := &file_skep_model_v1_model_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7055,7 +7225,7 @@ func (x *Ulimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimit.ProtoReflect.Descriptor instead.
 func (*Ulimit) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{51}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Ulimit) GetName() string {
@@ -7120,7 +7290,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7132,7 +7302,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[52]
+	mi := &file_skep_model_v1_model_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7145,7 +7315,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{52}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Mount) GetType() MountType {
@@ -7310,7 +7480,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7322,7 +7492,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[53]
+	mi := &file_skep_model_v1_model_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7335,7 +7505,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{53}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Task) GetId() []byte {
@@ -7496,7 +7666,7 @@ type TaskStatus struct {
 
 func (x *TaskStatus) Reset() {
 	*x = TaskStatus{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7508,7 +7678,7 @@ func (x *TaskStatus) String() string {
 func (*TaskStatus) ProtoMessage() {}
 
 func (x *TaskStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[54]
+	mi := &file_skep_model_v1_model_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7521,7 +7691,7 @@ func (x *TaskStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskStatus.ProtoReflect.Descriptor instead.
 func (*TaskStatus) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{54}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TaskStatus) GetState() TaskState {
@@ -7586,7 +7756,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7598,7 +7768,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[55]
+	mi := &file_skep_model_v1_model_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7611,7 +7781,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{55}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *User) GetMeta() *Meta {
@@ -7703,7 +7873,7 @@ type Login struct {
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7715,7 +7885,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[56]
+	mi := &file_skep_model_v1_model_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7728,7 +7898,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{56}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Login) GetIssuer() []byte {
@@ -7779,7 +7949,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7791,7 +7961,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[57]
+	mi := &file_skep_model_v1_model_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7804,7 +7974,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{57}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Grant) GetTeam() string {
@@ -7868,7 +8038,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7880,7 +8050,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[58]
+	mi := &file_skep_model_v1_model_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7893,7 +8063,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{58}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *JoinToken) GetMeta() *Meta {
@@ -8049,7 +8219,7 @@ type TokenUse struct {
 
 func (x *TokenUse) Reset() {
 	*x = TokenUse{}
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8061,7 +8231,7 @@ func (x *TokenUse) String() string {
 func (*TokenUse) ProtoMessage() {}
 
 func (x *TokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_skep_model_v1_model_proto_msgTypes[59]
+	mi := &file_skep_model_v1_model_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8074,7 +8244,7 @@ func (x *TokenUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenUse.ProtoReflect.Descriptor instead.
 func (*TokenUse) Descriptor() ([]byte, []int) {
-	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{59}
+	return file_skep_model_v1_model_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TokenUse) GetNode() []byte {
@@ -8130,14 +8300,14 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\x03 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xcc\b\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xb3\t\n" +
 	"\aCluster\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x18\n" +
@@ -8167,7 +8337,10 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\rlongest_lease\x18\" \x01(\x03R\flongestLease\x12#\n" +
 	"\rformer_leases\x18# \x01(\bR\fformerLeases\x125\n" +
 	"\abackups\x18$ \x01(\v2\x1b.skep.model.v1.BackupStatusR\abackups\x12Y\n" +
-	"\x16unlock_key_reservation\x18% \x01(\v2#.skep.model.v1.UnlockKeyReservationR\x14unlockKeyReservationJ\x04\b\x11\x10\x1e\">\n" +
+	"\x16unlock_key_reservation\x18% \x01(\v2#.skep.model.v1.UnlockKeyReservationR\x14unlockKeyReservation\x12:\n" +
+	"\vimage_trust\x18& \x01(\v2\x19.skep.model.v1.ImageTrustR\n" +
+	"imageTrust\x12)\n" +
+	"\x10checks_addresses\x18' \x01(\bR\x0fchecksAddressesJ\x04\b\x11\x10\x1e\">\n" +
 	"\x14UnlockKeyReservation\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\fR\x03job\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\"\x93\x03\n" +
@@ -8213,7 +8386,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xe2\b\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xa0\t\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -8240,7 +8413,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x12container_defaults\x18! \x01(\rR\x11containerDefaults\x125\n" +
 	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
 	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x12#\n" +
-	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x1a9\n" +
+	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x12<\n" +
+	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsR\rdefaultUserns\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -8374,7 +8548,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe0\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\b\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -8399,13 +8573,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\ahistory\x18\x19 \x01(\fR\ahistory\x12.\n" +
 	"\x13data_address_chosen\x18\x1a \x01(\bR\x11dataAddressChosen\x12'\n" +
 	"\x0fpromotion_fault\x18\x1b \x01(\tR\x0epromotionFault\x12\x1c\n" +
-	"\taddresses\x18\x1c \x03(\tR\taddresses\x1a?\n" +
+	"\taddresses\x18\x1c \x03(\tR\taddresses\x12!\n" +
+	"\fuserns_fault\x18\x1d \x01(\tR\vusernsFault\x12B\n" +
+	"\x0edocker_sockets\x18\x1e \x03(\v2\x1b.skep.model.v1.DockerSocketR\rdockerSockets\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"\xd4\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01J\x04\b\x0e\x10\x14\"O\n" +
+	"\fDockerSocket\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12+\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xd4\x01\n" +
 	"\tResources\x12\x1b\n" +
 	"\tnano_cpus\x18\x01 \x01(\x03R\bnanoCpus\x12!\n" +
 	"\fmemory_bytes\x18\x02 \x01(\x03R\vmemoryBytes\x12E\n" +
@@ -8529,7 +8708,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"Attachment\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\fR\aaddress\"\xdb\x06\n" +
+	"\aaddress\x18\x02 \x01(\fR\aaddress\"\x99\a\n" +
 	"\aService\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12.\n" +
@@ -8549,7 +8728,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x16missing_volume_history\x18! \x01(\x04R\x14missingVolumeHistory\x12V\n" +
 	"\x10released_volumes\x18\" \x03(\v2+.skep.model.v1.Service.ReleasedVolumesEntryR\x0freleasedVolumes\x12'\n" +
 	"\x0fdocker_spelling\x18( \x01(\fR\x0edockerSpelling\x12!\n" +
-	"\fedited_after\x18) \x01(\x04R\veditedAfter\x1aB\n" +
+	"\fedited_after\x18) \x01(\x04R\veditedAfter\x12<\n" +
+	"\fimage_proofs\x18* \x03(\v2\x19.skep.model.v1.ImageProofR\vimageProofs\x1aB\n" +
 	"\x14ReleasedVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01J\x04\b\f\x10\x1e\"\xb0\x01\n" +
@@ -8650,7 +8830,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\vconstraints\x18\x01 \x03(\tR\vconstraints\x121\n" +
 	"\x15max_replicas_per_node\x18\x02 \x01(\x04R\x12maxReplicasPerNode\x12\x16\n" +
 	"\x06spread\x18\x03 \x03(\tR\x06spread\x12&\n" +
-	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\x85\b\n" +
+	"\tplatforms\x18\x04 \x03(\tB\b\xa8\xbb\x18\x04\xb0\xbb\x18\x01R\tplatforms\"\xba\b\n" +
 	"\rContainerSpec\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\tR\acommand\x12\x12\n" +
@@ -8678,7 +8858,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x03dns\x18\x17 \x01(\v2\x18.skep.model.v1.DNSConfigB\x04\xa8\xbb\x18\x02R\x03dns\x128\n" +
 	"\x06health\x18\x18 \x01(\v2\x1a.skep.model.v1.HealthCheckB\x04\xa8\xbb\x18\x02R\x06health\x125\n" +
 	"\adevices\x18( \x03(\v2\x15.skep.model.v1.DeviceB\x04\xa8\xbb\x18\x02R\adevices\x124\n" +
-	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x1a9\n" +
+	"\x11no_new_privileges\x18) \x01(\bB\b\xa8\xbb\x18\x03\xb0\xbb\x18\x01R\x0fnoNewPrivileges\x123\n" +
+	"\x06userns\x18* \x01(\x0e2\x15.skep.model.v1.UsernsB\x04\xa8\xbb\x18\x04R\x06userns\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
@@ -8919,7 +9100,11 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x16UPDATE_STATE_COMPLETED\x10\x03\x12!\n" +
 	"\x1dUPDATE_STATE_ROLLBACK_STARTED\x10\x04\x12 \n" +
 	"\x1cUPDATE_STATE_ROLLBACK_PAUSED\x10\x05\x12#\n" +
-	"\x1fUPDATE_STATE_ROLLBACK_COMPLETED\x10\x06*i\n" +
+	"\x1fUPDATE_STATE_ROLLBACK_COMPLETED\x10\x06*E\n" +
+	"\x06Userns\x12\x16\n" +
+	"\x12USERNS_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vUSERNS_HOST\x10\x01\x12\x12\n" +
+	"\x0eUSERNS_PRIVATE\x10\x02*i\n" +
 	"\tMountType\x12\x1a\n" +
 	"\x16MOUNT_TYPE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fMOUNT_TYPE_BIND\x10\x01\x12\x14\n" +
@@ -8972,8 +9157,8 @@ func file_skep_model_v1_model_proto_rawDescGZIP() []byte {
 	return file_skep_model_v1_model_proto_rawDescData
 }
 
-var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 28)
-var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_skep_model_v1_model_proto_enumTypes = make([]protoimpl.EnumInfo, 29)
+var file_skep_model_v1_model_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_skep_model_v1_model_proto_goTypes = []any{
 	(Role)(0),                    // 0: skep.model.v1.Role
 	(Availability)(0),            // 1: skep.model.v1.Availability
@@ -8997,244 +9182,254 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	(UpdateWait)(0),              // 19: skep.model.v1.UpdateWait
 	(RestartCondition)(0),        // 20: skep.model.v1.RestartCondition
 	(UpdateState)(0),             // 21: skep.model.v1.UpdateState
-	(MountType)(0),               // 22: skep.model.v1.MountType
-	(TaskState)(0),               // 23: skep.model.v1.TaskState
-	(UserRole)(0),                // 24: skep.model.v1.UserRole
-	(TokenEnd)(0),                // 25: skep.model.v1.TokenEnd
-	(TokenVerdict)(0),            // 26: skep.model.v1.TokenVerdict
-	(RenewalWait_Verdict)(0),     // 27: skep.model.v1.RenewalWait.Verdict
-	(*Meta)(nil),                 // 28: skep.model.v1.Meta
-	(*Cluster)(nil),              // 29: skep.model.v1.Cluster
-	(*UnlockKeyReservation)(nil), // 30: skep.model.v1.UnlockKeyReservation
-	(*Condemnation)(nil),         // 31: skep.model.v1.Condemnation
-	(*Condemned)(nil),            // 32: skep.model.v1.Condemned
-	(*CondemnationEnd)(nil),      // 33: skep.model.v1.CondemnationEnd
-	(*DataKey)(nil),              // 34: skep.model.v1.DataKey
-	(*KeyHolder)(nil),            // 35: skep.model.v1.KeyHolder
-	(*ClusterSpec)(nil),          // 36: skep.model.v1.ClusterSpec
-	(*NetworkSettings)(nil),      // 37: skep.model.v1.NetworkSettings
-	(*RootCA)(nil),               // 38: skep.model.v1.RootCA
-	(*RootLink)(nil),             // 39: skep.model.v1.RootLink
-	(*ExternalCA)(nil),           // 40: skep.model.v1.ExternalCA
-	(*ExternalHealth)(nil),       // 41: skep.model.v1.ExternalHealth
-	(*RootRotation)(nil),         // 42: skep.model.v1.RootRotation
-	(*RootKey)(nil),              // 43: skep.model.v1.RootKey
-	(*FormerRoot)(nil),           // 44: skep.model.v1.FormerRoot
-	(*RootRotationEnd)(nil),      // 45: skep.model.v1.RootRotationEnd
-	(*RootStraggler)(nil),        // 46: skep.model.v1.RootStraggler
-	(*Node)(nil),                 // 47: skep.model.v1.Node
-	(*RenewalWait)(nil),          // 48: skep.model.v1.RenewalWait
-	(*NodeSpec)(nil),             // 49: skep.model.v1.NodeSpec
-	(*NodeDescription)(nil),      // 50: skep.model.v1.NodeDescription
-	(*Resources)(nil),            // 51: skep.model.v1.Resources
-	(*NodeStatus)(nil),           // 52: skep.model.v1.NodeStatus
-	(*NodeCondition)(nil),        // 53: skep.model.v1.NodeCondition
-	(*Certificate)(nil),          // 54: skep.model.v1.Certificate
-	(*Member)(nil),               // 55: skep.model.v1.Member
-	(*Claim)(nil),                // 56: skep.model.v1.Claim
-	(*File)(nil),                 // 57: skep.model.v1.File
-	(*FileSpec)(nil),             // 58: skep.model.v1.FileSpec
-	(*FileReference)(nil),        // 59: skep.model.v1.FileReference
-	(*Network)(nil),              // 60: skep.model.v1.Network
-	(*NetworkSpec)(nil),          // 61: skep.model.v1.NetworkSpec
-	(*Attachment)(nil),           // 62: skep.model.v1.Attachment
-	(*Service)(nil),              // 63: skep.model.v1.Service
-	(*RegistryAuth)(nil),         // 64: skep.model.v1.RegistryAuth
-	(*ServiceSpec)(nil),          // 65: skep.model.v1.ServiceSpec
-	(*PublishedPort)(nil),        // 66: skep.model.v1.PublishedPort
-	(*Replicated)(nil),           // 67: skep.model.v1.Replicated
-	(*Global)(nil),               // 68: skep.model.v1.Global
-	(*UpdateConfig)(nil),         // 69: skep.model.v1.UpdateConfig
-	(*RestartPolicy)(nil),        // 70: skep.model.v1.RestartPolicy
-	(*UpdateStatus)(nil),         // 71: skep.model.v1.UpdateStatus
-	(*Revision)(nil),             // 72: skep.model.v1.Revision
-	(*TaskTemplate)(nil),         // 73: skep.model.v1.TaskTemplate
-	(*NetworkMembership)(nil),    // 74: skep.model.v1.NetworkMembership
-	(*Limits)(nil),               // 75: skep.model.v1.Limits
-	(*Placement)(nil),            // 76: skep.model.v1.Placement
-	(*ContainerSpec)(nil),        // 77: skep.model.v1.ContainerSpec
-	(*DNSConfig)(nil),            // 78: skep.model.v1.DNSConfig
-	(*Ulimit)(nil),               // 79: skep.model.v1.Ulimit
-	(*Mount)(nil),                // 80: skep.model.v1.Mount
-	(*Task)(nil),                 // 81: skep.model.v1.Task
-	(*TaskStatus)(nil),           // 82: skep.model.v1.TaskStatus
-	(*User)(nil),                 // 83: skep.model.v1.User
-	(*Login)(nil),                // 84: skep.model.v1.Login
-	(*Grant)(nil),                // 85: skep.model.v1.Grant
-	(*JoinToken)(nil),            // 86: skep.model.v1.JoinToken
-	(*TokenUse)(nil),             // 87: skep.model.v1.TokenUse
-	nil,                          // 88: skep.model.v1.ClusterSpec.LabelsEntry
-	nil,                          // 89: skep.model.v1.NodeSpec.LabelsEntry
-	nil,                          // 90: skep.model.v1.NodeDescription.EngineLabelsEntry
-	nil,                          // 91: skep.model.v1.NodeDescription.VolumesEntry
-	nil,                          // 92: skep.model.v1.Resources.GenericEntry
-	nil,                          // 93: skep.model.v1.FileSpec.LabelsEntry
-	nil,                          // 94: skep.model.v1.NetworkSpec.LabelsEntry
-	nil,                          // 95: skep.model.v1.NetworkSpec.OptionsEntry
-	nil,                          // 96: skep.model.v1.Service.ReleasedVolumesEntry
-	nil,                          // 97: skep.model.v1.ServiceSpec.LabelsEntry
-	nil,                          // 98: skep.model.v1.ContainerSpec.LabelsEntry
-	nil,                          // 99: skep.model.v1.ContainerSpec.SysctlsEntry
-	nil,                          // 100: skep.model.v1.Mount.VolumeLabelsEntry
-	nil,                          // 101: skep.model.v1.Mount.VolumeOptionsEntry
-	nil,                          // 102: skep.model.v1.Login.ClaimsEntry
-	nil,                          // 103: skep.model.v1.JoinToken.LabelsEntry
-	(*BackupStatus)(nil),         // 104: skep.model.v1.BackupStatus
-	(WitnessMode)(0),             // 105: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 106: skep.model.v1.BackupSchedule
-	(*FileRotation)(nil),         // 107: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 108: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 109: skep.model.v1.TaskMove
-	(*ReplicatedJob)(nil),        // 110: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 111: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 112: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 113: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),          // 114: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 115: skep.model.v1.Device
-	(BindRecursion)(0),           // 116: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 117: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 118: skep.model.v1.SlotMemory
+	(Userns)(0),                  // 22: skep.model.v1.Userns
+	(MountType)(0),               // 23: skep.model.v1.MountType
+	(TaskState)(0),               // 24: skep.model.v1.TaskState
+	(UserRole)(0),                // 25: skep.model.v1.UserRole
+	(TokenEnd)(0),                // 26: skep.model.v1.TokenEnd
+	(TokenVerdict)(0),            // 27: skep.model.v1.TokenVerdict
+	(RenewalWait_Verdict)(0),     // 28: skep.model.v1.RenewalWait.Verdict
+	(*Meta)(nil),                 // 29: skep.model.v1.Meta
+	(*Cluster)(nil),              // 30: skep.model.v1.Cluster
+	(*UnlockKeyReservation)(nil), // 31: skep.model.v1.UnlockKeyReservation
+	(*Condemnation)(nil),         // 32: skep.model.v1.Condemnation
+	(*Condemned)(nil),            // 33: skep.model.v1.Condemned
+	(*CondemnationEnd)(nil),      // 34: skep.model.v1.CondemnationEnd
+	(*DataKey)(nil),              // 35: skep.model.v1.DataKey
+	(*KeyHolder)(nil),            // 36: skep.model.v1.KeyHolder
+	(*ClusterSpec)(nil),          // 37: skep.model.v1.ClusterSpec
+	(*NetworkSettings)(nil),      // 38: skep.model.v1.NetworkSettings
+	(*RootCA)(nil),               // 39: skep.model.v1.RootCA
+	(*RootLink)(nil),             // 40: skep.model.v1.RootLink
+	(*ExternalCA)(nil),           // 41: skep.model.v1.ExternalCA
+	(*ExternalHealth)(nil),       // 42: skep.model.v1.ExternalHealth
+	(*RootRotation)(nil),         // 43: skep.model.v1.RootRotation
+	(*RootKey)(nil),              // 44: skep.model.v1.RootKey
+	(*FormerRoot)(nil),           // 45: skep.model.v1.FormerRoot
+	(*RootRotationEnd)(nil),      // 46: skep.model.v1.RootRotationEnd
+	(*RootStraggler)(nil),        // 47: skep.model.v1.RootStraggler
+	(*Node)(nil),                 // 48: skep.model.v1.Node
+	(*RenewalWait)(nil),          // 49: skep.model.v1.RenewalWait
+	(*NodeSpec)(nil),             // 50: skep.model.v1.NodeSpec
+	(*NodeDescription)(nil),      // 51: skep.model.v1.NodeDescription
+	(*DockerSocket)(nil),         // 52: skep.model.v1.DockerSocket
+	(*Resources)(nil),            // 53: skep.model.v1.Resources
+	(*NodeStatus)(nil),           // 54: skep.model.v1.NodeStatus
+	(*NodeCondition)(nil),        // 55: skep.model.v1.NodeCondition
+	(*Certificate)(nil),          // 56: skep.model.v1.Certificate
+	(*Member)(nil),               // 57: skep.model.v1.Member
+	(*Claim)(nil),                // 58: skep.model.v1.Claim
+	(*File)(nil),                 // 59: skep.model.v1.File
+	(*FileSpec)(nil),             // 60: skep.model.v1.FileSpec
+	(*FileReference)(nil),        // 61: skep.model.v1.FileReference
+	(*Network)(nil),              // 62: skep.model.v1.Network
+	(*NetworkSpec)(nil),          // 63: skep.model.v1.NetworkSpec
+	(*Attachment)(nil),           // 64: skep.model.v1.Attachment
+	(*Service)(nil),              // 65: skep.model.v1.Service
+	(*RegistryAuth)(nil),         // 66: skep.model.v1.RegistryAuth
+	(*ServiceSpec)(nil),          // 67: skep.model.v1.ServiceSpec
+	(*PublishedPort)(nil),        // 68: skep.model.v1.PublishedPort
+	(*Replicated)(nil),           // 69: skep.model.v1.Replicated
+	(*Global)(nil),               // 70: skep.model.v1.Global
+	(*UpdateConfig)(nil),         // 71: skep.model.v1.UpdateConfig
+	(*RestartPolicy)(nil),        // 72: skep.model.v1.RestartPolicy
+	(*UpdateStatus)(nil),         // 73: skep.model.v1.UpdateStatus
+	(*Revision)(nil),             // 74: skep.model.v1.Revision
+	(*TaskTemplate)(nil),         // 75: skep.model.v1.TaskTemplate
+	(*NetworkMembership)(nil),    // 76: skep.model.v1.NetworkMembership
+	(*Limits)(nil),               // 77: skep.model.v1.Limits
+	(*Placement)(nil),            // 78: skep.model.v1.Placement
+	(*ContainerSpec)(nil),        // 79: skep.model.v1.ContainerSpec
+	(*DNSConfig)(nil),            // 80: skep.model.v1.DNSConfig
+	(*Ulimit)(nil),               // 81: skep.model.v1.Ulimit
+	(*Mount)(nil),                // 82: skep.model.v1.Mount
+	(*Task)(nil),                 // 83: skep.model.v1.Task
+	(*TaskStatus)(nil),           // 84: skep.model.v1.TaskStatus
+	(*User)(nil),                 // 85: skep.model.v1.User
+	(*Login)(nil),                // 86: skep.model.v1.Login
+	(*Grant)(nil),                // 87: skep.model.v1.Grant
+	(*JoinToken)(nil),            // 88: skep.model.v1.JoinToken
+	(*TokenUse)(nil),             // 89: skep.model.v1.TokenUse
+	nil,                          // 90: skep.model.v1.ClusterSpec.LabelsEntry
+	nil,                          // 91: skep.model.v1.NodeSpec.LabelsEntry
+	nil,                          // 92: skep.model.v1.NodeDescription.EngineLabelsEntry
+	nil,                          // 93: skep.model.v1.NodeDescription.VolumesEntry
+	nil,                          // 94: skep.model.v1.Resources.GenericEntry
+	nil,                          // 95: skep.model.v1.FileSpec.LabelsEntry
+	nil,                          // 96: skep.model.v1.NetworkSpec.LabelsEntry
+	nil,                          // 97: skep.model.v1.NetworkSpec.OptionsEntry
+	nil,                          // 98: skep.model.v1.Service.ReleasedVolumesEntry
+	nil,                          // 99: skep.model.v1.ServiceSpec.LabelsEntry
+	nil,                          // 100: skep.model.v1.ContainerSpec.LabelsEntry
+	nil,                          // 101: skep.model.v1.ContainerSpec.SysctlsEntry
+	nil,                          // 102: skep.model.v1.Mount.VolumeLabelsEntry
+	nil,                          // 103: skep.model.v1.Mount.VolumeOptionsEntry
+	nil,                          // 104: skep.model.v1.Login.ClaimsEntry
+	nil,                          // 105: skep.model.v1.JoinToken.LabelsEntry
+	(*BackupStatus)(nil),         // 106: skep.model.v1.BackupStatus
+	(*ImageTrust)(nil),           // 107: skep.model.v1.ImageTrust
+	(WitnessMode)(0),             // 108: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 109: skep.model.v1.BackupSchedule
+	(*FileRotation)(nil),         // 110: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 111: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 112: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 113: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 114: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 115: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 116: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 117: skep.model.v1.LogDriver
+	(*HealthCheck)(nil),          // 118: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 119: skep.model.v1.Device
+	(BindRecursion)(0),           // 120: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 121: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 122: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
-	28,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
-	36,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
-	38,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
-	34,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
-	35,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
-	31,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
-	33,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
-	104, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
-	30,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
-	32,  // 9: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
-	3,   // 10: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
-	8,   // 11: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	32,  // 12: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	46,  // 13: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	88,  // 14: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	37,  // 15: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 16: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	105, // 17: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	106, // 18: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
-	4,   // 19: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 20: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	42,  // 21: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	44,  // 22: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	45,  // 23: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	40,  // 24: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	41,  // 25: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	39,  // 26: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
-	7,   // 27: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	43,  // 28: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	43,  // 29: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 30: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	40,  // 31: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 32: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	46,  // 33: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	28,  // 34: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	49,  // 35: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 36: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 37: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	50,  // 38: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	52,  // 39: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	54,  // 40: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	54,  // 41: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	48,  // 42: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	27,  // 43: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	89,  // 44: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 45: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 46: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	51,  // 47: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	90,  // 48: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	91,  // 49: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	92,  // 50: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 51: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 52: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	53,  // 53: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 54: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 55: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	28,  // 56: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 57: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	28,  // 58: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 59: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	58,  // 60: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	107, // 61: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	93,  // 62: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	28,  // 63: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	61,  // 64: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	94,  // 65: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	95,  // 66: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	28,  // 67: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	65,  // 68: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	71,  // 69: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	64,  // 70: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	62,  // 71: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	108, // 72: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	109, // 73: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	96,  // 74: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	97,  // 75: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	67,  // 76: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	68,  // 77: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	110, // 78: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	111, // 79: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	69,  // 80: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	69,  // 81: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	70,  // 82: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 83: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	66,  // 84: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	112, // 85: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 86: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 87: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 88: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 89: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 90: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 91: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	28,  // 92: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	73,  // 93: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	77,  // 94: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	51,  // 95: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	75,  // 96: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	76,  // 97: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	74,  // 98: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	66,  // 99: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	59,  // 100: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	59,  // 101: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	113, // 102: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	98,  // 103: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	80,  // 104: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	99,  // 105: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	79,  // 106: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	78,  // 107: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	114, // 108: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	115, // 109: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 110: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	100, // 111: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	101, // 112: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	116, // 113: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	23,  // 114: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	82,  // 115: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	62,  // 116: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	117, // 117: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	118, // 118: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	23,  // 119: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	28,  // 120: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	24,  // 121: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	54,  // 122: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	54,  // 123: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	85,  // 124: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	84,  // 125: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	102, // 126: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	24,  // 127: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	28,  // 128: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 129: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	103, // 130: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	87,  // 131: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	25,  // 132: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	26,  // 133: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	134, // [134:134] is the sub-list for method output_type
-	134, // [134:134] is the sub-list for method input_type
-	134, // [134:134] is the sub-list for extension type_name
-	134, // [134:134] is the sub-list for extension extendee
-	0,   // [0:134] is the sub-list for field type_name
+	29,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
+	37,  // 1: skep.model.v1.Cluster.spec:type_name -> skep.model.v1.ClusterSpec
+	39,  // 2: skep.model.v1.Cluster.root:type_name -> skep.model.v1.RootCA
+	35,  // 3: skep.model.v1.Cluster.data_key:type_name -> skep.model.v1.DataKey
+	36,  // 4: skep.model.v1.Cluster.key_holders:type_name -> skep.model.v1.KeyHolder
+	32,  // 5: skep.model.v1.Cluster.condemnation:type_name -> skep.model.v1.Condemnation
+	34,  // 6: skep.model.v1.Cluster.condemned:type_name -> skep.model.v1.CondemnationEnd
+	106, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
+	31,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
+	107, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
+	33,  // 10: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	3,   // 11: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
+	8,   // 12: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	33,  // 13: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	47,  // 14: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	90,  // 15: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	38,  // 16: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 17: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	108, // 18: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	109, // 19: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	22,  // 20: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
+	4,   // 21: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 22: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	43,  // 23: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	45,  // 24: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	46,  // 25: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	41,  // 26: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	42,  // 27: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	40,  // 28: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 29: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	44,  // 30: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	44,  // 31: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 32: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	41,  // 33: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 34: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	47,  // 35: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	29,  // 36: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	50,  // 37: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 38: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 39: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	51,  // 40: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	54,  // 41: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	56,  // 42: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	56,  // 43: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	49,  // 44: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	28,  // 45: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	91,  // 46: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 47: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 48: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	53,  // 49: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	92,  // 50: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	93,  // 51: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	52,  // 52: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	25,  // 53: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	94,  // 54: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 55: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 56: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	55,  // 57: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	11,  // 58: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 59: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	29,  // 60: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 61: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	29,  // 62: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 63: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	60,  // 64: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	110, // 65: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	95,  // 66: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	29,  // 67: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	63,  // 68: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	96,  // 69: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	97,  // 70: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	29,  // 71: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	67,  // 72: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	73,  // 73: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	66,  // 74: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	64,  // 75: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	111, // 76: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	112, // 77: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	98,  // 78: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	113, // 79: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	99,  // 80: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	69,  // 81: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	70,  // 82: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	114, // 83: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	115, // 84: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	71,  // 85: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	71,  // 86: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	72,  // 87: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 88: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	68,  // 89: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	116, // 90: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 91: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 92: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 93: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 94: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 95: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 96: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	29,  // 97: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	75,  // 98: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	79,  // 99: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	53,  // 100: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	77,  // 101: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	78,  // 102: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	76,  // 103: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	68,  // 104: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	61,  // 105: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	61,  // 106: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	117, // 107: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	100, // 108: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	82,  // 109: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	101, // 110: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	81,  // 111: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	80,  // 112: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	118, // 113: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	119, // 114: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 115: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 116: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	102, // 117: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	103, // 118: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	120, // 119: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	24,  // 120: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	84,  // 121: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	64,  // 122: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	121, // 123: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	122, // 124: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 125: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	29,  // 126: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 127: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	56,  // 128: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	56,  // 129: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	87,  // 130: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	86,  // 131: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	104, // 132: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 133: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	29,  // 134: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 135: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	105, // 136: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	89,  // 137: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 138: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 139: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	140, // [140:140] is the sub-list for method output_type
+	140, // [140:140] is the sub-list for method input_type
+	140, // [140:140] is the sub-list for extension type_name
+	140, // [140:140] is the sub-list for extension extendee
+	0,   // [0:140] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9246,6 +9441,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_balance_proto_init()
 	file_skep_model_v1_device_proto_init()
 	file_skep_model_v1_health_proto_init()
+	file_skep_model_v1_image_trust_proto_init()
 	file_skep_model_v1_job_proto_init()
 	file_skep_model_v1_level_proto_init()
 	file_skep_model_v1_logging_proto_init()
@@ -9253,22 +9449,22 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_rotation_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
-	file_skep_model_v1_model_proto_msgTypes[31].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[37].OneofWrappers = []any{
+	file_skep_model_v1_model_proto_msgTypes[32].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[38].OneofWrappers = []any{
 		(*ServiceSpec_Replicated)(nil),
 		(*ServiceSpec_Global)(nil),
 		(*ServiceSpec_ReplicatedJob)(nil),
 		(*ServiceSpec_GlobalJob)(nil),
 	}
-	file_skep_model_v1_model_proto_msgTypes[47].OneofWrappers = []any{}
-	file_skep_model_v1_model_proto_msgTypes[54].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[48].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[55].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skep_model_v1_model_proto_rawDesc), len(file_skep_model_v1_model_proto_rawDesc)),
-			NumEnums:      28,
-			NumMessages:   76,
+			NumEnums:      29,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

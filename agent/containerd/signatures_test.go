@@ -1,0 +1,172 @@
+package containerd_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/distribution/reference"
+	"github.com/opencontainers/go-digest"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"github.com/skep-project/skep/agent/containerd"
+	"github.com/skep-project/skep/agent/containerd/containerdtest"
+	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// signedImages is the registry signed.test, with a runtime that asks it.
+type signedImages struct {
+	*imagetrusttest.Registry
+	t       *testing.T
+	runtime *containerd.Runtime
+}
+
+func newSignedImages(t *testing.T, referrersAPI bool) signedImages {
+	t.Helper()
+	runtime, hosts := runtimeWithoutContainerd(t)
+	s := signedImages{imagetrusttest.NewRegistry(t, referrersAPI), t, runtime}
+	server := httptest.NewServer(s)
+	t.Cleanup(server.Close)
+	containerdtest.Alias(t, hosts, "signed.test", server.URL)
+	return s
+}
+
+// judge returns the reason of the verdict on an image under a rule with some keys. An untrusted image also has its flaws.
+func (s signedImages) judge(repository string, sum digest.Digest, keys ...string) string {
+	s.t.Helper()
+	rule := &modelv1.ImageRule{Pattern: "*"}
+	for _, name := range keys {
+		key, err := imagetrust.DecodeKey(imagetrusttest.Key(s.t, name))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		rule.Signers = append(rule.Signers, &modelv1.ImageSigner{Name: name, PublicKey: key})
+	}
+	named, _ := reference.ParseNormalizedNamed("signed.test/" + repository + "@" + sum.String())
+	image, trust := named.(reference.Canonical), &modelv1.ImageTrust{Rules: []*modelv1.ImageRule{rule}}
+	signatures, err := s.runtime.FindImage(s.t.Context(), image, nil, true)
+	if err != nil {
+		return err.Error()
+	}
+	proof, flaws := imagetrust.Prove(trust, image, signatures)
+	if v := imagetrust.Judge(trust, image, []*modelv1.ImageProof{proof}); v.Fault == imagetrust.Trusted {
+		return v.Reason
+	}
+	return flaws
+}
+
+func signatureTag(sum digest.Digest) string { return "sha256-" + sum.Encoded() + ".sig" }
+
+// layers returns the signatures of cosign 2 in a repository.
+func (s signedImages) layers(repository string) []imagespec.Descriptor {
+	s.t.Helper()
+	var m imagespec.Manifest
+	if err := json.Unmarshal(s.Manifest(repository, signatureTag(s.Digest(repository))), &m); err != nil {
+		s.t.Fatal(err)
+	}
+	return m.Layers
+}
+
+func (s signedImages) setLayers(repository string, layers ...imagespec.Descriptor) {
+	s.t.Helper()
+	text, err := json.Marshal(imagespec.Manifest{MediaType: imagespec.MediaTypeImageManifest, Layers: layers})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.PutManifest(repository, signatureTag(s.Digest(repository)), imagespec.MediaTypeImageManifest, text)
+}
+
+func TestTheSignaturesOfBothCosignsCount(t *testing.T) {
+	t.Parallel()
+	for _, referrersAPI := range []bool{false, true} {
+		s := newSignedImages(t, referrersAPI)
+		for repository, want := range map[string]string{
+			"v2-p256": "signed by p256", "v2-p384": "signed by p384", "v2-rsa": "signed by rsa", "v2-ed25519": "signed by ed25519",
+			"v3-p256": "signed by p256", "v3-p384": "signed by p384", "v3-rsa": "signed by rsa", "v3-ed25519": "signed by ed25519",
+			"v3-old-format": "signed by p256", "two-signers": "signed by p256, rsa",
+			"unsigned": "the registry has no signature", "v2-attested": "the registry has no signature",
+			"v3-attested": "signatures in the registry: 1 only an attestation",
+		} {
+			if got := s.judge(repository, s.Digest(repository), "p256", "p384", "rsa", "ed25519"); got != want {
+				t.Errorf("%s, referrers API %v: %q, want %q", repository, referrersAPI, got, want)
+			}
+		}
+		if got := s.judge("two-signers", s.Digest("two-signers"), "p384", "ed25519"); !strings.HasSuffix(got, ": 2 by another signer") {
+			t.Errorf("other keys, referrers API %v: %q", referrersAPI, got)
+		}
+	}
+}
+
+func TestASignatureThatIsHugeMalformedOrOfAnotherImageIsRefusedWithItsReason(t *testing.T) {
+	t.Parallel()
+	s := newSignedImages(t, false)
+	good := s.layers("v2-p256")[0]
+	changed := func(change func(*imagespec.Descriptor)) imagespec.Descriptor {
+		layer := good
+		change(&layer)
+		return layer
+	}
+	huge := bytes.Repeat([]byte{' '}, imagetrust.MaxSignatureBytes+1)
+	for want, bad := range map[string]imagespec.Descriptor{
+		"1 of another image":  s.layers("v3-old-format")[0],
+		"1 larger than 1 MiB": changed(func(d *imagespec.Descriptor) { d.Digest, d.Size = s.PutBlob("v2-p256", huge), int64(len(huge)) }),
+		"1 by another signer": changed(func(d *imagespec.Descriptor) { d.Digest = s.PutBlob("v2-p256", huge) }), // its size is a lie
+		"1 malformed": changed(func(d *imagespec.Descriptor) {
+			d.Annotations = map[string]string{"dev.cosignproject.cosign/signature": "not base64"}
+		}),
+		"1 listed but missing": changed(func(d *imagespec.Descriptor) { d.Digest = digest.FromString("gone") }),
+	} {
+		s.setLayers("v2-p256", bad)
+		if got := s.judge("v2-p256", s.Digest("v2-p256"), "p256"); !strings.HasSuffix(got, ": "+want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		s.setLayers("v2-p256", bad, good)
+		if got := s.judge("v2-p256", s.Digest("v2-p256"), "p256"); got != "signed by p256" {
+			t.Errorf("%s hides a good signature: %q", want, got)
+		}
+	}
+	s.setLayers("v2-p256", append(slices.Repeat(s.layers("v2-rsa"), imagetrust.MaxSignatures), good)...)
+	if got := s.judge("v2-p256", s.Digest("v2-p256"), "p256"); !strings.Contains(got, "1 beyond the first 64") {
+		t.Errorf("65 signatures: %q", got)
+	}
+}
+
+func TestTheBundleOfAnotherImageDoesNotCount(t *testing.T) {
+	t.Parallel()
+	s := newSignedImages(t, false)
+	other := s.Digest("unsigned")
+	s.PutManifest("v3-p256", "2", imagespec.MediaTypeImageManifest, s.Manifest("unsigned", "1"))
+	s.PutManifest("v3-p256", "sha256-"+other.Encoded(), imagespec.MediaTypeImageIndex, s.Manifest("v3-p256", "sha256-"+s.Digest("v3-p256").Encoded()))
+	if got := s.judge("v3-p256", other, "p256"); !strings.HasSuffix(got, ": 1 of another image") {
+		t.Errorf("got %q, want a signature of another image", got)
+	}
+}
+
+func TestADigestMustBeAManifestOfTheRepository(t *testing.T) {
+	t.Parallel()
+	s := newSignedImages(t, true)
+	for name, sum := range map[string]digest.Digest{"another repository": s.Digest("v2-rsa"), "a blob": s.PutBlob("unsigned", s.Manifest("v2-p384", "1"))} {
+		if got := s.judge("unsigned", sum); !strings.HasPrefix(got, "no such image") {
+			t.Errorf("%s: %q, want no such image", name, got)
+		}
+	}
+}
+
+func TestASignatureCannotSendAManagerToAnotherServer(t *testing.T) {
+	t.Parallel()
+	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the manager has called the URL of a descriptor") }))
+	defer other.Close()
+	s := newSignedImages(t, false)
+	layer := s.layers("v2-p256")[0]
+	layer.URLs = []string{other.URL}
+	s.setLayers("v2-p256", layer)
+	if got := s.judge("v2-p256", s.Digest("v2-p256"), "p256"); got != "signed by p256" {
+		t.Errorf("got %q, want the signature from the registry", got)
+	}
+}

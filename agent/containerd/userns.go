@@ -1,0 +1,165 @@
+package containerd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/containerd/containerd/v2/pkg/oci"
+	imagespec "github.com/opencontainers/image-spec/specs-go/v1"
+	specs "github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/skep-project/skep/agent/exec"
+	"github.com/skep-project/skep/agent/userns"
+	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/filespec"
+	"github.com/skep-project/skep/internal/idmap"
+	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A container with private users joins a user namespace that the agent creates together with its network namespace. Its image,
+// volumes and bind mounts are id-mapped, so their files have the same owners on the disk as without that namespace.
+
+const useHostUsers = `use "--userns host"`
+
+// usernsPath returns the file that refers to the user namespace of a container.
+func (r *Runtime) usernsPath(container string) string {
+	return filepath.Join(r.cfg.RunDir, "userns", container)
+}
+
+// procDir returns where the /proc of a guard is mounted while runc creates the container. unmountSubpaths unmounts it.
+func (r *Runtime) procDir(container string) string {
+	return filepath.Join(r.subpathsDir(container), "proc")
+}
+
+// allocateIDs returns the ids of a new container; nil if it has the users of the host.
+func (c *controller) allocateIDs(ctx context.Context, tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (idmap.Map, error) {
+	if !containerspec.HasPrivateUsers(tmpl) {
+		return nil, nil
+	}
+	if len(tmpl.GetNetworks()) == 0 {
+		return nil, errors.New("private users need a network of the container; " + useHostUsers)
+	}
+	if fault, err := c.usernsFault(ctx); err != nil {
+		return nil, err
+	} else if fault != "" { // the managers place no such task here, unless the fault is new
+		return nil, errors.New("this node cannot run containers with private users: " + fault)
+	}
+	return c.ranges.Allocate(c.spec.Task, namedIDs(tmpl, img))
+}
+
+// namedIDs returns the users and groups that the settings of a container name by number.
+func namedIDs(tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (ids []uint32) {
+	t := tmpl.GetContainer()
+	for _, name := range append(strings.Split(orDefault(t.GetUser(), img.User), ":"), t.GetGroups()...) {
+		if n, err := strconv.ParseUint(name, 10, 31); err == nil {
+			ids = append(ids, uint32(n))
+		}
+	}
+	for _, f := range filespec.References(tmpl) {
+		ids = append(ids, f.GetUid(), f.GetGid())
+	}
+	return ids
+}
+
+// namespaceCreator returns the function that creates the namespaces of a container with private users, and nil for another one.
+func (c *controller) namespaceCreator() (exec.NamespaceCreator, error) {
+	if !containerspec.HasPrivateUsers(c.spec.Template) {
+		return nil, nil
+	}
+	ids := c.ranges.Of(c.spec.Task)
+	if ids == nil {
+		return nil, taskstate.Reject(errors.New("the file with the user ids of the container is lost"))
+	}
+	return func(path string) error { return userns.Create(ids, c.usernsPath(c.ContainerID()), path) }, nil
+}
+
+func ociMappings(ids idmap.Map) (out []specs.LinuxIDMapping) {
+	for _, e := range ids {
+		out = append(out, specs.LinuxIDMapping{ContainerID: e.Container, HostID: e.Host, Size: e.Size})
+	}
+	return out
+}
+
+// mappedSnapshot returns the options with which the snapshotter maps the owners of the image.
+func mappedSnapshot(ids idmap.Map) []snapshots.Opt {
+	if ids == nil {
+		return nil
+	}
+	return []snapshots.Opt{client.WithUserNSRemapperLabels(ociMappings(ids), ociMappings(ids))}
+}
+
+// withUserNamespace makes the container join its user namespace. It must follow the options for the user and all mounts.
+func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) oci.SpecOpts {
+	return func(_ context.Context, _ oci.Client, _ *containers.Container, s *specs.Spec) error {
+		if ids == nil {
+			return nil
+		}
+		s.Linux.Namespaces = append(s.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace, Path: c.usernsPath(c.ContainerID())})
+		s.Linux.UIDMappings, s.Linux.GIDMappings = ociMappings(ids), ociMappings(ids)
+		if last := ids[len(ids)-1]; s.Linux.Sysctl[pingGroups] == allGroups { // the kernel refuses a group that the container lacks
+			s.Linux.Sysctl[pingGroups] = fmt.Sprint("0 ", last.Container+last.Size-1)
+		}
+		for i := range s.Mounts {
+			if err := c.mapMount(&s.Mounts[i], volumes); err != nil {
+				return fmt.Errorf("mount at %s: %w", s.Mounts[i].Destination, err)
+			}
+		}
+		return checkUser(ids, s.Process.User)
+	}
+}
+
+// checkUser returns an error if a container lacks the user or a group of a process.
+func checkUser(ids idmap.Map, user specs.User) error {
+	for _, x := range append([]uint32{user.UID, user.GID}, user.AdditionalGids...) {
+		if _, has := ids.ToHost(x); !has {
+			return fmt.Errorf("user or group %d is above %d: with private users, the service must name its number in --user or --group", x, userns.LowIDs-1)
+		}
+	}
+	return nil
+}
+
+// mapMount makes the container see the owners that the files of a mount have on the disk. If the file system cannot map them,
+// the files of a read-only mount belong to nobody. A writable one is refused, because the next task has other ids.
+func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
+	if m.Type == "proc" && c.spec.Exclusive {
+		*m = specs.Mount{Type: "bind", Source: c.procDir(c.ContainerID()), Destination: m.Destination, Options: []string{"bind", "rprivate", "nosuid", "nodev", "noexec"}}
+		return nil
+	}
+	isSecret := filepath.Dir(m.Source) == c.filesDir(c.ContainerID())          // mountFiles translates the owners
+	ofGuard := c.spec.Exclusive && m.Source == c.cfg.Guards.Files(c.spec.Task) // every user can read them
+	if m.Type != "bind" || isSecret || ofGuard {
+		return nil
+	}
+	source, namespace := m.Source, c.usernsPath(c.ContainerID())
+	if i := slices.IndexFunc(volumes, func(v attachedVolume) bool { return v.source == m.Source }); i >= 0 {
+		source = volumes[i].dir // a subpath is not mounted yet
+	}
+	option, err := "ridmap", userns.CheckMapping(source, namespace, slices.Contains(m.Options, "rbind"))
+	if errors.Is(err, userns.ErrNoMapping) {
+		if !slices.Contains(m.Options, "ro") && !slices.Contains(m.Options, "rro") {
+			return errors.New("its file system, or one below it, cannot map owners; mount it read-only, or " + useHostUsers)
+		}
+		if option, err = "idmap", userns.CheckMapping(source, namespace, false); errors.Is(err, userns.ErrNoMapping) {
+			return nil
+		}
+	}
+	m.Options = append(m.Options, option)
+	return err
+}
+
+// mountProc mounts the /proc of a guard for a container with private users that is about to start.
+func (c *controller) mountProc(ctx context.Context) error {
+	if !c.spec.Exclusive || !containerspec.HasPrivateUsers(c.spec.Template) {
+		return nil
+	}
+	return userns.MountProc(ctx, c.cfg.Guards.Namespace(c.spec.Task), c.procDir(c.ContainerID()))
+}

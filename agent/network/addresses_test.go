@@ -1,0 +1,174 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/agent/network/netns"
+	"github.com/skep-project/skep/agent/network/networktest"
+	"github.com/skep-project/skep/agent/network/nftables"
+	"github.com/skep-project/skep/agent/network/overlay"
+	"github.com/skep-project/skep/internal/containerip"
+	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
+)
+
+// A trio is a pair with IPv6 and a third host with the container c3, in a swarm that checks addresses.
+type trio struct {
+	*pair
+	h3 *host
+	t3 *dispatchv1.NetworkTask
+	c3 testContainer
+}
+
+func newTrio(t *testing.T) *trio {
+	t.Helper()
+	w := newWire(t)
+	p := &trio{pair: newIPv6Pair(t, w, networktest.WireGuardOn), h3: w.host(3)}
+	p.Hosts[3], p.Keys[3], p.ChecksAddresses = "10.99.0.13", networktest.Key(3), true
+	p.t3 = p.Task(3, p.Services[0], p.Networks[0], "10.0.1.13")
+	p.apply(3, p.h1, p.h2, p.h3)
+	p.c3 = p.h3.attach("c3", p.t3)
+	for _, from := range []testContainer{p.c1, p.c2, p.c3} {
+		for _, to := range []string{"10.0.1.11", "10.0.1.12", "10.0.1.13"} {
+			networktest.Eventually(t, func() error { // WireGuard repeats a lost handshake after 5 s
+				_, err := get(from.kernel, to)
+				_, errIPv6 := get(from.kernel, ipv6Of(to))
+				return errors.Join(err, errIPv6)
+			})
+		}
+	}
+	return p
+}
+
+func (tr *trio) apply(index uint64, hosts ...*host) {
+	for _, h := range hosts {
+		h.set(tr.Swarm, index)
+		h.applied()
+	}
+}
+
+func (h *host) spoofed() uint64 { return h.manager.Stats().Router.Refused["spoofed"] }
+
+// inBothFamilies returns the address of a server in a container, and what it prints for a client, for IPv4 and for IPv6.
+func inBothFamilies(server, client string) map[string]string {
+	return map[string]string{server: client, ipv6Of(server): containerip.ToIPv6(netip.MustParseAddr(client)).String()}
+}
+
+// TestANodeCannotUseTheAddressOfAnotherNodesContainer gives node 2 a state of its own, as its root can.
+func TestANodeCannotUseTheAddressOfAnotherNodesContainer(t *testing.T) {
+	p := newTrio(t)
+	honest, stolen := p.Tasks, proto.CloneOf(p.t3)
+	stolen.Node = 2
+	unplaced := p.Task(2, p.Services[0], p.Networks[0], "10.0.1.99")
+	p.Tasks = append(slices.DeleteFunc(slices.Clone(p.Tasks), func(x *dispatchv1.NetworkTask) bool { return x == p.t3 }), stolen)
+	p.apply(4, p.h2)
+	thieves := map[string]testContainer{"10.0.1.13": p.h2.attach("thief", stolen), "10.0.1.99": p.h2.attach("unplaced", unplaced)}
+	for address, thief := range thieves {
+		for server := range inBothFamilies("10.0.1.11", address) {
+			before := p.h1.spoofed()
+			if connects(thief, server) {
+				t.Errorf("node 2 has reached %s as %s", server, address)
+			}
+			networktest.Eventually(t, func() error {
+				if p.h1.spoofed() == before {
+					return fmt.Errorf("node 1 has not counted the packet from %s to %s", address, server)
+				}
+				return nil
+			})
+		}
+	}
+	p.Tasks = append(honest, unplaced) //nolint:gocritic // the managers place the task
+	p.apply(5, p.h1)
+	for server, client := range inBothFamilies("10.0.1.11", "10.0.1.99") {
+		expect(t, thieves["10.0.1.99"], server, "c1 saw "+client)
+	}
+	p.ChecksAddresses = false
+	p.apply(6, p.h1)
+	for server, client := range inBothFamilies("10.0.1.11", "10.0.1.13") {
+		expect(t, thieves["10.0.1.13"], server, "c1 saw "+client)
+	}
+}
+
+func connects(from testContainer, address string) bool {
+	if !strings.Contains(address, ":") {
+		address += ":80"
+	}
+	return from.kernel.Do(func() error {
+		c, err := net.DialTimeout("tcp", address, 200*time.Millisecond)
+		if err == nil {
+			c.Close()
+		}
+		return err
+	}) == nil
+}
+
+// TestAConnectionThatIsPassedOnHasTheAddressOfTheStoppingTask: node 1 does not know yet that the task of node 2 stops.
+func TestAConnectionThatIsPassedOnHasTheAddressOfTheStoppingTask(t *testing.T) {
+	p := newTrio(t)
+	p.t2.Ready, p.t2.Stopping = false, true
+	for i, successor := range []string{"c3", "c1"} {
+		p.t1.Ready, p.t3.Ready = successor == "c1", successor == "c3"
+		p.apply(uint64(4+i), p.h2)
+		for server, client := range inBothFamilies("10.0.1.12", "10.0.1.12") {
+			expect(t, p.c1, server, successor+" saw "+client)
+		}
+	}
+}
+
+// TestAPeerCannotUseTheHardwareAddressOfAnother sends packets as the kernel's WireGuard delivers them: through a link of its name.
+func TestAPeerCannotUseTheHardwareAddressOfAnother(t *testing.T) {
+	w := newWire(t)
+	w.tunnelOnly = map[uint32]bool{1: true, 2: true}
+	p := newPairWith(t, w, networktest.WireGuardOn)
+	p.h1.stop() // it would delete the link
+	router, err := netns.Open(p.h1.manager.RouterNamespace())
+	must(t, err)
+	defer router.Close()
+	link := &netlink.Tuntap{LinkAttrs: netlink.LinkAttrs{Name: overlay.WireGuardLink}, Mode: unix.IFF_TUN, Flags: netlink.TUNTAP_NO_PI, Queues: 1, NonPersist: true}
+	must(t, router.Do(func() error { return netlink.LinkAdd(link) }))
+	defer link.Fds[0].Close()
+	must(t, router.Activate(overlay.WireGuardLink, netip.Prefix{}))
+	foreign := overlay.Number(2).HardwareAddr()
+	foreign[2] = 1
+	for _, tt := range []struct {
+		source overlay.HardwareAddr
+		drops  uint64
+	}{{overlay.Number(2).HardwareAddr(), 0}, {overlay.Number(3).HardwareAddr(), 1}, {overlay.Number(512).HardwareAddr(), 1}, {foreign, 1}} {
+		before := spoofedIn(t, router)
+		_, err := link.Fds[0].Write(tunnelPacket(2, 1, tt.source)) // the kernel filters it before the call returns
+		must(t, err)
+		if got := spoofedIn(t, router) - before; got != tt.drops {
+			t.Errorf("a frame of node 2 from %s: dropped %d, want %d", tt.source, got, tt.drops)
+		}
+	}
+}
+
+func spoofedIn(t *testing.T, router *netns.Namespace) uint64 {
+	t.Helper()
+	counters := map[string]uint64{}
+	must(t, router.Do(func() error { return nftables.ReadCounters(counters) }))
+	return counters["spoofed"]
+}
+
+// tunnelPacket returns a VXLAN packet between the tunnel addresses of two nodes, with an empty frame.
+func tunnelPacket(from, to overlay.Number, source overlay.HardwareAddr) []byte {
+	header := slices.Concat([]byte{0x45, 0, 0, 50, 0, 0, 0x40, 0, 64, unix.IPPROTO_UDP, 0, 0}, from.TunnelAddress().AsSlice(), to.TunnelAddress().AsSlice())
+	sum := 0
+	for word := range slices.Chunk(header, 2) {
+		sum += int(word[0])<<8 | int(word[1])
+	}
+	sum = ^(sum % 0xffff)
+	header[10], header[11] = byte(sum>>8), byte(sum)
+	const high, low = overlay.VXLANPort >> 8, overlay.VXLANPort & 0xff
+	return slices.Concat(header, []byte{high, low, high, low, 0, 30, 0, 0}, []byte{8, 0, 0, 0, 0, 0, overlay.VXLANID, 0}, to.HardwareAddr().Bytes(), source.Bytes(), []byte{8, 0})
+}

@@ -1,0 +1,115 @@
+package swarm
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skep-project/skep/cli/conn"
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/cli/objects"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+func check(s *iostreams.Streams) *cli.Command {
+	return &cli.Command{
+		Name:  "check",
+		Usage: "list where the swarm is weaker than it could be, and the commands that mend it",
+		Description: "The worst finding comes first. The command changes nothing. The exit code is 1 if there is a finding. " +
+			"Read each command before you run it: a service can need what it removes. Replace words in capital letters.",
+		Flags: []cli.Flag{
+			&cli.StringSliceFlag{Name: "skip", Usage: "accept the risk of the check `NAME`, or with NAME:OBJECT only for that service, node, user or token"},
+			formatter.FormatFlag(), conn.StaleFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
+		},
+		Action: conn.With(s, func(ctx context.Context, c *cli.Context, api *conn.Conn) error {
+			resp, err := conn.Read(ctx, api, controlv1.ControlClient.CheckSwarm, &controlv1.CheckSwarmRequest{})
+			if err != nil {
+				return objects.ExplainOldManager(err, `"swarm check"`)
+			}
+			r, err := newCheckReport(resp.GetChecks(), c.StringSlice("skip"))
+			if err != nil {
+				return err
+			}
+			if format := c.String("format"); format != "" {
+				err = formatter.One(s.Out, format, r)
+			} else {
+				err = s.Println("%s", r.text())
+			}
+			if err == nil && len(r.Findings) > 0 {
+				return iostreams.Status(iostreams.ExitError)
+			}
+			return err
+		}),
+	}
+}
+
+// A checkReport is the output of "swarm check". Fields are added but never removed.
+type checkReport struct {
+	Findings []finding
+	// Skipped has the checks whose weaknesses were all accepted, and Passed those that have none.
+	Skipped, Passed []string
+}
+
+type finding struct {
+	Name, Severity, Risk string
+	Objects              []weakObject
+	// Omitted counts the objects beyond those in Objects.
+	Omitted uint32 `json:",omitempty"`
+}
+
+type weakObject struct {
+	Name, Detail string
+	Commands     []string
+}
+
+// newCheckReport leaves out what skip names. It refuses an unknown check, so that a typing error is not silent.
+func newCheckReport(checks []*controlv1.SwarmCheck, skip []string) (checkReport, error) {
+	r := checkReport{Findings: []finding{}, Skipped: []string{}, Passed: []string{}}
+	var names []string
+	for _, c := range checks {
+		names = append(names, c.GetName())
+		f := finding{Name: c.GetName(), Severity: formatter.Severity(c.GetSeverity()), Risk: c.GetRisk(), Objects: []weakObject{}, Omitted: c.GetOmitted()}
+		for _, w := range c.GetWeaknesses() {
+			if !slices.Contains(skip, f.Name+":"+w.GetObject()) {
+				f.Objects = append(f.Objects, weakObject{w.GetObject(), w.GetDetail(), append([]string{}, w.GetCommands()...)})
+			}
+		}
+		switch {
+		case len(c.GetWeaknesses()) == 0:
+			r.Passed = append(r.Passed, f.Name)
+		case slices.Contains(skip, f.Name), len(f.Objects) == 0 && f.Omitted == 0:
+			r.Skipped = append(r.Skipped, f.Name)
+		default:
+			r.Findings = append(r.Findings, f)
+		}
+	}
+	for _, text := range skip {
+		if name, _, _ := strings.Cut(text, ":"); !slices.Contains(names, name) {
+			return r, iostreams.WithHint(iostreams.UsageError("--skip %q: there is no such check", text), "the checks are "+strings.Join(names, ", "))
+		}
+	}
+	return r, nil
+}
+
+func (r checkReport) text() string {
+	var b strings.Builder
+	for _, f := range r.Findings {
+		fmt.Fprintf(&b, "%s (%s): %s\n", f.Name, f.Severity, f.Risk)
+		for _, o := range f.Objects {
+			fmt.Fprintf(&b, "  %s: %s\n", o.Name, o.Detail)
+			for _, command := range o.Commands {
+				fmt.Fprintf(&b, "    %s\n", command)
+			}
+		}
+		if f.Omitted > 0 {
+			fmt.Fprintf(&b, "  and %d more\n", f.Omitted)
+		}
+		b.WriteString("\n")
+	}
+	fmt.Fprintf(&b, "%s, %d passed, %d skipped", formatter.Count(uint64(len(r.Findings)), "finding"), len(r.Passed), len(r.Skipped))
+	return b.String()
+}

@@ -1,0 +1,175 @@
+package imagetrust
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/internal/faults"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Add refuses a change after which the rules exceed one of these limits.
+const (
+	maxRules   = 200
+	maxSigners = 8
+	maxBytes   = 256 << 10
+)
+
+var signerName = regexp.MustCompile(`^[\w.@+-]{1,100}$`)
+
+// ErrNoRule means that the swarm has no rule with a pattern, or that the rule has no such signer.
+var ErrNoRule = errors.New("not found")
+
+// Mode returns "enforce", "warn", or "off" for a swarm without rules.
+func Mode(trust *modelv1.ImageTrust) string {
+	switch {
+	case trust.GetEnforce():
+		return "enforce"
+	case len(trust.GetRules()) > 0:
+		return "warn"
+	}
+	return "off"
+}
+
+// edit returns a copy of trust, and the position of the rule with a pattern.
+func edit(trust *modelv1.ImageTrust, text string) (next *modelv1.ImageTrust, pattern string, at int, found bool, err error) {
+	if pattern, err = ParsePattern(text); err != nil {
+		return nil, "", 0, false, err
+	}
+	next = cmp.Or(proto.CloneOf(trust), &modelv1.ImageTrust{})
+	at, found = slices.BinarySearchFunc(next.GetRules(), pattern, func(r *modelv1.ImageRule, p string) int { return strings.Compare(r.GetPattern(), p) })
+	return next, pattern, at, found, nil
+}
+
+// Add returns the rules with one more, or with more signers in the rule that has the same pattern.
+func Add(trust *modelv1.ImageTrust, added *modelv1.ImageRule) (*modelv1.ImageTrust, error) {
+	next, pattern, at, found, err := edit(trust, added.GetPattern())
+	if err != nil {
+		return nil, err
+	}
+	if !found {
+		next.Rules = slices.Insert(next.Rules, at, &modelv1.ImageRule{Pattern: pattern})
+	}
+	rule := next.GetRules()[at]
+	for _, s := range added.GetSigners() {
+		if err := addSigner(rule, s); err != nil {
+			return nil, fmt.Errorf("rule %s: %w", pattern, err)
+		}
+	}
+	if len(next.GetRules()) > maxRules || proto.Size(next) > maxBytes {
+		return nil, fmt.Errorf("rule %s: a swarm has at most %d rules, with %d KiB; use a prefix, such as REGISTRY/PROJECT/*", pattern, maxRules, maxBytes>>10)
+	}
+	return next, nil
+}
+
+func addSigner(rule *modelv1.ImageRule, s *modelv1.ImageSigner) error {
+	name, key := s.GetName(), s.GetPublicKey()
+	switch _, err := parseKey(key); {
+	case isDigestRule(rule):
+		return errors.New("a digest names exactly one image, so its rule has no signers")
+	case !signerName.MatchString(name):
+		return fmt.Errorf("signer %q: want a name of at most 100 letters, digits and . _ @ + -", faults.Truncate(name))
+	case err != nil:
+		return fmt.Errorf("signer %s: %w", name, err)
+	case slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return bytes.Equal(o.GetPublicKey(), key) }):
+		return nil
+	case len(rule.GetSigners()) == maxSigners:
+		return fmt.Errorf("at most %d signers", maxSigners)
+	}
+	if slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return o.GetName() == name }) { // cosign calls each key cosign.pub
+		name = fmt.Sprintf("%s-%.4x", name, keyID(key))
+	}
+	rule.Signers = append(rule.Signers, &modelv1.ImageSigner{Name: name, PublicKey: key})
+	return nil
+}
+
+// Remove returns the rules without some signers of one, or without the rule if removed has no signers. It refuses a removal
+// that would end a check: that of a rule's last signer, and of the last enforced rule.
+func Remove(trust *modelv1.ImageTrust, removed *modelv1.ImageRule) (*modelv1.ImageTrust, error) {
+	next, pattern, at, found, err := edit(trust, removed.GetPattern())
+	switch {
+	case err != nil:
+		return nil, err
+	case !found:
+		return nil, fmt.Errorf("rule %s: %w", pattern, ErrNoRule)
+	case len(removed.GetSigners()) > 0:
+		return next, removeSigners(next.GetRules()[at], removed.GetSigners())
+	case len(next.GetRules()) > 1:
+		next.Rules = slices.Delete(next.Rules, at, at+1)
+		return next, nil
+	case next.GetEnforce():
+		return nil, fmt.Errorf(`rule %s: it is the last one, and without rules every image may run; add another one, or first run "ctl image trust warn"`, pattern)
+	}
+	return nil, nil
+}
+
+func removeSigners(rule *modelv1.ImageRule, removed []*modelv1.ImageSigner) error {
+	for _, s := range removed {
+		at := slices.IndexFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool {
+			return bytes.Equal(o.GetPublicKey(), s.GetPublicKey()) || len(s.GetPublicKey()) == 0 && o.GetName() == s.GetName()
+		})
+		if at < 0 {
+			return fmt.Errorf("rule %s: signer %q: %w", rule.GetPattern(), faults.Truncate(s.GetName()), ErrNoRule)
+		}
+		rule.Signers = slices.Delete(rule.Signers, at, at+1)
+	}
+	if len(rule.GetSigners()) == 0 {
+		return fmt.Errorf("rule %s: without its last signer it would trust unsigned images; add another signer first, or remove the whole rule", rule.GetPattern())
+	}
+	return nil
+}
+
+// Enforce returns the rules in another mode.
+func Enforce(trust *modelv1.ImageTrust, enforce bool) (*modelv1.ImageTrust, error) {
+	switch {
+	case len(trust.GetRules()) > 0:
+		return &modelv1.ImageTrust{Enforce: enforce, Rules: trust.GetRules()}, nil
+	case enforce:
+		return nil, errors.New("the swarm has no rules to enforce; add one: ctl image trust add PATTERN")
+	}
+	return nil, nil
+}
+
+// SignerNames returns the names of a rule's signers.
+func SignerNames(rule *modelv1.ImageRule) (names []string) {
+	for _, s := range rule.GetSigners() {
+		names = append(names, s.GetName())
+	}
+	return names
+}
+
+// Changes describes the differences between two versions of the rules. The audit trail stores the texts, so they never change.
+func Changes(old, next *modelv1.ImageTrust) (all []string) {
+	find := func(trust *modelv1.ImageTrust, like *modelv1.ImageRule) *modelv1.ImageRule {
+		if at := slices.IndexFunc(trust.GetRules(), func(r *modelv1.ImageRule) bool { return r.GetPattern() == like.GetPattern() }); at >= 0 {
+			return trust.GetRules()[at]
+		}
+		return nil
+	}
+	for _, r := range old.GetRules() {
+		if find(next, r) == nil {
+			all = append(all, "no image rule "+r.GetPattern())
+		}
+	}
+	for _, r := range next.GetRules() {
+		if proto.Equal(find(old, r), r) {
+			continue
+		}
+		var text strings.Builder
+		for _, s := range r.GetSigners() {
+			fmt.Fprintf(&text, " key %s (sha256:%.8x)", s.GetName(), keyID(s.GetPublicKey()))
+		}
+		all = append(all, "image rule "+r.GetPattern()+text.String())
+	}
+	if Mode(old) != Mode(next) {
+		all = append(all, "image trust "+Mode(next))
+	}
+	return all
+}

@@ -1,0 +1,77 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+
+	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/lookup"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// pinImage gives the template the digest that the manager has checked, because some clients send only a tag.
+func (a *admission) pinImage() error {
+	if c := a.template.GetContainer(); c != nil && a.image.pinned != "" {
+		c.Image = a.image.pinned
+	}
+	return nil
+}
+
+// keepImageProofs adds the new proofs. It then drops those of images that the service no longer uses.
+func (a *admission) keepImageProofs() error {
+	added := false
+	for _, proof := range append(a.proofs, a.image.proof) {
+		var changed bool
+		a.svc.ImageProofs, changed = imagetrust.WithProof(a.svc.GetImageProofs(), proof)
+		added = added || changed
+	}
+	if !added {
+		return nil
+	}
+	used := lookup.Images(a.tx.Snapshot, a.svc, lookup.UsedRevisions(a.tx.Snapshot, a.svc))
+	a.svc.ImageProofs = slices.DeleteFunc(a.svc.ImageProofs, func(p *modelv1.ImageProof) bool {
+		return !slices.ContainsFunc(used, func(image reference.Named) bool { return imagetrust.Pinned(image) == p.GetImage() })
+	})
+	return nil
+}
+
+// checkImageTrust refuses a new image that the enforced rules do not trust. An image that stays only gets a warning, so that a
+// change of the rules blocks no scale, restart or rotation.
+func (a *admission) checkImageTrust() error {
+	trust, target := a.tx.Cluster().GetImageTrust(), a.templateOf(a.svc.GetTarget())
+	if len(trust.GetRules()) == 0 {
+		return nil
+	}
+	image, err := reference.ParseNormalizedNamed(target.GetContainer().GetImage())
+	if err != nil {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "service %s: image: %v", a.name, err)
+	}
+	v := a.image.explain(imagetrust.Judge(trust, image, a.svc.GetImageProofs()))
+	if v.Fault == imagetrust.Trusted || a.image.assumed && v.Fault != imagetrust.NoRule {
+		return nil
+	}
+	text := fmt.Sprintf("service %s: image %s is not trusted: %s", a.name, reference.FamiliarString(image), v.Reason)
+	if !trust.GetEnforce() || hasImageOf(target, a.running) {
+		a.warnings = append(a.warnings, text)
+		return nil
+	}
+	return inSetting(imageSetting, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", text), trustHint(v.Fault, image, a.name)))
+}
+
+func trustHint(fault imagetrust.Fault, image reference.Named, service string) string {
+	pinned := cmp.Or(imagetrust.Pinned(image), image.Name()+"@DIGEST")
+	switch fault {
+	case imagetrust.NoRule:
+		return "an admin can allow its repository: ctl image trust add " + image.Name()
+	case imagetrust.NoDigest:
+		return "name the image instead of a rollback: ctl service update --image " + reference.FamiliarString(image) + " " + service
+	case imagetrust.NoSignature:
+		return "sign it: cosign sign --key KEY " + pinned
+	}
+	return "without its registry, an admin can allow this one image: ctl image trust add " + pinned
+}

@@ -1,0 +1,50 @@
+package lookup
+
+import (
+	"slices"
+
+	"github.com/distribution/reference"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// Images returns the images of some revisions of a service, each once.
+func Images(snap *store.Snapshot, svc *modelv1.Service, revisions []uint64) (images []reference.Named) {
+	x, _ := id.FromBytes(svc.GetId()) // the store has validated it
+	for _, number := range revisions {
+		image, err := reference.ParseNormalizedNamed(snap.Revision(x, number).GetTemplate().GetContainer().GetImage())
+		if err == nil && !slices.ContainsFunc(images, func(o reference.Named) bool { return o.String() == image.String() }) {
+			images = append(images, image)
+		}
+	}
+	return images
+}
+
+// RunningImages returns the image of a service's target, and then the other images of its tasks.
+func RunningImages(snap *store.Snapshot, svc *modelv1.Service) []reference.Named {
+	return Images(snap, svc, append([]uint64{svc.GetTarget()}, TaskRevisions(snap, svc)...))
+}
+
+// ImageVerdicts compares the RunningImages of a service with the rules of the swarm. It returns nil if there are no rules.
+func ImageVerdicts(snap *store.Snapshot, svc *modelv1.Service) (verdicts []*controlv1.ImageVerdict) {
+	trust := snap.Cluster().GetImageTrust()
+	if len(trust.GetRules()) == 0 {
+		return nil
+	}
+	for _, image := range RunningImages(snap, svc) {
+		verdicts = append(verdicts, display.ImageVerdict(image, imagetrust.Judge(trust, image, svc.GetImageProofs())))
+	}
+	return verdicts
+}
+
+// TrustsImages reports whether some rules trust all RunningImages of a service. Without rules, every image is trusted.
+func TrustsImages(snap *store.Snapshot, trust *modelv1.ImageTrust, svc *modelv1.Service) bool {
+	return len(trust.GetRules()) == 0 || !slices.ContainsFunc(RunningImages(snap, svc), func(image reference.Named) bool {
+		return imagetrust.Judge(trust, image, svc.GetImageProofs()).Fault != imagetrust.Trusted
+	})
+}

@@ -1,0 +1,83 @@
+package swarmcheck
+
+import (
+	"slices"
+
+	"github.com/distribution/reference"
+
+	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/manager/control/lookup"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const (
+	addRule     = "ctl image trust add "
+	checkImages = "ctl image trust check"
+	enforce     = "ctl image trust enforce"
+	// maxProposals limits the proposed rules, and the proposed updates. For more rules, the user chooses a prefix.
+	maxProposals = 20
+)
+
+func imageTrust(snap *store.Snapshot) weaknesses {
+	trust := snap.Cluster().GetImageTrust()
+	if trust.GetEnforce() {
+		return nil
+	}
+	var rules, updates []string
+	for svc := range snap.Services() {
+		for i, image := range lookup.RunningImages(snap, svc) {
+			if !imagetrust.CoversRepository(trust, image) {
+				rules = append(rules, addRule+image.Name())
+			}
+			if i == 0 && imagetrust.Pinned(image) == "" && !svc.GetRemoving() {
+				updates = append(updates, pin(svc, image)...)
+			}
+		}
+	}
+	slices.Sort(rules)
+	if rules = slices.Compact(rules); len(rules)+len(trust.GetRules()) == 0 || len(rules) > maxProposals {
+		rules = []string{addRule + "'REGISTRY/PROJECT/*'"}
+	}
+	detail := "it has no rules for images"
+	if len(trust.GetRules()) > 0 {
+		detail = "the rules for images only warn"
+	}
+	slices.Sort(updates)
+	return weakness(wholeSwarm, detail, slices.Concat(rules, updates[:min(len(updates), maxProposals)], []string{checkImages, enforce})...)
+}
+
+// pin returns the command that adds the digest to the image of a service.
+func pin(svc *modelv1.Service, image reference.Named) []string {
+	return update(svc, "--image", reference.FamiliarString(image))
+}
+
+func untrustedImages(snap *store.Snapshot) (found weaknesses) {
+	trust := snap.Cluster().GetImageTrust()
+	if len(trust.GetRules()) == 0 {
+		return nil
+	}
+	for svc := range snap.Services() {
+		for _, image := range lookup.RunningImages(snap, svc) {
+			if v := imagetrust.Judge(trust, image, svc.GetImageProofs()); v.Fault != imagetrust.Trusted && !svc.GetRemoving() {
+				found = append(found, weakness(svc.GetSpec().GetName(), reference.FamiliarString(image)+": "+v.Reason, mendImage(svc, image, v.Fault)...)...)
+				break
+			}
+		}
+	}
+	return found
+}
+
+// mendImage needs no quotes, because a valid image has no character of a shell.
+func mendImage(svc *modelv1.Service, image reference.Named, fault imagetrust.Fault) (commands []string) {
+	switch fault {
+	case imagetrust.NoRule:
+		commands = []string{addRule + image.Name()}
+	case imagetrust.NoSignature:
+		commands = []string{"cosign sign --key KEY " + imagetrust.Pinned(image)}
+	}
+	if imagetrust.Pinned(image) == "" {
+		return append(commands, pin(svc, image)...)
+	}
+	return append(commands, checkImages)
+}

@@ -1,0 +1,103 @@
+package swarmcheck
+
+import (
+	"crypto/x509"
+	"fmt"
+	"time"
+
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+const day = 24 * time.Hour
+
+// Anything older or longer is a weakness.
+const (
+	maxTokenLife = 31 * day
+	maxUserLife  = day
+	maxRootAge   = 366 * day
+	maxBackupAge = 8 * day // a weekly one may be a day late
+)
+
+func autolock(snap *store.Snapshot) weaknesses {
+	return weakIf(!snap.Cluster().GetSpec().GetAutolock(), "the keys on the managers' disks are not locked", "ctl swarm update --autolock")
+}
+
+func joinTokens(snap *store.Snapshot) weaknesses {
+	spec := snap.Cluster().GetSpec()
+	detail := "the default join tokens never end"
+	if spec.GetTokenRotation() != 0 {
+		detail = "the default join tokens last " + display.Duration(time.Duration(spec.GetTokenRotation()))
+	}
+	lasting := spec.GetTokenRotation() == 0 || time.Duration(spec.GetTokenRotation()) > maxTokenLife
+	found := weakIf(!spec.GetNoStandingTokens() && lasting, detail, "ctl swarm update --default-join-tokens off")
+	for t := range snap.Tokens() {
+		if left := time.Unix(0, t.GetExpiresAt()).Sub(snap.Now()); t.GetEnd() == modelv1.TokenEnd_TOKEN_END_UNSPECIFIED && left > maxTokenLife {
+			x, _ := id.FromBytes(t.GetId()) // the store has validated it
+			found = append(found, weakness(x.String(), "it is valid for another "+display.Duration(left), "ctl swarm token revoke "+x.String())...)
+		}
+	}
+	return found
+}
+
+// longLivedUsers leaves out logins, which an issuer limits, and the role discovery, which reads no setting of a container.
+func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
+	for u := range snap.Users() {
+		life := time.Duration(u.GetTtl())
+		if life <= maxUserLife || u.GetLogin() != nil || rpc.IsTeamRole(u.GetRole()) || u.GetRole() == modelv1.UserRole_USER_ROLE_DISCOVERY {
+			continue
+		}
+		found = append(found, weakness(u.GetName(), fmt.Sprintf("%s with certificates for %s", rpc.RoleName(u.GetRole()), display.Duration(life)),
+			"ctl user renew --ttl 8h --output "+shell.Quote(u.GetName()+".json")+" "+shell.Quote(u.GetName()))...)
+	}
+	return found
+}
+
+func oldRoot(snap *store.Snapshot) weaknesses {
+	root := snap.Cluster().GetRoot()
+	if len(root.GetCertificates()) == 0 || root.GetRotation() != nil {
+		return nil
+	}
+	signing, err := x509.ParseCertificate(root.GetCertificates()[0])
+	if err != nil { // no manager runs with such a root
+		return nil
+	}
+	command := "ctl swarm rotate root"
+	switch {
+	case len(root.GetExternal()) > 0:
+		command = "ctl swarm ca --rotate --ca-cert FILE --external-ca protocol=cfssl,url=URL"
+	case root.GetGiven():
+		command = "ctl swarm ca --rotate --ca-cert FILE --ca-key FILE"
+	}
+	age := snap.Now().Sub(signing.NotBefore)
+	return weakIf(age > maxRootAge, "the root CA is "+display.Duration(age)+" old", command)
+}
+
+// backup knows only scheduled backups: "ctl swarm backup" leaves no trace in the state.
+func backup(snap *store.Snapshot) weaknesses {
+	c := snap.Cluster()
+	saved, schedule := c.GetBackups().GetSavedAt(), c.GetSpec().GetBackup()
+	age := snap.Now().Sub(time.Unix(0, saved))
+	detail, command := "no scheduled backup was saved", "ctl swarm update --backup-every 24h"
+	if saved != 0 {
+		detail = "the last scheduled backup is " + display.Duration(age) + " old"
+	}
+	if len(schedule.GetRecipients()) == 0 {
+		command += " --backup-recipient AGE-KEY"
+	}
+	switch {
+	case saved != 0 && age <= maxBackupAge:
+		return nil
+	case c.GetFips():
+		return weakness(wholeSwarm, `a swarm in FIPS mode has no scheduled backups; let a timer run "ctl swarm backup", and skip this check`)
+	case c.GetBackups().GetFailures() > 0:
+		detail += "; the last attempt has failed: " + c.GetBackups().GetFailure()
+	default:
+		detail += "; the daemon of a manager needs --backup-command"
+	}
+	return weakness(wholeSwarm, detail, command)
+}

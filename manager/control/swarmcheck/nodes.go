@@ -1,0 +1,94 @@
+package swarmcheck
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// minVoters is the smallest group that keeps its quorum after the loss of one member.
+const minVoters = 3
+
+func managers(snap *store.Snapshot) weaknesses {
+	voters := 0
+	for m := range snap.Members() {
+		if m.GetVoter() {
+			voters++
+		}
+	}
+	missing, refs, detail := minVoters-voters, readyWorkers(snap), "the swarm has "+count(voters, "voting member")
+	switch {
+	case missing <= 0:
+		return nil
+	case len(refs) < missing:
+		return weakness(wholeSwarm, fmt.Sprintf("%s; join %s with the token", detail, count(missing, "more host")),
+			fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
+	}
+	var commands []string
+	for _, ref := range refs[:missing] {
+		commands = append(commands, "ctl node promote "+ref)
+	}
+	return weakness(wholeSwarm, detail, commands...)
+}
+
+// readyWorkers returns the refs of the nodes that could get a vote.
+func readyWorkers(snap *store.Snapshot) (refs []string) {
+	for n := range snap.Nodes() {
+		x, _ := id.FromBytes(n.GetId()) // the store has validated it
+		if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && n.GetRole() == modelv1.Role_ROLE_WORKER && snap.MemberByNode(x) == nil {
+			refs = append(refs, display.NodeRef(n))
+		}
+	}
+	slices.Sort(refs)
+	return refs
+}
+
+func encryption(snap *store.Snapshot) weaknesses {
+	c := snap.Cluster()
+	switch {
+	case c.GetSpec().GetNetworks().GetEncryption() != modelv1.DataPathEncryption_DATA_PATH_ENCRYPTION_OFF:
+		return nil
+	case c.GetFips():
+		return weakness(wholeSwarm, "FIPS mode does not allow WireGuard; encrypt the network between the hosts, and skip this check")
+	}
+	return weakness(wholeSwarm, "the encryption of networks is off", "ctl swarm update --data-path-encryption on")
+}
+
+func addressCheck(snap *store.Snapshot) (found weaknesses) {
+	if snap.Cluster().GetChecksAddresses() {
+		return nil
+	}
+	for n := range snap.Nodes() {
+		if featurelevel.HasOlderAgent(n, featurelevel.Fourth) {
+			found = append(found, weakness(display.NodeName(n), "it runs the older version "+n.GetDescription().GetVersion(), "ctl machine upgrade "+display.NodeRef(n))...)
+		}
+	}
+	detail := fmt.Sprintf("the swarm is at feature level %d", snap.FeatureLevel())
+	return append(found, weakIf(snap.FeatureLevel() < featurelevel.Fourth, detail, "ctl swarm update --feature-level latest")...)
+}
+
+// limitSockets is the command that gives all sockets of a node the role discovery.
+const limitSockets = `sed -i -E 's/role=[a-z]+/role=discovery/g' /etc/default/skep && systemctl restart skep`
+
+// dockerSockets leaves out the role discovery, which is made for such sockets.
+func dockerSockets(snap *store.Snapshot) (found weaknesses) {
+	for n := range snap.Nodes() {
+		var sockets []string
+		for _, s := range n.GetDescription().GetDockerSockets() {
+			if s.GetRole() != modelv1.UserRole_USER_ROLE_DISCOVERY {
+				sockets = append(sockets, s.GetPath()+" has the role "+rpc.RoleName(s.GetRole()))
+			}
+		}
+		if len(sockets) > 0 {
+			found = append(found, weakness(display.NodeName(n), strings.Join(sockets, ", ")+"; run the command on that node", limitSockets)...)
+		}
+	}
+	return found
+}

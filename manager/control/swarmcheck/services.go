@@ -1,0 +1,95 @@
+package swarmcheck
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/internal/clusterspec"
+	"github.com/skep-project/skep/internal/containerspec"
+	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/shell"
+	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/store"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// A templateCheck returns what is weak about a template, or "". flags are those of "ctl service update" that mend it, each
+// followed by its value; nil if no flags can.
+type templateCheck func(*modelv1.TaskTemplate) (detail string, flags []string)
+
+// eachService returns the check of the target revision of each service.
+func eachService(check templateCheck) func(*store.Snapshot) weaknesses {
+	return func(snap *store.Snapshot) (found weaknesses) {
+		for svc := range snap.Services() {
+			x, _ := id.FromBytes(svc.GetId()) // the store has validated it
+			if detail, flags := check(snap.Revision(x, svc.GetTarget()).GetTemplate()); detail != "" && !svc.GetRemoving() {
+				found = append(found, weakness(svc.GetSpec().GetName(), detail, update(svc, flags...)...)...)
+			}
+		}
+		return found
+	}
+}
+
+// update returns the command that changes a service. It returns none without flags, or if a terminal could not show one.
+func update(svc *modelv1.Service, flags ...string) []string {
+	if len(flags) == 0 || slices.ContainsFunc(flags, func(word string) bool { return !shell.IsVisible(word) }) {
+		return nil
+	}
+	words := []string{"ctl service update"}
+	for _, word := range append(flags, svc.GetSpec().GetName()) {
+		words = append(words, shell.Quote(word))
+	}
+	return []string{strings.Join(words, " ")}
+}
+
+func hostFiles(t *modelv1.TaskTemplate) (detail string, flags []string) {
+	var reached []string
+	for _, m := range t.GetContainer().GetMounts() {
+		if path := volumespec.HostPath(m); path != "" {
+			if m.GetReadOnly() {
+				path += " (read-only)"
+			}
+			reached, flags = append(reached, path), append(flags, "--mount-rm", m.GetTarget())
+		}
+	}
+	for _, d := range t.GetContainer().GetDevices() {
+		reached, flags = append(reached, d.GetSource()), append(flags, "--device-rm", d.GetSource())
+	}
+	return strings.Join(reached, ", "), flags
+}
+
+func hostNetwork(t *modelv1.TaskTemplate) (detail string, flags []string) {
+	if len(t.GetNetworks()) > 0 {
+		return "", nil
+	}
+	return "it has no network of its own", []string{"--network-add", clusterspec.IsolatedNetwork}
+}
+
+// capabilities leaves out those that each container has, which a service adds again after it has dropped all.
+func capabilities(t *modelv1.TaskTemplate) (detail string, flags []string) {
+	var added []string
+	flags = []string{"--cap-add", "RESET"}
+	for _, name := range t.GetContainer().GetCapAdd() {
+		if containerspec.IsDefaultCapability(name) {
+			flags = append(flags, "--cap-add", name)
+		} else {
+			added = append(added, strings.TrimPrefix(name, "CAP_"))
+		}
+	}
+	return strings.Join(added, ", "), flags
+}
+
+func hostUsers(t *modelv1.TaskTemplate) (detail string, flags []string) {
+	if containerspec.HasPrivateUsers(t) {
+		return "", nil
+	}
+	if conflict := containerspec.UsernsConflict(t); conflict != "" {
+		return conflict + " needs the users of the host; remove that first", nil
+	}
+	return "it has the users of the host", []string{"--userns", "private"}
+}
+
+func defaultUserns(snap *store.Snapshot) weaknesses {
+	isPrivate := snap.Cluster().GetSpec().GetDefaultUserns() == modelv1.Userns_USERNS_PRIVATE
+	return weakIf(!isPrivate, "the default is --userns host", "ctl swarm update --default-userns private")
+}

@@ -1,0 +1,90 @@
+// Package swarmcheck finds where a swarm is weaker than it could be, and the commands that mend that. [Run] runs all checks on one
+// snapshot.
+//
+// Package explain answers why something does not work. Here, everything works.
+//
+// Invariants: the name of a check never changes. A command contains the text of a user or a node only as one quoted word.
+package swarmcheck
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skep-project/skep/internal/rpc"
+	"github.com/skep-project/skep/manager/control/display"
+	"github.com/skep-project/skep/manager/store"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+)
+
+// maxWeaknesses limits the objects of one check. It counts the others.
+const maxWeaknesses = 500
+
+// wholeSwarm is the object of a weakness in the settings.
+const wholeSwarm = "swarm"
+
+const (
+	high   = controlv1.Severity_SEVERITY_HIGH
+	medium = controlv1.Severity_SEVERITY_MEDIUM
+	low    = controlv1.Severity_SEVERITY_LOW
+)
+
+type weaknesses = []*controlv1.Weakness
+
+// checks has the worst first. docs/reference/swarm-check.md has the same for users.
+var checks = []struct {
+	name     string
+	severity controlv1.Severity
+	risk     string
+	find     func(*store.Snapshot) weaknesses
+}{
+	{"join-tokens", high, "anyone who has seen a join token can add a node for a long time", joinTokens},
+	{"encryption", high, "anyone on the path between hosts can read and change the packets of containers", encryption},
+	{"autolock", high, "a copy of a manager's disk gives all secrets and the root key", autolock},
+	{"docker-sockets", high, "every program that can open such a socket has its role in the swarm", dockerSockets},
+	{"host-files", high, "these containers reach files or devices of their nodes", eachService(hostFiles)},
+	{"backup", high, "if the managers are lost, so are all services and secrets", backup},
+	{"managers", medium, "the loss of one manager ends all changes and all replacements of tasks", managers},
+	{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
+	{"host-network", medium, "these containers reach every port of their nodes, also on loopback", eachService(hostNetwork)},
+	{"capabilities", medium, "these containers have more rights in the kernel than others", eachService(capabilities)},
+	{"host-users", medium, "root in these containers is root on their nodes", eachService(hostUsers)},
+	{"image-trust", medium, "a service can get any image from any registry", imageTrust},
+	{"untrusted-images", medium, "these services run images that the rules do not trust", untrustedImages},
+	{"address-check", medium, "a compromised node can use the address of any container", addressCheck},
+	{"old-root", low, "every former manager and every old backup has the key that signs certificates", oldRoot},
+	{"default-userns", low, "new services get the users of the host", defaultUserns},
+}
+
+// Run returns the result of each check, the worst first.
+func Run(snap *store.Snapshot) (results []*controlv1.SwarmCheck) {
+	for _, c := range checks {
+		found := c.find(snap)
+		slices.SortStableFunc(found, func(a, b *controlv1.Weakness) int { return strings.Compare(a.GetObject(), b.GetObject()) })
+		kept := min(len(found), maxWeaknesses)
+		results = append(results, &controlv1.SwarmCheck{
+			Name: c.name, Severity: c.severity, Risk: c.risk, Weaknesses: found[:kept], Omitted: uint32(len(found) - kept),
+		})
+	}
+	return results
+}
+
+// weakness returns a list with one weakness.
+func weakness(object, detail string, commands ...string) weaknesses {
+	return weaknesses{{Object: rpc.OneLine(object, display.MaxText), Detail: rpc.OneLine(detail, display.MaxText), Commands: commands}}
+}
+
+// weakIf returns a weakness of the whole swarm if isWeak is true.
+func weakIf(isWeak bool, detail string, commands ...string) weaknesses {
+	if !isWeak {
+		return nil
+	}
+	return weakness(wholeSwarm, detail, commands...)
+}
+
+func count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
