@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -72,6 +73,26 @@ func networkDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 
 func teamDetails(ctx context.Context, api controlv1.ControlClient, _ view.Request) (d view.Details) {
 	d.Teams, _ = state.ListTeams(ctx, api)
+	return d
+}
+
+func securityDetails(ctx context.Context, api controlv1.ControlClient, req view.Request) (d view.Details) {
+	if !req.IsAdmin() {
+		return d
+	}
+	checked, err := api.CheckSwarm(ctx, &controlv1.CheckSwarmRequest{})
+	d.Security.Checks = checked.GetChecks()
+	_, usersErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListUsersResponse, error) {
+		return api.ListUsers(ctx, &controlv1.ListUsersRequest{Page: page})
+	}, func(resp *controlv1.ListUsersResponse) {
+		d.Security.Users = append(d.Security.Users, resp.GetUsers()...)
+	})
+	_, tokensErr := conn.Pages(func(page *controlv1.Page) (*controlv1.ListTokensResponse, error) {
+		return api.ListTokens(ctx, &controlv1.ListTokensRequest{Page: page})
+	}, func(resp *controlv1.ListTokensResponse) {
+		d.Security.Tokens = append(d.Security.Tokens, resp.GetTokens()...)
+	})
+	d.Err = cmp.Or(err, usersErr, tokensErr) // a part would look safer than the whole
 	return d
 }
 

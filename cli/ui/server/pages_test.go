@@ -38,6 +38,7 @@ var goldenPages = map[string]map[string]string{
 	"no-answer": {"overview": "/"},
 	"teams":     {"teams": "/teams"},
 	"member":    {"teams": "/teams", "node": "/nodes/w06"},
+	"weak":      {"security": "/security"},
 	"large":     {"overview": "/"},
 }
 
@@ -84,7 +85,7 @@ func TestThePageBeginsWithTheLinesOfExplain(t *testing.T) {
 func views(stack, service, node string) []string {
 	return []string{
 		"/", "/services", "/services/" + service, "/stacks/" + stack, "/nodes", "/nodes/" + node, "/network", "/logs", "/logs?in=" + stack, "/logs?q=e&in=" + stack,
-		"/teams", "/events", "/find?q=e", "/services/" + service + "/scale", "/nodes/" + node + "/drain", "/balance",
+		"/teams", "/security", "/events", "/find?q=e", "/services/" + service + "/scale", "/nodes/" + node + "/drain", "/balance",
 	}
 }
 

@@ -61,6 +61,7 @@ var routes = map[string]route{
 	"/nodes/{ref}":    {page: view.Node, details: nodeDetails, interval: 5 * time.Second},
 	"/network":        {page: view.Network, details: networkDetails, interval: 30 * time.Second},
 	"/teams":          {page: view.Teams, details: teamDetails, interval: 5 * time.Second},
+	"/security":       {page: view.Security, details: securityDetails, interval: 10 * time.Second},
 	"/logs":           {page: view.Logs, scope: view.LogsScope, patience: 20 * time.Second},
 	"/events":         {page: view.Events},
 	"/find":           {page: view.Find},

@@ -41,6 +41,10 @@ type Swarm struct {
 	Users    []*controlv1.FileUser
 	Volumes  []*controlv1.VolumeView
 	Teams    []*controlv1.TeamView
+	// Checks, Accounts and Tokens are the answers of CheckSwarm, ListUsers and ListTokens.
+	Checks   []*controlv1.SwarmCheck
+	Accounts []*modelv1.User
+	Tokens   []*modelv1.JoinToken
 	// RootRotation is the rotation of the root CA that is in progress, or nil.
 	RootRotation *controlv1.RotationView
 	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.

@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
+	"github.com/skep-project/skep/internal/containerspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -90,14 +91,35 @@ func howItRuns(s *state.Service) []setting {
 		updates.Note = "start first"
 	}
 	return filled([]setting{
-		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false)},
+		{Name: "Image", Text: formatter.Image(t.GetContainer().GetImage(), false), Note: imageTrust(s)},
 		{Name: "Mode", Text: formatter.ServiceMode(s.ServiceView), Note: s.Spec().GetSchedule().GetCron()},
+		{Name: "Users", Text: users(t)},
 		{Name: "Placement", Text: strings.Join(t.GetPlacement().GetConstraints(), ", ")},
 		healthCheck(t.GetContainer().GetHealth()),
 		{Name: "Limits", Text: resources(t.GetLimits().GetNanoCpus(), t.GetLimits().GetMemoryBytes())},
 		{Name: "Reserves", Text: resources(t.GetReservations().GetNanoCpus(), t.GetReservations().GetMemoryBytes())},
 		updates,
 	})
+}
+
+// users returns "" for the users of the host, which most services have.
+func users(t *modelv1.TaskTemplate) string {
+	if containerspec.HasPrivateUsers(t) {
+		return "Private"
+	}
+	return ""
+}
+
+// imageTrust returns "" if the swarm has no rules for images.
+func imageTrust(s *state.Service) string {
+	if len(s.GetImages()) == 0 {
+		return ""
+	}
+	verdict := s.GetImages()[0]
+	if !verdict.GetTrusted() {
+		return "not trusted: " + verdict.GetReason()
+	}
+	return verdict.GetReason()
 }
 
 func healthCheck(h *modelv1.HealthCheck) setting {

@@ -62,11 +62,12 @@ type Details struct {
 	// LastOutput has the last log lines of the task that has failed.
 	LastOutput []logs.Line
 	// Network is the answer about the links of a node, or about two services.
-	Network *controlv1.CheckNodeNetworkResponse
-	Volumes []*controlv1.VolumeView
-	Files   []*modelv1.File
-	Users   []*controlv1.FileUser
-	Teams   []*controlv1.TeamView
+	Network  *controlv1.CheckNodeNetworkResponse
+	Volumes  []*controlv1.VolumeView
+	Files    []*modelv1.File
+	Users    []*controlv1.FileUser
+	Teams    []*controlv1.TeamView
+	Security SecurityDetails
 	// Err is the error of the call that the user has asked for.
 	Err error
 }
@@ -98,6 +99,7 @@ type frame struct {
 	Swarm, Nav, Services, Nodes string
 	User, UserNote, Source      string
 	Teams                       int
+	Admin                       bool
 	// Alert is the first line about the swarm if a node or the quorum is lost. Stale says how old the state is.
 	Alert, Stale string
 	// Notice is true if the head of the view does not show Alert.
@@ -125,7 +127,7 @@ func (r Request) page(layout, nav, title string, h head, body any) *Page {
 	s := r.Swarm
 	f := frame{
 		Swarm: cmp.Or(r.Viewer.Context, strings.TrimPrefix(s.Name, "default"), "Skep"), Nav: nav, Stale: stale(s), Notice: !h.Alert,
-		User: r.Viewer.Name, Teams: len(s.Teams),
+		User: r.Viewer.Name, Teams: len(s.Teams), Admin: r.IsAdmin(),
 	}
 	if r.Viewer.Role != 0 {
 		f.UserNote = formatter.UserRole(r.Viewer.Role, r.Viewer.Grants)
@@ -171,6 +173,9 @@ func (r Request) command(line string) string {
 	}
 	return line
 }
+
+// IsAdmin reports whether the viewer is an admin of the whole swarm.
+func (r Request) IsAdmin() bool { return !r.Swarm.InTeams && r.Viewer.May(rpcv1.Need_NEED_ADMIN) }
 
 // Permits reports whether the viewer may use an action. The user of teams may change only services, with the role in their team.
 func (r Request) Permits(a *action.Action, t action.Target) bool {

@@ -1,0 +1,155 @@
+package view
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skep-project/skep/cli/formatter"
+	"github.com/skep-project/skep/cli/ui/state"
+	"github.com/skep-project/skep/cli/ui/summary"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// SecurityDetails are the answers for the view Security.
+type SecurityDetails struct {
+	Checks []*controlv1.SwarmCheck
+	Users  []*modelv1.User
+	Tokens []*modelv1.JoinToken
+}
+
+// The view shows this many objects of a check, and of each list beside the checks. A command shows all.
+const maxWeakObjects, maxCredentials = 8, 12
+
+type securityPage struct {
+	Findings    []securityFinding
+	Passed      string
+	Credentials []credentialList
+	Command     string
+}
+
+type securityFinding struct {
+	Name, Severity, Risk string
+	Icon                 icon
+	Objects              []weakObject
+	// More counts the objects that are not shown; "" if there are none.
+	More string
+}
+
+type weakObject struct {
+	Name, Detail string
+	Commands     []string
+}
+
+type credentialList struct {
+	ID, Title, Note, Command string
+	Items                    []item
+}
+
+// Security is the page of "ctl swarm check", with the users, join tokens and certificates of the swarm.
+func Security(r Request) *Page {
+	d := r.Details.Security
+	withoutBody := func(l summary.Lines) *Page { return r.page("empty", "/security", "Security", headOf(l), nil) }
+	switch {
+	case !r.IsAdmin():
+		p := withoutBody(summary.Lines{First: "This view is for admins.", Second: "It lists the weak points of the whole swarm."})
+		p.Status = http.StatusForbidden
+		return p
+	case r.Swarm.Contact != state.Live:
+		return withoutBody(summary.Swarm(r.Swarm))
+	case r.Details.Err != nil:
+		return withoutBody(summary.Lines{First: "The checks have no answer.", Second: r.Details.Err.Error(), Level: summary.Attention})
+	case d.Checks == nil:
+		return withoutBody(summary.Lines{First: "Checking the swarm…"})
+	}
+	body := securityPage{Command: r.command("ctl swarm check"), Credentials: []credentialList{
+		r.credentials("users", "Users", "ctl user ls", userItems(r.Swarm, d.Users)),
+		r.credentials("tokens", "Limited join tokens", "ctl swarm token ls", tokenItems(r.Swarm, d.Tokens)),
+		r.credentials("certificates", "Certificates of nodes", "ctl node ls", certificateItems(r.Swarm)),
+	}}
+	var passed []string
+	for _, c := range d.Checks {
+		if len(c.GetWeaknesses()) == 0 {
+			passed = append(passed, c.GetName())
+		} else {
+			body.Findings = append(body.Findings, r.securityFinding(c))
+		}
+	}
+	body.Passed = strings.Join(passed, ", ")
+	return r.page("security", "/security", "Security", headOf(summary.Security(d.Checks)), body)
+}
+
+func (r Request) securityFinding(c *controlv1.SwarmCheck) securityFinding {
+	icons := map[controlv1.Severity]icon{controlv1.Severity_SEVERITY_HIGH: iconBad, controlv1.Severity_SEVERITY_MEDIUM: iconWarn}
+	f := securityFinding{Name: c.GetName(), Severity: formatter.Severity(c.GetSeverity()), Risk: formatter.Title(c.GetRisk()) + ".", Icon: cmp.Or(icons[c.GetSeverity()], iconInfo)}
+	for _, w := range atMost(c.GetWeaknesses(), maxWeakObjects) {
+		f.Objects = append(f.Objects, weakObject{w.GetObject(), w.GetDetail(), summary.Names(w.GetCommands(), r.command)})
+	}
+	if more := len(c.GetWeaknesses()) + int(c.GetOmitted()) - len(f.Objects); more > 0 {
+		f.More = summary.Number(more)
+	}
+	return f
+}
+
+func (r Request) credentials(id, title, command string, all []item) credentialList {
+	list := credentialList{ID: id, Title: title, Note: summary.Number(len(all)), Command: r.command(command), Items: atMost(all, maxCredentials)}
+	if len(list.Items) < len(all) {
+		list.Note = strconv.Itoa(len(list.Items)) + " of " + list.Note
+	}
+	return list
+}
+
+// endOf says when a certificate or a token ends.
+func endOf(s *state.Swarm, at int64) string {
+	if at <= s.Now {
+		return "has expired"
+	}
+	return "expires in " + summary.Age(time.Duration(at-s.Now))
+}
+
+// userItems has first the user whose certificate lasts longest.
+func userItems(s *state.Swarm, users []*modelv1.User) (items []item) {
+	longest := func(a, b *modelv1.User) int { return cmp.Compare(formatter.UserEnd(b), formatter.UserEnd(a)) }
+	for _, u := range slices.SortedStableFunc(slices.Values(users), longest) {
+		kind, end := "key", formatter.UserEnd(u)
+		if u.GetLogin() != nil {
+			kind = "login"
+		}
+		items = append(items, item{Name: u.GetName(), Kind: kind, Note: formatter.UserRole(u.GetRole(), u.GetGrants()), Users: endOf(s, end), Unused: end <= s.Now})
+	}
+	return items
+}
+
+// tokenItems has the active tokens, and first the one that lasts longest.
+func tokenItems(s *state.Swarm, tokens []*modelv1.JoinToken) (items []item) {
+	longest := func(a, b *modelv1.JoinToken) int { return cmp.Compare(b.GetExpiresAt(), a.GetExpiresAt()) }
+	for _, t := range slices.SortedStableFunc(slices.Values(tokens), longest) {
+		if formatter.TokenStatus(t, time.Unix(0, s.Now)) != "active" {
+			continue
+		}
+		role := "worker"
+		if t.GetRole() == modelv1.Role_ROLE_MANAGER {
+			role = "manager"
+		}
+		items = append(items, item{
+			Name: cmp.Or(t.GetDescription(), formatter.ShortID(t.GetId())), Kind: role,
+			Note: summary.Count(int(t.GetUses())-len(t.GetUsed()), "use") + " left", Users: endOf(s, t.GetExpiresAt()),
+		})
+	}
+	return items
+}
+
+// certificateItems has first the node whose certificate ends first.
+func certificateItems(s *state.Swarm) (items []item) {
+	end := func(n *state.Node) int64 { return n.GetNode().GetCurrent().GetNotAfter() }
+	for _, n := range slices.SortedStableFunc(slices.Values(s.Nodes), func(a, b *state.Node) int { return cmp.Compare(end(a), end(b)) }) {
+		if c := newCertificate(s, n); c != nil {
+			items = append(items, item{Name: n.Name, Kind: c.Issued, Note: c.Renewal, Users: endOf(s, end(n))})
+		}
+	}
+	return items
+}
