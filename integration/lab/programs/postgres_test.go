@@ -42,19 +42,45 @@ func powerFailure(s *swarm) {
 	s.Must("m1", "PASSWORD=first-password\n"+s.commands("## Create the database", "--name db=--name db "+flags))
 	s.Must("m1", `ctl exec db.1 psql -U postgres -c 'CREATE TABLE orders (id serial PRIMARY KEY)' && `+writer)
 	s.MustExit("m1", `ctl exec -e PGPASSWORD=wrong writer.1 psql -h db -U postgres`, 2, "password authentication failed")
-	host := s.Hosts[strings.TrimSpace(s.Must("m1", `ctl service ps db --format '{{.Node}}'`))]
 	for range times(5) {
-		s.writes()
-		if err := errors.Join(host.BreakDisk(), host.Kill(), host.RepairDisk(), host.Boot(s.Ctx), host.StartDaemon(s.Ctx)); err != nil {
-			s.Fatal(err)
-		}
-		s.writes()
-		s.Must("m1", `sort /tmp/confirmed/ids >/tmp/confirmed/sorted && ctl exec db.1 psql -U postgres -Atc 'SELECT id FROM orders' | sort >/tmp/rows`)
-		if lost := s.Must("m1", `comm -23 /tmp/confirmed/sorted /tmp/rows | head`); lost != "" {
-			s.Errorf("the database has lost these confirmed rows, or more:\n%s", lost)
-		}
+		s.cutPowerOfDatabase()
 	}
 	s.Must("m1", `ctl explain db.1`, "db.1: it runs, after ", " in the last minutes: ")
+}
+
+func (s *swarm) databaseHost() string {
+	return strings.TrimSpace(s.Must("m1", `ctl service ps db -f desired-state=running --format '{{.Node}}'`))
+}
+
+func (s *swarm) cutPowerOfDatabase() {
+	s.Helper()
+	host := s.Hosts[s.databaseHost()]
+	s.writes()
+	if err := errors.Join(host.BreakDisk(), host.Kill(), host.RepairDisk(), host.Boot(s.Ctx), host.StartDaemon(s.Ctx)); err != nil {
+		s.Fatal(err)
+	}
+	s.keepsRows()
+}
+
+// keepsRows waits until the database works, and checks that it has each row that it has confirmed.
+func (s *swarm) keepsRows() {
+	s.Helper()
+	s.writes()
+	s.Must("m1", `sort /tmp/confirmed/ids >/tmp/confirmed/sorted && ctl exec db.1 psql -U postgres -Atc 'SELECT id FROM orders' | sort >/tmp/rows`)
+	if lost := s.Must("m1", `comm -23 /tmp/confirmed/sorted /tmp/rows | head`); lost != "" {
+		s.Errorf("the database has lost these confirmed rows, or more:\n%s", lost)
+	}
+}
+
+// privateDatabase changes the users of the database in both directions, and in between moves its volume and cuts its power.
+func privateDatabase(s *swarm) {
+	s.Must("m1", `ctl service update -q --userns private db && ctl exec db.1 cat /proc/self/uid_map`, " 65536")
+	s.keepsRows()
+	other := map[string]string{"w1": "w2", "w2": "w1"}[s.databaseHost()]
+	s.Must("m1", "ctl service scale db=0 && ctl volume move --to "+other+" db && ctl service scale db=1")
+	s.cutPowerOfDatabase()
+	s.Must("m1", `ctl service update -q --userns host db && ctl exec db.1 cat /proc/self/uid_map`, " 4294967295")
+	s.keepsRows()
 }
 
 // changePassword changes the password as the guide says, without its prompts.
