@@ -29,7 +29,7 @@ var syncLayers = client.WithUnpackApplyOpts(diff.WithSyncFs(true))
 // checking whether the tag has changed in the registry. While the registry is away, the result
 // can have another name, see substitute. auth may be nil.
 func (r *Runtime) image(ctx context.Context, ref string, service id.ID, auth *modelv1.RegistryAuth) (client.Image, error) {
-	img, pulled, err := r.pullMissing(ctx, r.loadedName(ctx, ref), auth)
+	img, pulled, err := r.pullMissing(ctx, ref, auth)
 	if errors.As(err, new(awayError)) {
 		img, err = r.substitute(ctx, ref, service, err)
 	}
@@ -51,7 +51,11 @@ func (r *Runtime) pullMissing(ctx context.Context, ref string, auth *modelv1.Reg
 	if err != nil {
 		return nil, false, err
 	}
-	img, err = r.present(ctx, ref, snapshotter)
+	if img, err = r.present(ctx, ref, snapshotter); errdefs.IsNotFound(err) {
+		if err = r.nameByDigest(ctx, ref); err == nil {
+			img, err = r.present(ctx, ref, snapshotter)
+		}
+	}
 	if err == nil || !errdefs.IsNotFound(err) {
 		return img, false, err
 	}

@@ -85,6 +85,20 @@ func TestALoadedImageRunsWithoutARegistry(t *testing.T) {
 	}
 }
 
+func TestALoadedImageRunsByItsDigestAlsoAfterItHasLostItsTag(t *testing.T) {
+	th := newTestHost(t)
+	tmpl := shell("echo $FROM")
+	for _, value := range []string{"first", "second"} {
+		loaded, err := th.runtime.LoadImages(th.ctx, bytes.NewReader(th.dockerArchive(th.imageSaying(value))))
+		if th.must(err); value == "first" {
+			tmpl.Container.Image = loadedImage + "@" + loaded[0].Digest
+		}
+		if _, got := th.run(tmpl); !strings.Contains(got, "first") {
+			t.Errorf("after the %s load, the container printed %q, want first", value, got)
+		}
+	}
+}
+
 func TestAnArchiveThatCannotRunReplacesNoImage(t *testing.T) {
 	th := newTestHost(t)
 	_, err := th.runtime.LoadImages(th.ctx, bytes.NewReader(th.dockerArchive(th.imageSaying("first"))))

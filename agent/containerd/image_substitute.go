@@ -38,24 +38,23 @@ func (r *Runtime) substitute(ctx context.Context, ref string, service id.ID, awa
 	return nil, away
 }
 
-// loadedName returns the name of a loaded image that has the repository and the digest of ref, or else ref. A load names an
-// image by its tag, and a service with trusted images names it by its digest.
-func (r *Runtime) loadedName(ctx context.Context, ref string) string {
+// nameByDigest gives the name ref to a loaded image with its repository and its digest. A load names an image by its tag, which
+// the next load can take.
+func (r *Runtime) nameByDigest(ctx context.Context, ref string) error {
 	wanted, _ := reference.ParseNormalizedNamed(ref) // nil after an error
 	pinned, hasDigest := wanted.(reference.Canonical)
 	if !hasDigest {
-		return ref
+		return nil
 	}
-	same, _ := r.client.ImageService().List(ctx, "target.digest=="+pinned.Digest().String()) // the next call reports an error
-	if slices.ContainsFunc(same, func(img images.Image) bool { return img.Name == ref }) {
-		return ref
+	same, err := r.client.ImageService().List(ctx, "target.digest=="+pinned.Digest().String())
+	loaded := slices.IndexFunc(same, func(img images.Image) bool { return img.Labels[labelPulled] == "" && isImage(img, wanted) })
+	if loaded >= 0 && !slices.ContainsFunc(same, func(img images.Image) bool { return img.Name == ref }) {
+		_, err = r.client.ImageService().Create(ctx, images.Image{Name: ref, Target: same[loaded].Target})
 	}
-	for _, img := range same {
-		if img.Labels[labelPulled] == "" && isImage(img, wanted) {
-			return img.Name
-		}
+	if err != nil && !errdefs.IsAlreadyExists(err) {
+		return imageError(ref, err)
 	}
-	return ref
+	return nil
 }
 
 // substitutes returns the images that a service may run as ref without the registry, the last pulled one first.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/images"
@@ -22,6 +23,8 @@ const (
 	bundleType = "application/vnd.dev.sigstore.bundle"
 	// signatureAnnotation has the signature of a layer of cosign 2.
 	signatureAnnotation = "dev.cosignproject.cosign/signature"
+	// predicateAnnotation has the type of the statement in a bundle, in the lists of some registries.
+	predicateAnnotation = "dev.sigstore.bundle.predicateType"
 )
 
 // FindImage returns an error unless the repository of an image has its digest. With withSignatures, it also returns what
@@ -72,6 +75,7 @@ func (s *signatureReader) readAll(ctx context.Context, image reference.Canonical
 		if err != nil && len(manifests) == 0 {
 			return err
 		}
+		slices.SortStableFunc(referrers, func(a, b imagespec.Descriptor) int { return readingOrder(a) - readingOrder(b) })
 		manifests = append(manifests, referrers...)
 	}
 	for i, m := range manifests {
@@ -84,6 +88,15 @@ func (s *signatureReader) readAll(ctx context.Context, image reference.Canonical
 		}
 	}
 	return nil
+}
+
+// readingOrder puts the referrers first that can be signatures, so that the daily reports of a scanner push none beyond the limit.
+func readingOrder(referrer imagespec.Descriptor) int {
+	kind, predicate := referrer.ArtifactType, referrer.Annotations[predicateAnnotation]
+	if (kind == "" || kind == imagespec.MediaTypeEmptyJSON || strings.HasPrefix(kind, bundleType)) && (predicate == "" || predicate == imagetrust.SignPredicate) {
+		return 0
+	}
+	return 1
 }
 
 // readManifest reads the signatures in the layers of a manifest. The type of a layer decides, because some lists of referrers

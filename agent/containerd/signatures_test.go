@@ -148,6 +148,23 @@ func TestTheBundleOfAnotherImageDoesNotCount(t *testing.T) {
 	}
 }
 
+func TestReportsHideNoSignature(t *testing.T) {
+	t.Parallel()
+	s := newSignedImages(t, false)
+	var list imagespec.Index
+	tag := "sha256-" + s.Digest("v3-p256").Encoded()
+	if err := json.Unmarshal(s.Manifest("v3-p256", tag), &list); err != nil {
+		t.Fatal(err)
+	}
+	report := imagespec.Descriptor{MediaType: imagespec.MediaTypeImageManifest, ArtifactType: "application/spdx+json", Digest: s.Digest("v3-p256"), Size: int64(len(s.Manifest("v3-p256", "1")))}
+	list.Manifests = append(slices.Repeat([]imagespec.Descriptor{report}, imagetrust.MaxSignatures), list.Manifests...)
+	text, _ := json.Marshal(list)
+	s.PutManifest("v3-p256", tag, imagespec.MediaTypeImageIndex, text)
+	if got := s.judge("v3-p256", s.Digest("v3-p256"), "p256"); got != "signed by p256" {
+		t.Errorf("got %q, want the signature after the reports", got)
+	}
+}
+
 func TestADigestMustBeAManifestOfTheRepository(t *testing.T) {
 	t.Parallel()
 	s := newSignedImages(t, true)

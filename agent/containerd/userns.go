@@ -105,9 +105,7 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) 
 		}
 		s.Linux.Namespaces = append(s.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace, Path: c.usernsPath(c.ContainerID())})
 		s.Linux.UIDMappings, s.Linux.GIDMappings = ociMappings(ids), ociMappings(ids)
-		if last := ids[len(ids)-1]; s.Linux.Sysctl[pingGroups] == allGroups { // the kernel refuses a group that the container lacks
-			s.Linux.Sysctl[pingGroups] = fmt.Sprint("0 ", last.Container+last.Size-1)
-		}
+		limitPingGroups(s.Linux.Sysctl, ids)
 		for i := range s.Mounts {
 			if err := c.mapMount(&s.Mounts[i], volumes); err != nil {
 				return fmt.Errorf("mount at %s: %w", s.Mounts[i].Destination, err)
@@ -115,6 +113,16 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) 
 		}
 		return checkUser(ids, s.Process.User)
 	}
+}
+
+// limitPingGroups ends the range of the groups that may ping at the container's last one. The kernel refuses an id that it lacks.
+func limitPingGroups(sysctls map[string]string, ids idmap.Map) {
+	var from, to uint32
+	if _, err := fmt.Sscan(sysctls[pingGroups], &from, &to); err != nil {
+		return
+	}
+	last := ids[len(ids)-1]
+	sysctls[pingGroups] = fmt.Sprint(from, min(to, last.Container+last.Size-1))
 }
 
 // checkUser returns an error if a container lacks the user or a group of a process.
@@ -143,9 +151,10 @@ func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
 	if i := slices.IndexFunc(volumes, func(v attachedVolume) bool { return v.source == m.Source }); i >= 0 {
 		source = volumes[i].dir // a subpath is not mounted yet
 	}
-	option, err := "ridmap", userns.CheckMapping(source, namespace, slices.Contains(m.Options, "rbind"))
+	recursive := slices.Contains(m.Options, "rbind")
+	option, err := "ridmap", userns.CheckMapping(source, namespace, recursive)
 	if errors.Is(err, userns.ErrNoMapping) {
-		if !slices.Contains(m.Options, "ro") && !slices.Contains(m.Options, "rro") {
+		if !slices.Contains(m.Options, "rro") && (recursive || !slices.Contains(m.Options, "ro")) { // "ro" leaves the mounts below writable
 			return errors.New("its file system, or one below it, cannot map owners; mount it read-only, or " + useHostUsers)
 		}
 		if option, err = "idmap", userns.CheckMapping(source, namespace, false); errors.Is(err, userns.ErrNoMapping) {

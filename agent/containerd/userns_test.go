@@ -129,6 +129,7 @@ func seesTheSame(t *testing.T, th *testHost) {
 		tmpl := withUserns(mode, shell(asApp))
 		tmpl.Container.Image, tmpl.Container.Init, tmpl.Container.Hostname = image, true, "same"
 		tmpl.Container.Mounts = append(hostLibraries(), &modelv1.Mount{Type: modelv1.MountType_MOUNT_TYPE_TMPFS, Target: "/memory"})
+		tmpl.Container.Sysctls = map[string]string{"net.ipv4.ping_group_range": "0 1000000"}
 		tmpl.Secrets = []*modelv1.FileReference{{File: secret.Bytes(), Name: "key", Target: "/run/secrets/key", Uid: 1000, Gid: 1001, Mode: new(uint32(0o400))}}
 		spec := th.spec(tmpl)
 		spec.ReadFile = fileReader(map[id.ID]string{secret: "s3cret\n"})
@@ -193,7 +194,11 @@ func unmappedMounts(t *testing.T, th *testHost) {
 	if !errors.Is(err, taskstate.ErrRejected) || !strings.Contains(err.Error(), "mount at /host: its file system") {
 		t.Errorf("a writable mount: got %v, want a rejection that names it", err)
 	}
-	tmpl.Container.Mounts[0].ReadOnly = true
+	tmpl.Container.Mounts[0].ReadOnly, tmpl.Container.Mounts[0].BindRecursion = true, modelv1.BindRecursion_BIND_RECURSION_WRITABLE
+	if err := th.runtime.Task(th.spec(tmpl)).Prepare(th.ctx); !errors.Is(err, taskstate.ErrRejected) {
+		t.Errorf("writable mounts below a read-only one: got %v, want a rejection", err)
+	}
+	tmpl.Container.Mounts[0].BindRecursion = modelv1.BindRecursion_BIND_RECURSION_UNSPECIFIED
 	if _, got := th.run(tmpl); got != "65534\n" {
 		t.Errorf("a read-only mount: got the owner %q, want nobody", got)
 	}

@@ -172,3 +172,52 @@ func tunnelPacket(from, to overlay.Number, source overlay.HardwareAddr) []byte {
 	const high, low = overlay.VXLANPort >> 8, overlay.VXLANPort & 0xff
 	return slices.Concat(header, []byte{high, low, high, low, 0, 30, 0, 0}, []byte{8, 0, 0, 0, 0, 0, overlay.VXLANID, 0}, to.HardwareAddr().Bytes(), source.Bytes(), []byte{8, 0})
 }
+
+func TestAPeerCannotLeaveThroughAnotherNodeOverIPv6(t *testing.T) {
+	p := newTrio(t)
+	w := p.h1.wire
+	serve(t, w.Outside, "outside")
+	unplaced := p.Task(2, p.Services[0], p.Networks[0], "10.0.1.99")
+	p.apply(4, p.h2)
+	thief := p.h2.attach("unplaced", unplaced)
+	if connects(thief, ipv6Of("10.0.1.11")) {
+		t.Fatal("the check is off")
+	}
+	must(t, netns.Do(p.h2.manager.RouterNamespace(), func() error {
+		if err := networktest.Nft(t.Context(), "add element ip6 skep allowed { fd79:3125:81da::a00:163 . fd99::200 }"); err != nil { // only on node 2
+			return err
+		}
+		routes, err := netlink.RouteGet(containerip.ToIPv6(netip.MustParseAddr("10.0.1.11")).AsSlice())
+		if err != nil {
+			return err
+		}
+		return netlink.RouteAdd(&netlink.Route{LinkIndex: routes[0].LinkIndex, Gw: routes[0].Gw, Flags: int(netlink.FLAG_ONLINK),
+			Dst: &net.IPNet{IP: net.ParseIP("fd99::200"), Mask: net.CIDRMask(128, 128)}})
+	}))
+	if got, _ := get(thief.kernel, outsideIPv6); got == "outside saw fd99::11" {
+		t.Errorf("node 2 has left through node 1 with an address that it does not have: %q", got)
+	}
+}
+
+// TestTheClientOfAPortCanHaveAFreeAddressOfTheNetwork has a client in a VPN with the subnet of the service's network.
+func TestTheClientOfAPortCanHaveAFreeAddressOfTheNetwork(t *testing.T) {
+	p := newPublication(t)
+	p.Networks[0].Isolated, p.ChecksAddresses = false, true
+	p.only(t, p.t2)
+	client := &net.IPNet{IP: net.ParseIP("10.0.1.200"), Mask: net.CIDRMask(32, 32)}
+	must(t, p.w.Outside.Do(func() error {
+		routes, err := netlink.RouteGet(net.ParseIP("10.99.0.11"))
+		if err != nil {
+			return err
+		}
+		link := routes[0].LinkIndex
+		return errors.Join(netlink.AddrAdd(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: link}}, &netlink.Addr{IPNet: client}),
+			netlink.RouteAdd(&netlink.Route{LinkIndex: link, Src: client.IP, Dst: &net.IPNet{IP: net.ParseIP("10.99.0.8"), Mask: net.CIDRMask(29, 32)}}))
+	}))
+	for node, h := range map[string]*host{"10.99.0.11:8080": p.h1, "10.99.0.12:8080": p.h2, "10.99.0.13:8080": p.h3} {
+		must(t, h.kernel.Do(func() error { return netlink.RouteAdd(&netlink.Route{Gw: net.ParseIP("10.99.0.200"), Dst: client}) }))
+		if got, err := get(p.w.Outside, node); got != "c2 saw 10.0.1.200" {
+			t.Errorf("%s: %q, %v; node 2 has dropped %d packets", node, got, err, p.h2.spoofed())
+		}
+	}
+}

@@ -46,7 +46,7 @@ var (
 	//
 	// Source: user_namespaces(7), "Effect of capabilities within a user namespace".
 	hostCapabilities = []string{
-		"CAP_BPF", "CAP_IPC_LOCK", "CAP_PERFMON", "CAP_SYS_MODULE", "CAP_SYS_NICE", "CAP_SYS_RAWIO", "CAP_SYS_RESOURCE", "CAP_SYS_TIME", "CAP_SYSLOG",
+		"ALL", "CAP_BPF", "CAP_IPC_LOCK", "CAP_PERFMON", "CAP_SYS_MODULE", "CAP_SYS_NICE", "CAP_SYS_RAWIO", "CAP_SYS_RESOURCE", "CAP_SYS_TIME", "CAP_SYSLOG",
 	}
 	// networkFileSystems cannot map owners.
 	networkFileSystems = []string{"cifs", "nfs", "nfs4", "smb3"}

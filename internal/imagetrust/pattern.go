@@ -67,8 +67,13 @@ func isDigestRule(r *modelv1.ImageRule) bool { return strings.Contains(r.GetPatt
 
 // RuleOf returns the rule for an image: that of its digest, of its repository, or of the longest prefix. It returns nil if
 // there is none.
-func RuleOf(trust *modelv1.ImageTrust, image reference.Named) (best *modelv1.ImageRule) {
-	name, pinned, longest := image.Name(), Pinned(image), -1
+func RuleOf(trust *modelv1.ImageTrust, image reference.Named) *modelv1.ImageRule {
+	return ruleFor(trust, image.Name(), Pinned(image))
+}
+
+// ruleFor is RuleOf for a repository or a pattern. pinned may be empty.
+func ruleFor(trust *modelv1.ImageTrust, name, pinned string) (best *modelv1.ImageRule) {
+	longest := -1
 	for _, r := range trust.GetRules() {
 		prefix, isPrefix := strings.CutSuffix(r.GetPattern(), "*")
 		switch {

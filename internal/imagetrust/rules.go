@@ -121,7 +121,7 @@ func removeSigners(rule *modelv1.ImageRule, removed []*modelv1.ImageSigner) erro
 		rule.Signers = slices.Delete(rule.Signers, at, at+1)
 	}
 	if len(rule.GetSigners()) == 0 {
-		return fmt.Errorf("rule %s: without its last signer it would trust unsigned images; add another signer first, or remove the whole rule", rule.GetPattern())
+		return fmt.Errorf("rule %s: without its last signer it would trust unsigned images; add another signer first", rule.GetPattern())
 	}
 	return nil
 }
@@ -135,6 +135,22 @@ func Enforce(trust *modelv1.ImageTrust, enforce bool) (*modelv1.ImageTrust, erro
 		return nil, errors.New("the swarm has no rules to enforce; add one: ctl image trust add PATTERN")
 	}
 	return nil, nil
+}
+
+// Surprise returns a warning if the addition or removal of a whole rule leaves its images with other demands than a user
+// would expect, or "". next has the result.
+func Surprise(old, next *modelv1.ImageTrust, changed *modelv1.ImageRule) string {
+	pattern, _ := ParsePattern(changed.GetPattern()) // "" after an error
+	before, after := ruleFor(old, pattern, pattern), ruleFor(next, pattern, pattern)
+	switch {
+	case before.GetPattern() != pattern || len(before.GetSigners()) == 0 || len(changed.GetSigners()) > 0 || after == nil:
+		return ""
+	case after.GetPattern() == pattern:
+		return "rule " + pattern + " keeps its signers: " + strings.Join(SignerNames(after), ", ")
+	case len(after.GetSigners()) == 0:
+		return "the images of " + pattern + " now need no signature, because rule " + after.GetPattern() + " applies"
+	}
+	return ""
 }
 
 // SignerNames returns the names of a rule's signers.

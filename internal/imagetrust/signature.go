@@ -18,6 +18,8 @@ const (
 	MaxSignatures = 64
 	// MaxSignatureBytes limits one signature. A larger one does not count.
 	MaxSignatureBytes = 1 << 20
+	// SignPredicate is the type of the statement that "cosign sign" of version 3 writes.
+	SignPredicate = "https://sigstore.dev/cosign/sign/v1"
 )
 
 // A Flaw is the reason why a signature does not count. It completes "1 signature …".
@@ -154,7 +156,7 @@ func checkStatement(payload []byte, digest string) Flaw {
 		return Malformed
 	case !slices.ContainsFunc(s.Subject, func(x subject) bool { return x.Digest[algorithm] == sum }):
 		return otherImage
-	case s.PredicateType != "https://sigstore.dev/cosign/sign/v1":
+	case s.PredicateType != SignPredicate:
 		return attestation
 	}
 	return ""

@@ -55,7 +55,7 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 		}
 	}
 	if len(names) == 0 {
-		return Verdict{Fault: NoSignature, Reason: "no signature by a signer of " + rule.GetPattern(), Incomplete: true}
+		return Verdict{Fault: NoSignature, Reason: "no known signature by a signer of " + rule.GetPattern(), Incomplete: true}
 	}
 	return Verdict{Reason: "signed by " + strings.Join(names, ", "), Incomplete: len(names) < len(rule.GetSigners())}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
@@ -14,10 +15,17 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// pinImage gives the template the digest that the manager has checked, because some clients send only a tag.
+// pinImage gives the template the digest that the manager has checked, because some clients send only a tag. Without an answer
+// of the registry, the tag that the service has keeps its digest.
 func (a *admission) pinImage() error {
-	if c := a.template.GetContainer(); c != nil && a.image.pinned != "" {
+	c, stored := a.template.GetContainer(), a.running.GetContainer().GetImage()
+	tagged, _, _ := strings.Cut(stored, "@")
+	switch {
+	case c == nil:
+	case a.image.pinned != "":
 		c.Image = a.image.pinned
+	case a.image.failure != nil && hasImageOf(a.template, &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: tagged}}):
+		c.Image, a.warnings = stored, append(a.warnings, fmt.Sprintf("service %s keeps the digest of its image: %v", a.name, a.image.failure))
 	}
 	return nil
 }
@@ -73,5 +81,5 @@ func trustHint(fault imagetrust.Fault, image reference.Named, service string) st
 	case imagetrust.NoSignature:
 		return "sign it: cosign sign --key KEY " + pinned
 	}
-	return "without its registry, an admin can allow this one image: ctl image trust add " + pinned
+	return "without its registry, the service must name the image with its digest, and an admin must allow that one: ctl image trust add " + pinned
 }

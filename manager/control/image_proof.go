@@ -53,10 +53,17 @@ func queryNewImage(snap *store.Snapshot, svc *modelv1.Service, t *modelv1.TaskTe
 	if err != nil { // the transaction refuses it
 		return imageQuery{}
 	}
-	if fault := imagetrust.Judge(trust, image, svc.GetImageProofs()).Fault; fault == imagetrust.Trusted || fault == imagetrust.NoRule {
+	if !needsRegistry(imagetrust.Judge(trust, image, svc.GetImageProofs())) {
+		return imageQuery{}
+	}
+	if imagetrust.Pinned(image) == "" && !trust.GetEnforce() { // a digest would change what runs
 		return imageQuery{}
 	}
 	return imageQuery{reference.TagNameOnly(image), cmp.Or(auth, authFor(svc, image.String()))}
+}
+
+func needsRegistry(v imagetrust.Verdict) bool {
+	return v.Fault != imagetrust.Trusted && v.Fault != imagetrust.NoRule
 }
 
 // queryUpdate returns the query for an update or a rollback. A rollback cannot add a digest to its revision, so it asks nothing
@@ -112,7 +119,7 @@ func (s *Server) findProof(ctx context.Context, trust *modelv1.ImageTrust, q ima
 // explain adds what the registry has said to a verdict on the same image.
 func (a imageAnswer) explain(v imagetrust.Verdict) imagetrust.Verdict {
 	switch {
-	case v.Fault == imagetrust.Trusted, v.Fault == imagetrust.NoRule:
+	case !needsRegistry(v):
 	case a.failure != nil:
 		v.Fault, v.Reason = imagetrust.NoProof, "it cannot be checked: "+a.failure.Error()
 	case v.Fault == imagetrust.NoSignature && a.proof != nil:

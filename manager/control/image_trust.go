@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,8 +39,14 @@ func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImag
 		if err != nil {
 			return err
 		}
-		if resp.Warnings, err = checkTrustChange(tx.Snapshot, next, msg.GetForce()); err != nil || proto.Equal(next, c.GetImageTrust()) {
+		if resp.Warnings, err = checkTrustChange(tx.Snapshot, next, msg.GetForce()); err != nil {
 			return err
+		}
+		if warning := imagetrust.Surprise(c.GetImageTrust(), next, cmp.Or(msg.GetAdd(), msg.GetRemove())); warning != "" {
+			resp.Warnings = append(resp.Warnings, warning)
+		}
+		if proto.Equal(next, c.GetImageTrust()) {
+			return nil
 		}
 		c = proto.CloneOf(c)
 		c.ImageTrust = next
@@ -106,8 +113,10 @@ func (s *Server) CheckImages(ctx context.Context, msg *controlv1.CheckImagesRequ
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "image %q: %v", faults.Truncate(msg.GetImage()), err)
 	}
 	image = reference.TagNameOnly(image)
-	template := &modelv1.TaskTemplate{Container: &modelv1.ContainerSpec{Image: image.String()}}
-	answer := s.askRegistry(ctx, trust, queryNewImage(snap, nil, template, msg.GetRegistryAuth()))
+	var answer imageAnswer
+	if needsRegistry(imagetrust.Judge(trust, image, nil)) {
+		answer = s.askRegistry(ctx, trust, imageQuery{image, msg.GetRegistryAuth()})
+	}
 	if pinned, err := reference.ParseNormalizedNamed(answer.pinned); err == nil {
 		image = pinned
 	}

@@ -25,9 +25,18 @@ func Images(snap *store.Snapshot, svc *modelv1.Service, revisions []uint64) (ima
 	return images
 }
 
-// RunningImages returns the image of a service's target, and then the other images of its tasks.
+// LiveRevisions returns the revisions that can run without another request: the target, and then those of the service's tasks and
+// the one to which a failed update returns.
+func LiveRevisions(snap *store.Snapshot, svc *modelv1.Service) []uint64 {
+	others := append(TaskRevisions(snap, svc), svc.GetCurrent())
+	slices.Sort(others)
+	others = slices.DeleteFunc(slices.Compact(others), func(number uint64) bool { return number == 0 || number == svc.GetTarget() })
+	return append([]uint64{svc.GetTarget()}, others...)
+}
+
+// RunningImages returns the images of the LiveRevisions of a service.
 func RunningImages(snap *store.Snapshot, svc *modelv1.Service) []reference.Named {
-	return Images(snap, svc, append([]uint64{svc.GetTarget()}, TaskRevisions(snap, svc)...))
+	return Images(snap, svc, LiveRevisions(snap, svc))
 }
 
 // ImageVerdicts compares the RunningImages of a service with the rules of the swarm. It returns nil if there are no rules.

@@ -22,16 +22,17 @@ const (
 func imageTrust(snap *store.Snapshot) weaknesses {
 	trust := snap.Cluster().GetImageTrust()
 	if trust.GetEnforce() {
-		return nil
+		trustsAll := slices.ContainsFunc(trust.GetRules(), func(r *modelv1.ImageRule) bool { return r.GetPattern() == "*" && len(r.GetSigners()) == 0 })
+		return weakIf(trustsAll, "the rule * has no key", addRule+"--key FILE '*'")
 	}
 	var rules, updates []string
 	for svc := range snap.Services() {
 		for i, image := range lookup.RunningImages(snap, svc) {
-			if !imagetrust.CoversRepository(trust, image) {
+			if imagetrust.Judge(trust, image, nil).Fault == imagetrust.NoRule {
 				rules = append(rules, addRule+image.Name())
 			}
 			if i == 0 && imagetrust.Pinned(image) == "" && !svc.GetRemoving() {
-				updates = append(updates, pin(svc, image)...)
+				updates = append(updates, pin(trust, svc, image)...)
 			}
 		}
 	}
@@ -48,8 +49,12 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 }
 
 // pin returns the command that adds the digest to the image of a service.
-func pin(svc *modelv1.Service, image reference.Named) []string {
-	return update(svc, "--image", reference.FamiliarString(image))
+func pin(trust *modelv1.ImageTrust, svc *modelv1.Service, image reference.Named) []string {
+	name := reference.FamiliarString(image)
+	if imagetrust.RuleOf(trust, image) == nil && imagetrust.CoversRepository(trust, image) { // only digests have rules, as those of loaded images
+		name += "@DIGEST"
+	}
+	return update(svc, "--image", name)
 }
 
 func untrustedImages(snap *store.Snapshot) (found weaknesses) {
@@ -58,9 +63,9 @@ func untrustedImages(snap *store.Snapshot) (found weaknesses) {
 		return nil
 	}
 	for svc := range snap.Services() {
-		for _, image := range lookup.RunningImages(snap, svc) {
+		for i, image := range lookup.RunningImages(snap, svc) {
 			if v := imagetrust.Judge(trust, image, svc.GetImageProofs()); v.Fault != imagetrust.Trusted && !svc.GetRemoving() {
-				found = append(found, weakness(svc.GetSpec().GetName(), reference.FamiliarString(image)+": "+v.Reason, mendImage(svc, image, v.Fault)...)...)
+				found = append(found, serviceWeakness(svc, i == 0, reference.FamiliarString(image)+": "+v.Reason, mendImage(trust, svc, image, v.Fault))...)
 				break
 			}
 		}
@@ -69,7 +74,7 @@ func untrustedImages(snap *store.Snapshot) (found weaknesses) {
 }
 
 // mendImage needs no quotes, because a valid image has no character of a shell.
-func mendImage(svc *modelv1.Service, image reference.Named, fault imagetrust.Fault) (commands []string) {
+func mendImage(trust *modelv1.ImageTrust, svc *modelv1.Service, image reference.Named, fault imagetrust.Fault) (commands []string) {
 	switch fault {
 	case imagetrust.NoRule:
 		commands = []string{addRule + image.Name()}
@@ -77,7 +82,7 @@ func mendImage(svc *modelv1.Service, image reference.Named, fault imagetrust.Fau
 		commands = []string{"cosign sign --key KEY " + imagetrust.Pinned(image)}
 	}
 	if imagetrust.Pinned(image) == "" {
-		return append(commands, pin(svc, image)...)
+		return append(commands, pin(trust, svc, image)...)
 	}
 	return append(commands, checkImages)
 }

@@ -2,11 +2,9 @@ package swarmcheck
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/skep-project/skep/internal/featurelevel"
-	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/manager/control/display"
 	"github.com/skep-project/skep/manager/store"
@@ -16,6 +14,7 @@ import (
 // minVoters is the smallest group that keeps its quorum after the loss of one member.
 const minVoters = 3
 
+// managers prints no promotion, which would end the tasks that need a worker.
 func managers(snap *store.Snapshot) weaknesses {
 	voters := 0
 	for m := range snap.Members() {
@@ -23,31 +22,9 @@ func managers(snap *store.Snapshot) weaknesses {
 			voters++
 		}
 	}
-	missing, refs, detail := minVoters-voters, readyWorkers(snap), "the swarm has "+count(voters, "voting member")
-	switch {
-	case missing <= 0:
-		return nil
-	case len(refs) < missing:
-		return weakness(wholeSwarm, fmt.Sprintf("%s; join %s with the token", detail, count(missing, "more host")),
-			fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
-	}
-	var commands []string
-	for _, ref := range refs[:missing] {
-		commands = append(commands, "ctl node promote "+ref)
-	}
-	return weakness(wholeSwarm, detail, commands...)
-}
-
-// readyWorkers returns the refs of the nodes that could get a vote.
-func readyWorkers(snap *store.Snapshot) (refs []string) {
-	for n := range snap.Nodes() {
-		x, _ := id.FromBytes(n.GetId()) // the store has validated it
-		if n.GetStatus().GetState() == modelv1.NodeState_NODE_STATE_READY && n.GetRole() == modelv1.Role_ROLE_WORKER && snap.MemberByNode(x) == nil {
-			refs = append(refs, display.NodeRef(n))
-		}
-	}
-	slices.Sort(refs)
-	return refs
+	missing := minVoters - voters
+	return weakIf(missing > 0, fmt.Sprintf("the swarm has %s; join %s with the token, or promote workers that no service needs", count(voters, "voting member"), count(missing, "more host")),
+		fmt.Sprintf("ctl swarm token create --role manager --uses %d", missing))
 }
 
 func encryption(snap *store.Snapshot) weaknesses {
@@ -75,7 +52,7 @@ func addressCheck(snap *store.Snapshot) (found weaknesses) {
 }
 
 // limitSockets is the command that gives all sockets of a node the role discovery.
-const limitSockets = `sed -i -E 's/role=[a-z]+/role=discovery/g' /etc/default/skep && systemctl restart skep`
+const limitSockets = `sed -i -E 's/role=[A-Za-z]+/role=discovery/g' /etc/default/skep && systemctl restart skep`
 
 // dockerSockets leaves out the role discovery, which is made for such sockets.
 func dockerSockets(snap *store.Snapshot) (found weaknesses) {

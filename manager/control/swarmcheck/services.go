@@ -7,8 +7,10 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/servicemode"
 	"github.com/skep-project/skep/internal/shell"
 	"github.com/skep-project/skep/internal/volumespec"
+	"github.com/skep-project/skep/manager/control/lookup"
 	"github.com/skep-project/skep/manager/store"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -17,22 +19,41 @@ import (
 // followed by its value; nil if no flags can.
 type templateCheck func(*modelv1.TaskTemplate) (detail string, flags []string)
 
-// eachService returns the check of the target revision of each service.
+// eachService returns the check of each revision that a service can run.
 func eachService(check templateCheck) func(*store.Snapshot) weaknesses {
 	return func(snap *store.Snapshot) (found weaknesses) {
 		for svc := range snap.Services() {
 			x, _ := id.FromBytes(svc.GetId()) // the store has validated it
-			if detail, flags := check(snap.Revision(x, svc.GetTarget()).GetTemplate()); detail != "" && !svc.GetRemoving() {
-				found = append(found, weakness(svc.GetSpec().GetName(), detail, update(svc, flags...)...)...)
+			for i, number := range lookup.LiveRevisions(snap, svc) {
+				if detail, flags := check(snap.Revision(x, number).GetTemplate()); detail != "" && !svc.GetRemoving() {
+					found = append(found, serviceWeakness(svc, i == 0, detail, update(svc, flags...))...)
+					break
+				}
 			}
 		}
 		return found
 	}
 }
 
-// update returns the command that changes a service. It returns none without flags, or if a terminal could not show one.
+// serviceWeakness returns a weakness of a service. Only one of its target has commands, because others would undo an update.
+func serviceWeakness(svc *modelv1.Service, ofTarget bool, detail string, commands []string) weaknesses {
+	switch {
+	case !ofTarget:
+		detail, commands = detail+", until its update has completed", nil
+	case runsAtUpdate(svc):
+		detail += "; change it with its next run, because each update starts one"
+	}
+	return weakness(svc.GetSpec().GetName(), detail, commands...)
+}
+
+func runsAtUpdate(svc *modelv1.Service) bool {
+	return servicemode.IsJob(svc.GetSpec()) && svc.GetSpec().GetSchedule() == nil
+}
+
+// update returns the command that changes a service. It returns none without flags, if it would run a job, or if a terminal could
+// not show it.
 func update(svc *modelv1.Service, flags ...string) []string {
-	if len(flags) == 0 || slices.ContainsFunc(flags, func(word string) bool { return !shell.IsVisible(word) }) {
+	if len(flags) == 0 || runsAtUpdate(svc) || slices.ContainsFunc(flags, func(word string) bool { return !shell.IsVisible(word) }) {
 		return nil
 	}
 	words := []string{"ctl service update"}

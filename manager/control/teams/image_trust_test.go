@@ -14,8 +14,11 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skep-project/skep/internal/imagetrust"
+	"github.com/skep-project/skep/internal/imagetrust/imagetrusttest"
+	"github.com/skep-project/skep/internal/taskstate"
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/swarmtest"
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -42,7 +45,10 @@ func (r *registries) ask(ctx context.Context) error {
 func (w *world) useRegistries(r *registries) {
 	cfg := w.Config(w.volumes.Call)
 	cfg.ResolveImage = func(ctx context.Context, image string, _ *modelv1.RegistryAuth) (string, error) {
-		return pinned(image), r.ask(ctx)
+		if err := r.ask(ctx); err != nil {
+			return "", err
+		}
+		return pinned(image), nil
 	}
 	cfg.FindImage = func(ctx context.Context, _ reference.Canonical, _ *modelv1.RegistryAuth, _ bool) ([]imagetrust.Signature, error) {
 		return nil, r.ask(ctx)
@@ -109,6 +115,7 @@ func TestOnlyANewImageNeedsTheRegistry(t *testing.T) {
 		if w.run(); away.asked > 0 || len(w.nodesOf("web")) != 1 || w.imageOf("web") != pinned("example.com/shop/web:1") {
 			w.Errorf("%s runs on %v after %d questions, want the first image with its digest without any", w.imageOf("web"), w.nodesOf("web"), away.asked)
 		}
+		w.must(nil, w.Update("web", toImage("example.com/shop/web:1"))) // a client that sends its own settings again
 		began, next := time.Now(), pinned("example.com/shop/web:3")
 		w.WantRefusal(w.Update("web", toImage(next)), errdefs.IsFailedPrecondition, "registry example.com has not answered within 10s", "ctl image trust add example.com/shop/web@sha256:")
 		if took := time.Since(began); took > 10*time.Second {
@@ -136,6 +143,61 @@ func TestRulesStopNoTaskAndAProofReplacesNone(t *testing.T) {
 		if w.run(); len(w.nodesOf("web")) != 3 || w.View("web").GetService().GetTarget() != 1 {
 			w.Errorf("got %v, want 3 tasks of the first revision", w.View("web"))
 		}
+	})
+}
+
+func TestRulesThatWarnChangeNoImage(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.enforceShop()
+	w.must(w.changeTrust("enforce: false"))
+	if w.must(w.service(w.Server, "web", withImage("example.com/shop/web:dev"))); w.imageOf("web") != "example.com/shop/web:dev" {
+		t.Errorf("the image is %s, want the tag of the request", w.imageOf("web"))
+	}
+}
+
+// failTasks lets the next n tasks of a revision fail.
+func (w *world) failTasks(revision uint64, n int) {
+	for range 10 {
+		w.Settle(func(t *store.Task) *modelv1.TaskStatus {
+			if t.Revision != revision || t.Desired != taskstate.Running || n == 0 {
+				return &modelv1.TaskStatus{State: taskstate.Running}
+			}
+			n--
+			return &modelv1.TaskStatus{State: taskstate.Failed}
+		})
+		w.Pass(6 * time.Second)
+	}
+}
+
+func TestAChangeThatDoesNotDoWhatItSeemsToGetsAWarning(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.enforceShop()
+	key, err := imagetrust.DecodeKey(imagetrusttest.Key(t, "p256"))
+	w.must(key, err)
+	w.must(w.UpdateImageTrust(w.Ctx(), &controlv1.UpdateImageTrustRequest{RequestId: swarmtest.NewRequestID(), Change: &controlv1.UpdateImageTrustRequest_Add{
+		Add: &modelv1.ImageRule{Pattern: "example.com/shop/eu/*", Signers: []*modelv1.ImageSigner{{Name: "eu.pub", PublicKey: key}}},
+	}}))
+	for _, tt := range [][2]string{{"add", "keeps its signers: eu.pub"}, {"remove", "now need no signature, because rule example.com/shop/* applies"}} {
+		resp, err := w.changeTrust(`%s {pattern: "example.com/shop/eu/*"}`, tt[0])
+		if w.must(resp, err); !strings.Contains(strings.Join(resp.GetWarnings(), ""), tt[1]) {
+			t.Errorf("%s: warnings %q, want %q", tt[0], resp.GetWarnings(), tt[1])
+		}
+	}
+}
+
+func TestTheImageOfAnAutomaticRollbackCountsAsOneOfItsService(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(w *world) {
+		w.enforceShop()
+		w.must(w.changeTrust(`add {pattern: "example.com/old/*"}`))
+		w.must(w.service(w.Server, "web", withImage("example.com/old/web:1")))
+		w.run()
+		w.must(nil, w.Update("web", toImage("example.com/shop/web:2")))
+		w.failTasks(2, 1) // the update pauses, and the next task runs
+		_, err := w.changeTrust(`remove {pattern: "example.com/old/*"}`)
+		w.WantRefusal(err, errdefs.IsFailedPrecondition, "web", "--force")
 	})
 }
 

@@ -86,6 +86,7 @@ func TestEachConflictRefusesPrivateUsersButNotTheirDefault(t *testing.T) {
 		"the network of the host":           `networks {ref: "host"}`,
 		"a device":                          container(`devices {source: "/dev/fuse"}`),
 		"the capability IPC_LOCK":           container(`cap_add: "ipc_lock"`),
+		"the capability ALL":                container(`cap_add: "ALL"`),
 		"the sysctl kernel.domainname":      container(`sysctls {key: "kernel.domainname" value: "example.com"}`),
 		"shared propagation":                container(`mounts {type: MOUNT_TYPE_BIND source: "/mnt" target: "/mnt" propagation: "rshared"}`),
 		"the socket of the daemon":          container(`mounts {type: MOUNT_TYPE_BIND source: "/run/skep/" target: "/run/skep"}`),
