@@ -75,14 +75,23 @@ func startAmongMany(ctx context.Context, c controlv1.ControlClient, n int) (time
 
 // startService creates a service of n containers on the workers, and returns the time until some of them run.
 func startService(ctx context.Context, c controlv1.ControlClient, name string, n, running int) (time.Duration, error) {
+	return createAndAwait(ctx, c, sleepers(name, n), running)
+}
+
+// sleepers returns the request for a service of n containers on the workers.
+func sleepers(name string, n int) *controlv1.CreateServiceRequest {
 	tpl := template("")
 	tpl.Container.Args, tpl.Container.StopGracePeriod = []string{"sleep", "1000000"}, int64(time.Second)
 	tpl.Placement = &modelv1.Placement{Constraints: []string{"node.role==worker"}}
+	return &controlv1.CreateServiceRequest{RequestId: fleets.RequestID(), Spec: spec(name, n), Template: tpl}
+}
+
+func createAndAwait(ctx context.Context, c controlv1.ControlClient, req *controlv1.CreateServiceRequest, running int) (time.Duration, error) {
 	began := time.Now()
-	if _, err := c.CreateService(ctx, &controlv1.CreateServiceRequest{RequestId: fleets.RequestID(), Spec: spec(name, n), Template: tpl}); err != nil {
+	if _, err := c.CreateService(ctx, req); err != nil {
 		return 0, err
 	}
-	return untilAt(ctx, c, name, began, func(v *controlv1.ServiceView) bool { return v.GetRunning() >= uint64(running) }) //nolint:gosec // not negative
+	return untilAt(ctx, c, req.GetSpec().GetName(), began, func(v *controlv1.ServiceView) bool { return v.GetRunning() >= uint64(running) }) //nolint:gosec // not negative
 }
 
 // started creates a service of n containers on the workers and removes it.
@@ -91,17 +100,22 @@ func started(ctx context.Context, c controlv1.ControlClient, name string, n int)
 		return 0, 0, err
 	}
 	began := time.Now()
+	err = removeLastService(ctx, c, name)
+	return up, time.Since(began), err
+}
+
+// removeLastService removes a service, and waits until the swarm has none.
+func removeLastService(ctx context.Context, c controlv1.ControlClient, name string) error {
 	if _, err := c.RemoveService(ctx, &controlv1.RemoveServiceRequest{RequestId: fleets.RequestID(), Ref: name}); err != nil {
-		return 0, 0, err
+		return err
 	}
-	err = fleets.Until(ctx, 2*time.Minute, func(ctx context.Context) error {
+	return fleets.Until(ctx, 2*time.Minute, func(ctx context.Context) error {
 		resp, err := c.ListServices(ctx, &controlv1.ListServicesRequest{})
 		if err == nil && len(resp.GetServices()) > 0 {
 			err = fmt.Errorf("service %s is still there", name)
 		}
 		return err
 	})
-	return up, time.Since(began), err
 }
 
 // throughClients starts n containers at once on each host through its containerd, twice. It returns the time until all run,

@@ -85,6 +85,8 @@ var scenarios = []scenario{
 	{name: "containers", managers: 1, agents: 2, replicas: 100, kind: labHosts, setup: hosts, measure: containers, rows: map[string]target{
 		"all running": none, "containerd's own client": none, "against containerd's own client": atMost(1.3), "scaled to 0": none,
 		oneAmongMany: none, oneAmongMany + ", containerd's own client": none, oneAmongMany + ", against containerd's own client": atMost(1.3)}},
+	{name: "userns", managers: 1, agents: 2, replicas: 20, kind: labHosts, setup: hosts, measure: privateUsers, rows: map[string]target{
+		startCPU + "host": none, startCPU + "private": none, privateAgainstHost: atMost(1.25)}},
 	{name: "logs", replicas: 100, setup: directory, measure: containerLogs, rows: map[string]target{
 		"written": none, logWriter + outputCPU: none, jsonFile + outputCPU: none, "a file" + outputCPU: none,
 		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
