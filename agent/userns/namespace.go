@@ -113,7 +113,7 @@ func CheckMapping(source, namespace string, recursive bool) error {
 	if err != nil {
 		return &os.PathError{Op: "open", Path: source, Err: err}
 	}
-	defer unix.Close(tree)
+	defer func() { _ = unix.Close(tree) }()
 	err = unix.MountSetattr(tree, "", unix.AT_EMPTY_PATH|below, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(ns.Fd())})
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.ENOSYS) { // see mount_setattr(2)
 		return ErrNoMapping
