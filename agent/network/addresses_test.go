@@ -199,8 +199,8 @@ func TestAPeerCannotLeaveThroughAnotherNodeOverIPv6(t *testing.T) {
 	}
 }
 
-// TestTheClientOfAPortCanHaveAFreeAddressOfTheNetwork has a client in a VPN with the subnet of the service's network.
-func TestTheClientOfAPortCanHaveAFreeAddressOfTheNetwork(t *testing.T) {
+// TestTheClientOfAPortCanHaveAnAddressOfTheNetwork has a client in a VPN with the subnet of the service's network.
+func TestTheClientOfAPortCanHaveAnAddressOfTheNetwork(t *testing.T) {
 	p := newPublication(t)
 	p.Networks[0].Isolated, p.ChecksAddresses = false, true
 	p.only(t, p.t2)

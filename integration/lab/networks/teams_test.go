@@ -22,7 +22,7 @@ func TestNodesSeparateTheContainersOfTeams(t *testing.T) {
 	s.Must("w2", "ip address add 10.98.0.2/24 dev eth0 && busybox httpd -p 0.0.0.0:9100 -h /tmp")
 	s.Must("w1", "ip address add 10.98.0.1/24 dev eth0")
 	s.join("w2")
-	const httpd = " --limit-memory 64M --stop-grace-period 1s alpine httpd -f -p 0.0.0.0:8080"
+	const httpd = " --userns private --limit-memory 64M --stop-grace-period 1s alpine httpd -f -p 0.0.0.0:8080"
 	s.Must("m1", "ctl network create front")
 	s.Must("m1", create+"shop_web --network name=front,alias=db,alias=shop-api --constraint node.hostname==w1"+httpd)
 	s.Must("m1", create+"bank_web --network front --publish 30080:8080 --constraint node.hostname==w2"+httpd)
