@@ -28,7 +28,10 @@ func DecodeKey(file []byte) ([]byte, error) {
 }
 
 func parseKey(der []byte) (crypto.PublicKey, error) {
-	key, _ := x509.ParsePKIXPublicKey(der) // nil after an error
+	key, err := x509.ParsePKIXPublicKey(der)
+	if err != nil {
+		return nil, errors.New("the public key is damaged, or of an unknown kind")
+	}
 	switch k := key.(type) {
 	case *rsa.PublicKey:
 		if bits := k.N.BitLen(); bits < minRSABits || bits > maxRSABits {
