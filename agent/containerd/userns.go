@@ -136,7 +136,7 @@ func checkUser(ids idmap.Map, user specs.User) error {
 }
 
 // mapMount makes the container see the owners that the files of a mount have on the disk. If the file system cannot map them,
-// the files of a read-only mount belong to nobody. A writable one is refused, because the next task has other ids.
+// the files of a read-only mount have the overflow id, 65534. A writable one is refused, because the next task has other ids.
 func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
 	if m.Type == "proc" && c.spec.Exclusive {
 		*m = specs.Mount{Type: "bind", Source: c.procDir(c.ContainerID()), Destination: m.Destination, Options: []string{"bind", "rprivate", "nosuid", "nodev", "noexec"}}

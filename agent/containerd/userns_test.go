@@ -200,7 +200,7 @@ func unmappedMounts(t *testing.T, th *testHost) {
 	}
 	tmpl.Container.Mounts[0].BindRecursion = modelv1.BindRecursion_BIND_RECURSION_UNSPECIFIED
 	if _, got := th.run(tmpl); got != "65534\n" {
-		t.Errorf("a read-only mount: got the owner %q, want nobody", got)
+		t.Errorf("a read-only mount: got the owner %q, want the overflow id 65534", got)
 	}
 }
 

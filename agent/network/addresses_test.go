@@ -87,7 +87,7 @@ func TestANodeCannotUseTheAddressOfAnotherNodesContainer(t *testing.T) {
 			})
 		}
 	}
-	p.Tasks = append(honest, unplaced) //nolint:gocritic // the managers place the task
+	p.Tasks = slices.Concat(honest, []*dispatchv1.NetworkTask{unplaced}) // the managers place the task
 	p.apply(5, p.h1)
 	for server, client := range inBothFamilies("10.0.1.11", "10.0.1.99") {
 		expect(t, thieves["10.0.1.99"], server, "c1 saw "+client)

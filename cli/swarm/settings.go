@@ -115,7 +115,7 @@ var settings = []setting{
 	{"data-path-mtu", "limit the packets of networks between hosts to `BYTES`, at least 1280, if the path between them loses larger ones (0: the MTU of the hosts)", "0", setDataPathMTU},
 	{"default-network", "isolated or host: the network of new services without --network; isolated reaches the outside, but no other container", "isolated", setDefaultNetwork},
 	{"container-defaults", "give new services this `VERSION` of the defaults of containers: with 2, the latest, programs such as sudo gain privileges, as in Docker; with 1 they do not", "latest", setContainerDefaults},
-	{"default-userns", "give new services the users `MODE`, host or private; with private, the root of a container is nobody on its node", "host", func(s *modelv1.ClusterSpec, text string) error {
+	{"default-userns", "give new services the user namespace `MODE`, host or private; with private, the root of a container is an unprivileged user on its node", "host", func(s *modelv1.ClusterSpec, text string) error {
 		s.DefaultUserns = containerspec.UsernsModes[text]
 		return want(s.GetDefaultUserns() != modelv1.Userns_USERNS_UNSPECIFIED, "host or private")
 	}},

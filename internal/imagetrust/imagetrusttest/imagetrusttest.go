@@ -1,7 +1,7 @@
 // Package imagetrusttest has a registry with images that the real cosign 2 and 3 have signed. [NewRegistry] returns it.
 //
 // Each repository has one image, with the tag "1". Its name says how that was signed: see repositories in record_test.go, which
-// also makes the data anew.
+// also regenerates the data.
 package imagetrusttest
 
 import (

@@ -28,7 +28,7 @@ import (
 )
 
 var (
-	cosign2 = flag.String("cosign2", "", "the `program` cosign 2; with -cosign3, the test makes its data anew")
+	cosign2 = flag.String("cosign2", "", "the `program` cosign 2; with -cosign3, the test regenerates its data")
 	cosign3 = flag.String("cosign3", "", "the `program` cosign 3")
 )
 
