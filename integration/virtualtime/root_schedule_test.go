@@ -97,6 +97,33 @@ func TestASwarmWithAMonthlyRootRotationLivesThreeYearsWithoutAnAdmin(t *testing.
 	})
 }
 
+func TestARootIsAFindingAfterAYearUntilItsCommandHasRun(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		m := c.managers(1, &modelv1.ClusterSpec{ManagerCertExpiry: int64(3 * month)})[0]
+		wantCommands := func(want ...string) {
+			t.Helper()
+			checks := must(m.control().CheckSwarm(t.Context(), &controlv1.CheckSwarmRequest{})).GetChecks()
+			var got []string
+			for _, x := range checks[slices.IndexFunc(checks, func(c *controlv1.SwarmCheck) bool { return c.GetName() == "old-root" })].GetWeaknesses() {
+				got = append(got, x.GetCommands()...)
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("got the commands %q, want %q", got, want)
+			}
+		}
+		for range 12 {
+			m.stayOff(month)
+		}
+		wantCommands()
+		m.stayOff(month)
+		wantCommands("ctl swarm rotate root")
+		if result := c.jobWith(m.user(jobContext, modelv1.UserRole_USER_ROLE_ADMIN, month)).rotate(nil, unharmed); result.ExitCode != 0 {
+			t.Fatalf("the rotation ends with %+v", result)
+		}
+		wantCommands()
+	})
+}
+
 func TestAScheduledRotationKeepsItsPolicyAndGetsABackupWhileItWaits(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		m := c.managers(1, nil)[0]

@@ -2,7 +2,14 @@
 
 package upgrade
 
-import "testing"
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/skep-project/skep/integration/internal/cluster"
+)
 
 // TestARunningSwarmIsUpgradedHostByHost upgrades a swarm of each released version, at the same time, because
 // most of the test waits. It upgrades the managers, with leaders of each
@@ -67,11 +74,15 @@ func upgrade(s *swarm) {
 		s.checkNetworks()
 	}
 	s.install(newVersion, "m2")
-	s.install(newVersion, "w1")
+	const raiseLevel = "ctl swarm update --feature-level latest"
+	s.awaitAddressCheck("ctl machine upgrade w1;" + raiseLevel + ";")
+	s.install(newVersion, "w1") // these hosts have no ssh; the suite machine runs that command
 	s.checkWrites("forward-again")
 	s.checkContainers(containers)
 
-	s.mustRun(s.member("m1"), "ctl swarm update --feature-level latest")
+	s.awaitAddressCheck(raiseLevel + ";")
+	s.mustRun(s.member("m1"), raiseLevel)
+	s.awaitAddressCheck("")
 	s.checkWrites("feature-level-raised")
 	if s.from.hasLatestLevel() {
 		s.install(oldVersion, "m2")
@@ -89,4 +100,17 @@ func upgrade(s *swarm) {
 	}
 	s.finishUpdate(updated, outdated)
 	s.checkReleasedDrain("w2")
+}
+
+// awaitAddressCheck waits until "ctl swarm check" prints these commands for its finding address-check.
+func (s *swarm) awaitAddressCheck(want string) {
+	s.Helper()
+	const check = `ctl swarm check --format '{{range .Findings}}{{if eq .Name "address-check"}}{{range .Objects}}{{range .Commands}}{{.}};{{end}}{{end}}{{end}}{{end}}'`
+	s.must(cluster.Until(s.Context(), waitLimit, func(ctx context.Context) error {
+		r, err := s.member("m1").Shell(ctx, check) // other findings remain
+		if err == nil && (strings.TrimSpace(r.Stdout) != want || r.Stderr != "") {
+			err = fmt.Errorf("the commands of address-check are %q, want %q; %s", r.Stdout, want, r.Stderr)
+		}
+		return err
+	}))
 }

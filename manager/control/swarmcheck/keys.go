@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
@@ -66,14 +67,15 @@ func oldRoot(snap *store.Snapshot) weaknesses {
 	if err != nil { // no manager runs with such a root
 		return nil
 	}
-	command := "ctl swarm rotate root"
+	// A root of the swarm is valid as early as the one before it, so only its end shows its age.
+	command, created := "ctl swarm rotate root", signing.NotAfter.Add(-ca.RootLifetime)
 	switch {
 	case len(root.GetExternal()) > 0:
-		command = "ctl swarm ca --rotate --ca-cert FILE --external-ca protocol=cfssl,url=URL"
+		command, created = "ctl swarm ca --rotate --ca-cert FILE --external-ca protocol=cfssl,url=URL", signing.NotBefore
 	case root.GetGiven():
-		command = "ctl swarm ca --rotate --ca-cert FILE --ca-key FILE"
+		command, created = "ctl swarm ca --rotate --ca-cert FILE --ca-key FILE", signing.NotBefore
 	}
-	age := snap.Now().Sub(signing.NotBefore)
+	age := snap.Now().Sub(created)
 	return weakIf(age > maxRootAge, "the root CA is "+display.Duration(age)+" old", command)
 }
 
