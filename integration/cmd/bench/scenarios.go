@@ -87,6 +87,8 @@ var scenarios = []scenario{
 		oneAmongMany: none, oneAmongMany + ", containerd's own client": none, oneAmongMany + ", against containerd's own client": atMost(1.3)}},
 	{name: "userns", managers: 1, agents: 2, replicas: 20, kind: labHosts, setup: hosts, measure: privateUsers, rows: map[string]target{
 		startCPU + "host": none, startCPU + "private": none, privateAgainstHost: atMost(1.25)}},
+	{name: "address-check", managers: 1, agents: 2, kind: labHosts, setup: hosts, measure: addressCheck, rows: map[string]target{
+		checkedRequests: none, uncheckedRequests: none, addressCheckCost: atMost(1.05)}},
 	{name: "logs", replicas: 100, setup: directory, measure: containerLogs, rows: map[string]target{
 		"written": none, logWriter + outputCPU: none, jsonFile + outputCPU: none, "a file" + outputCPU: none,
 		logWriter + " against " + jsonFile: atMost(1), logWriter + " against a file": none, "memory of the log writer": atMost(20), "memory of the log writer, quiet containers": atMost(20)}},
