@@ -29,6 +29,7 @@ T=120 n=$a must 'creates a network with IPv6 and a container on each node' "ctl 
 	ctl service create -q --name asker --network dual --constraint node.hostname==vm$a alpine sleep 1d"
 n=$a must 'they reach each other over IPv6' "address=\$(ctl network inspect -f '{{range .Containers}}{{if eq .Name \"six.1\"}}{{.IPv6Address}}{{end}}{{end}}' dual) &&
 	ctl exec asker.1 timeout 10 wget -q -O - http://[\${address%/*}]/passwd | grep -q root"
+. ./addresses.sh
 n=$a must 'runs a server with a large file' "truncate -s 100M /srv/t/large && ctl service create -q --name files --network shop --constraint node.hostname==vm$a \
 	--stop-grace-period 2s --mount type=bind,source=/srv/t,target=/srv,readonly alpine httpd -f -p 80 -h /srv"
 T=300 n=$a must 'a container on the other node reads it' "began=\$(date +%s%N); ctl exec client.1 wget -q -O /dev/null http://files/large &&

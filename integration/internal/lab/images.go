@@ -38,6 +38,11 @@ func (r *Registry) PushImages(ctx context.Context, names ...string) error {
 	return eachImage(ctx, names, func(image v1.Image, refs []string) error { return r.push(ctx, image, refs...) })
 }
 
+// PushImagesTo is like [Lab.PushImages] for another registry, which has no login and no TLS.
+func PushImagesTo(ctx context.Context, address string, names ...string) error {
+	return (&Registry{&registryServer{address: address}}).PushImages(ctx, names...)
+}
+
 // BuildImages downloads what PushImages needs for these images.
 func BuildImages(ctx context.Context, names ...string) error {
 	return eachImage(ctx, names, func(v1.Image, []string) error { return nil })
