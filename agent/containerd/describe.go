@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go/features"
 
+	"github.com/skep-project/skep/internal/selinux"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -35,6 +36,7 @@ func (r *Runtime) Describe(ctx context.Context) (*modelv1.NodeDescription, error
 			Generic:     r.cfg.GenericResources,
 		},
 		Devices: r.devices.List(),
+		Selinux: selinux.Enabled(),
 	}
 	ctx = r.withNamespace(ctx)
 	if d.Runtime, err = r.versions(ctx); err == nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/durable"
 	"github.com/skep-project/skep/internal/nftversion"
+	"github.com/skep-project/skep/internal/selinux"
 	"github.com/skep-project/skep/internal/version"
 	"github.com/skep-project/skep/packaging"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
@@ -139,6 +140,9 @@ func install(ctx context.Context, s *iostreams.Streams, app *cli.App, o options)
 	}
 	if err := nftversion.CheckProgram(ctx); err != nil {
 		s.Warn(err.Error() + "; until then, this host runs only services with --network host")
+	}
+	if selinux.Enabled() {
+		s.Warn("SELinux " + selinux.Notice)
 	}
 	if o.noStart {
 		return s.Println("Installed %s. To start its daemon: systemctl restart skep", version.Version)

@@ -13,6 +13,7 @@ import (
 	"github.com/skep-project/skep/cli/conn"
 	"github.com/skep-project/skep/cli/formatter"
 	"github.com/skep-project/skep/cli/iostreams"
+	"github.com/skep-project/skep/internal/selinux"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
@@ -140,6 +141,9 @@ func pretty(resp inspected, now time.Time) *formatter.Details {
 	det.Field("Runtime", d.GetRuntime())
 	if fault := d.GetUsernsFault(); fault != "" {
 		det.Field("Private Users", "not possible: "+fault)
+	}
+	if d.GetSelinux() {
+		det.Field("SELinux", selinux.Notice)
 	}
 	det.Field("FIPS 140-3", formatter.FIPS(d.GetFips(), ""))
 	det.Items("Engine Labels", formatter.Labels(d.GetEngineLabels()))

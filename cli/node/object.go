@@ -59,6 +59,8 @@ type engine struct {
 	Runtime       string `json:",omitempty"`
 	// UsernsFault is the reason why the node cannot run containers with private users.
 	UsernsFault string `json:",omitempty"`
+	// SELinux is true on a host with SELinux, which does not confine the containers.
+	SELinux bool `json:",omitempty"`
 	// FIPS reports whether the daemon runs in FIPS 140-3 mode.
 	FIPS   bool              `json:",omitempty"`
 	Labels map[string]string `json:",omitempty"`
@@ -120,7 +122,7 @@ func newDescription(d *modelv1.NodeDescription, roots [][]byte) description {
 		Hostname:  d.GetHostname(),
 		Platform:  platform{Architecture: d.GetArchitecture(), OS: d.GetOs()},
 		Resources: newResources(d),
-		Engine:    engine{EngineVersion: d.GetVersion(), Runtime: d.GetRuntime(), UsernsFault: d.GetUsernsFault(), Labels: d.GetEngineLabels(), FIPS: d.GetFips()},
+		Engine:    engine{EngineVersion: d.GetVersion(), Runtime: d.GetRuntime(), UsernsFault: d.GetUsernsFault(), SELinux: d.GetSelinux(), Labels: d.GetEngineLabels(), FIPS: d.GetFips()},
 		TLSInfo:   newTLSInfo(roots),
 	}
 }

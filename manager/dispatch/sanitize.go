@@ -89,7 +89,7 @@ func sanitizeDescription(d *modelv1.NodeDescription) *modelv1.NodeDescription {
 		WireguardNextKey: d.GetWireguardNextKey()[:min(maxDigest, len(d.GetWireguardNextKey()))],
 		FeatureLevel:     d.GetFeatureLevel(), Trusts: d.GetTrusts()[:min(maxDigest, len(d.GetTrusts()))],
 		History: d.GetHistory()[:min(maxDigest, len(d.GetHistory()))], PromotionFault: rpc.OneLine(d.GetPromotionFault(), maxReason),
-		Addresses: sanitizeAddresses(d.GetAddresses()), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason),
+		Addresses: sanitizeAddresses(d.GetAddresses()), UsernsFault: rpc.OneLine(d.GetUsernsFault(), maxReason), Selinux: d.GetSelinux(),
 	}
 	for _, s := range d.GetDockerSockets()[:min(maxSockets, len(d.GetDockerSockets()))] {
 		out.DockerSockets = append(out.DockerSockets, &modelv1.DockerSocket{Path: rpc.OneLine(s.GetPath(), maxName), Role: s.GetRole()})

@@ -50,7 +50,7 @@ func (agg *aggregator) storable(snap *store.Snapshot, node id.ID, desc *modelv1.
 		return desc
 	}
 	known := proto.CloneOf(desc)
-	known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets = "", nil, "", nil
+	known.PromotionFault, known.Addresses, known.UsernsFault, known.DockerSockets, known.Selinux = "", nil, "", nil, false
 	if !proto.Equal(known, desc) {
 		agg.withheld[node] = desc
 	}

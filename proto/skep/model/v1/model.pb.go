@@ -4117,6 +4117,8 @@ type NodeDescription struct {
 	UsernsFault string `protobuf:"bytes,29,opt,name=userns_fault,json=usernsFault,proto3" json:"userns_fault,omitempty"`
 	// The sockets at which the daemon serves Docker's API. At most 64. Written from feature level 4.
 	DockerSockets []*DockerSocket `protobuf:"bytes,30,rep,name=docker_sockets,json=dockerSockets,proto3" json:"docker_sockets,omitempty"`
+	// The host has SELinux, which does not confine the containers. Written from feature level 4.
+	Selinux       bool `protobuf:"varint,31,opt,name=selinux,proto3" json:"selinux,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4324,6 +4326,13 @@ func (x *NodeDescription) GetDockerSockets() []*DockerSocket {
 		return x.DockerSockets
 	}
 	return nil
+}
+
+func (x *NodeDescription) GetSelinux() bool {
+	if x != nil {
+		return x.Selinux
+	}
+	return false
 }
 
 // A DockerSocket gives its role to every program that can open it.
@@ -8548,7 +8557,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\awitness\x18\x05 \x01(\bR\awitness\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc7\b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\b\n" +
 	"\x0fNodeDescription\x12\x1a\n" +
 	"\bhostname\x18\x01 \x01(\tR\bhostname\x12\x0e\n" +
 	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
@@ -8575,7 +8584,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x0fpromotion_fault\x18\x1b \x01(\tR\x0epromotionFault\x12\x1c\n" +
 	"\taddresses\x18\x1c \x03(\tR\taddresses\x12!\n" +
 	"\fuserns_fault\x18\x1d \x01(\tR\vusernsFault\x12B\n" +
-	"\x0edocker_sockets\x18\x1e \x03(\v2\x1b.skep.model.v1.DockerSocketR\rdockerSockets\x1a?\n" +
+	"\x0edocker_sockets\x18\x1e \x03(\v2\x1b.skep.model.v1.DockerSocketR\rdockerSockets\x12\x18\n" +
+	"\aselinux\x18\x1f \x01(\bR\aselinux\x1a?\n" +
 	"\x11EngineLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
