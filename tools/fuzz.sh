@@ -14,7 +14,7 @@ targets() {
 }
 
 packages() {
-	grep -rlE '^func Fuzz[A-Z]' --include='*_test.go' . | xargs -n 1 dirname | sort -u
+	grep -rlE '^func Fuzz[A-Z]' --include='*_test.go' --exclude-dir=tools . | xargs -n 1 dirname | sort -u
 }
 
 case ${1:-} in

@@ -1,4 +1,5 @@
-// Package imagetrusttest has a registry with images that the real cosign 2 and 3 have signed. [NewRegistry] returns it.
+// Package imagetrusttest has a registry with images that the real cosign 2 and 3 have signed with keys, and others
+// with the signatures of identities. [NewRegistry] returns it.
 //
 // Each repository has one image, with the tag "1". Its name says how that was signed: see repositories in record_test.go, which
 // also regenerates the data.
@@ -75,6 +76,7 @@ func NewRegistry(t testing.TB, referrersAPI bool) *Registry {
 			r.PutManifest(u.Repository, u.Reference, u.MediaType, []byte(u.Body))
 		}
 	}
+	r.addKeyless(referrersAPI)
 	return r
 }
 
