@@ -28,8 +28,10 @@ CFSSL   := $(call pinned,cfssl)
 GOTESTSUM := $(call pinned,gotestsum)/gotestsum
 # nfpm has a main package here, so its source is part of the hash.
 NFPM    := $(CACHE)/nfpm-$(shell cat tools/nfpm/go.mod tools/nfpm/go.sum tools/nfpm/main.go | sha256sum | cut -c1-16)/nfpm
-# The runtime as an archive for the one file.
-BUNDLE  := $(RUNTIME)/bundle-$(shell sha256sum <tools/release/main.go | cut -c1-16).zip
+# skep-verify is a part of the product with a module of its own.
+VERIFY  := $(CACHE)/verify-$(shell { cat $(filter-out %_test.go,$(wildcard tools/verify/*.*)); $(GO) env GOVERSION; } | sha256sum | cut -c1-16)/skep-verify
+# The runtime and skep-verify as an archive for the one file.
+BUNDLE  := $(RUNTIME)/bundle-$(shell { cat tools/release/main.go; echo $(notdir $(VERIFY:/skep-verify=)); } | sha256sum | cut -c1-16).zip
 # Programs that use Docker's API, and the docker command.
 CLIENTS := $(CACHE)/dockerclients-$(shell cat tools/dockerclients/go.mod tools/dockerclients/go.sum tools/dockerclients/*/*.go | sha256sum | cut -c1-16)
 DOCKERODE := $(CACHE)/dockerode-$(shell sha256sum <tools/dockerclients/dockerode/package-lock.json | cut -c1-16)
@@ -82,14 +84,14 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
 
 .PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint cross proto proto-lint proto-current \
-	mod-current unit unit-code unit-machine race race-build alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
+	mod-current unit unit-code unit-machine race race-build verify alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-root release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
 
 all: build ## build bin/ctl
 
 build static: ## build bin/ctl, one static binary
 	$(STATIC) -o bin/ctl ./cmd/ctl
 
-one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains containerd, its shim and runc
+one-file: build $(BUNDLE) ## build bin/one-file/ctl, which also contains containerd, its shim, runc and skep-verify
 	@mkdir -p bin/one-file && rm -f bin/one-file/ctl
 	cat bin/ctl $(BUNDLE) >bin/one-file/ctl && chmod 0755 bin/one-file/ctl
 
@@ -107,7 +109,8 @@ packages: ## install the Debian packages that the tests need, if they are missin
 lab-packages:
 	@tools/packages.sh $(LAB_PACKAGES)
 
-runtime: $(RUNTIME_BINS) ## build containerd, its shim, ctr and runc into bin/
+runtime: $(RUNTIME_BINS) $(VERIFY) ## build containerd, its shim, ctr, runc and skep-verify into bin/
+	@cmp -s $(VERIFY) bin/skep-verify || install -m 0755 $(VERIFY) bin/
 
 $(RUNTIME_BINS): bin/%: $(RUNTIME)/.done
 	@mkdir -p bin
@@ -125,13 +128,17 @@ $(RUNTIME)/.done:
 		github.com/opencontainers/runc
 	@touch $@
 
+$(VERIFY):
+	@echo "building skep-verify (once; about a minute)"
+	$(LESS_GC) $(PRODUCT) $(GO) build -C tools/verify -trimpath -buildvcs=false -ldflags '-s -w' -o $@ .
+
 # Its runc is static, because the one file runs on any distribution.
-$(BUNDLE): $(RUNTIME)/.done
+$(BUNDLE): $(RUNTIME)/.done $(VERIFY)
 	@tools/packages.sh $(BUILD_PACKAGES)
 	@echo "building a static runc and packing the runtime (once; about a minute)"
 	CGO_ENABLED=1 $(GO) build -C tools/runtime -trimpath -tags seccomp,netgo,osusergo -o $(RUNTIME)/static/ \
 		-ldflags '-s -w -linkmode external -extldflags "-static -Wl,--build-id=none"' github.com/opencontainers/runc
-	CGO_ENABLED=0 $(GO) run -C tools/release . $@ $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc
+	CGO_ENABLED=0 $(GO) run -C tools/release . $@ $(RUNTIME)/containerd $(RUNTIME)/containerd-shim-runc-v2 $(RUNTIME)/static/runc $(VERIFY)
 
 $(LINT):
 	@echo "building golangci-lint (once; about two minutes)"
@@ -200,7 +207,7 @@ SOURCE_CHECKS := lint proto-lint proto-current mod-current
 
 # Tests on lab hosts mostly wait. In their pauses, these phases use the processors, at a lower priority. They can stand still
 # for seconds, so none of them may depend on the wall clock.
-BACKGROUND_PHASES := race-build $(SOURCE_CHECKS) alerts sim virtualtime cross
+BACKGROUND_PHASES := race-build $(SOURCE_CHECKS) verify alerts sim virtualtime cross
 FOREGROUND_PHASES := lab-test cli security soak-short bench-short unit-machine browser
 # These run alone: they use all processors, and the managers of "quorum" have to be fast enough for its writers.
 LAST_PHASES       := released fuzz-short unit-code quorum
@@ -224,7 +231,7 @@ changed: $(GOTESTSUM) ## check all sources, and test the packages that differ fr
 
 # The tests of these packages use containerd, other programs or features of the kernel, so they run each time. Go reuses
 # the results of all others until their code or the files that they read change. internal/arch checks the list.
-RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/userns agent/volume cli/browser cli/daemon cli/dockerapi cli/install cli/keys cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/imagetrust/imagetrusttest internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy manager/backup manager/consensus node packaging
+RUN_EACH_TIME := agent/containerd agent/detached agent/guard agent/logs agent/network agent/userns agent/volume cli/browser cli/daemon cli/dockerapi cli/install cli/keys cli/lab cli/machine cli/registry cli/ui internal/bundle internal/durable internal/imagetrust/imagetrusttest internal/nftversion internal/release internal/report internal/rpc internal/subprocess internal/tarcopy internal/verifier manager/backup manager/consensus node packaging
 
 # These packages below an entry of RUN_EACH_TIME only compute, so Go reuses their results, too.
 REUSED := agent/network/names agent/network/overlay agent/network/plan agent/network/state node/metrics
@@ -292,14 +299,18 @@ sim: $(GOTESTSUM) ## the seeded simulator
 virtualtime: $(GOTESTSUM) ## whole nodes with the virtual time of testing/synctest
 	$(call phase,virtualtime,$(LESS_GC) $(call gotest,virtualtime) ./integration/virtualtime/...)
 
-cli: build $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) ## scripts that run ctl, most with real daemons
-	$(call phase,cli,PATH="$$PATH:$(dir $(DOCKER))" SKEP_CFSSL=$(CFSSL) $(call gotest,cli) -count=1 ./integration/cli/...)
+cli: build $(GOTESTSUM) $(CFSSL)/.done $(DOCKER) $(VERIFY) ## scripts that run ctl, most with real daemons
+	$(call phase,cli,PATH="$(dir $(VERIFY)):$$PATH:$(dir $(DOCKER))" SKEP_CFSSL=$(CFSSL) $(call gotest,cli) -count=1 ./integration/cli/...)
 
 released: $(GOTESTSUM) ## data and clients of the released versions still work
 	$(call phase,released,$(call gotest,released) -count=1 ./integration/released/...)
 
 security: $(GOTESTSUM) ## attacks on a swarm of real processes
 	$(call phase,security,$(call gotest,security) -count=1 ./integration/security/...)
+
+verify: $(LINT) ## the linter, tests and fuzz target of skep-verify
+	$(call phase,skep-verify,(cd tools/verify && $(GO) mod tidy -diff && export $(PRODUCT) && $(LINT) run --allow-serial-runners && \
+		$(GO) test -vet=off -ldflags=-w . && ../fuzz.sh $(FUZZES)x))
 
 alerts: $(PROMTOOL) ## the alerting rules for Prometheus
 	$(call phase,alerts,$(PROMTOOL) test rules packaging/alerts_test.yml)
@@ -352,7 +363,7 @@ vm-test-%: lab-packages deb one-file
 	@mkdir -p $(VM) && $(PRODUCT) $(GO) build -o $(VM)/registry ./integration/vm/registry
 	integration/vm/image.sh $(VM) $* "$$(ls -t bin/skep_*.deb | head -n 1)" bin/one-file/ctl
 	cd $(VM) && { ./machine.sh net down 2>/dev/null || true; } && ./machine.sh net up && \
-		{ ./test.sh 1 && ./one-file.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
+		{ ./test.sh 1 && ./one-file.sh 1 && ./programs.sh 1 && ./network.sh 2 3; faults=$$?; ./machine.sh net down; exit $$faults; }
 
 # --- other targets ---------------------------------------------------
 
@@ -390,7 +401,11 @@ release: ## build the release of this commit into bin/release/, signed with KEY=
 release-files: $(NFPM)
 	@CACHE=$(CACHE) NFPM=$(NFPM) RUNTIME_TAGS='$(RUNTIME_TAGS)' FIPS=$(FIPS) CLIENT_SYSTEMS='$(CLIENT_SYSTEMS)' packaging/release/release.sh $(if $(PUBLIC_KEY),--unsigned-for '$(PUBLIC_KEY)',$(if $(KEY),--key $(KEY))) $(RELEASE)
 
-release-check: release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its rpm, arm64, its sources, and a second build (as root; not part of CI)
+release-check: release-check-root release-check-rpm release-check-arm64 release-check-sources release-check-rebuild ## check the release in RELEASE: its root of Sigstore, its rpm, arm64, its sources, and a second build (as root; not part of CI)
+
+release-check-root:
+	@tools/packages.sh npm=npm jq=jq
+	packaging/release/sigstore-root.sh check
 
 release-check-rpm: $(NFPM)
 	@tools/packages.sh rpm=rpm busybox=busybox-static
@@ -450,7 +465,7 @@ microbench: ## the benchmarks of each package
 	$(GO) test -run '^$$' -bench . -benchmem $(UNITS)
 
 fuzz: ## run every fuzz target for FUZZTIME
-	@tools/fuzz.sh $(FUZZTIME)
+	@tools/fuzz.sh $(FUZZTIME) && cd tools/verify && ../fuzz.sh $(FUZZTIME)
 
 fuzz-short: ## run every fuzz target FUZZES times
 	$(call phase,fuzz,$(PRODUCT) tools/fuzz.sh $(FUZZES)x)

@@ -78,7 +78,8 @@ func (m *Manager) newComponents() (r components, err error) {
 	})
 	r.control, err = control.New(control.Config{
 		Self: m.cfg.Node, DB: m.db, Group: group{a, r.membership}, Events: m.events, Users: r.authority, Roots: rootAdapter{r.authority}, Managers: identity.ManagerList,
-		SignCheckpoint: m.signCheckpoint, ResolveImage: m.cfg.ResolveImage, ImagePlatforms: m.cfg.ImagePlatforms, FindImage: m.cfg.FindImage, CallNode: r.streams.Call,
+		SignCheckpoint: m.signCheckpoint, ResolveImage: m.cfg.ResolveImage, ImagePlatforms: m.cfg.ImagePlatforms, FindImage: m.cfg.FindImage,
+		VerifyIdentities: m.cfg.VerifyIdentities, CallNode: r.streams.Call,
 		OpenNode: openNode(r.streams), RecordUse: m.auditRecorder.RecordUse, CheckRecipients: checkRecipients, DialIssuer: m.cfg.Dial,
 	})
 	return r, err

@@ -38,7 +38,7 @@ import (
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
 )
 
-// Config configures a Manager. Only Peers, Dial, ResolveImage, ImagePlatforms and FindImage are optional.
+// Config configures a Manager. Only Peers, Dial, ResolveImage, ImagePlatforms, FindImage and VerifyIdentities are optional.
 type Config struct {
 	// Dir is the directory of the log and snapshots.
 	Dir string
@@ -76,6 +76,8 @@ type Config struct {
 	ImagePlatforms control.PlatformLister
 	// FindImage asks an image's registry for its signatures. If nil, no image gets a proof.
 	FindImage control.ImageFinder
+	// VerifyIdentities verifies signatures without a key. If nil, none of them counts.
+	VerifyIdentities control.IdentityVerifier
 	// Observer receives every change of the state, so that a test can check each one. May be nil.
 	Observer store.Observer
 	// Log receives log records.

@@ -11,9 +11,11 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/skep-project/skep/internal/bundle"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
+	"github.com/skep-project/skep/internal/verifier"
 	"github.com/skep-project/skep/manager"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -172,6 +174,7 @@ func (mem *member) openManager(ctx context.Context, ms managerState) (*manager.M
 		Dir: mem.node.cfg.StateDir, Node: mem.identity.Node, Cluster: mem.identity.Cluster, Credential: mem.node.holder, Ring: ring,
 		Server: mem.node.server, Hello: mem.node.hello(), Address: mem.advertised(), Peers: ms.managerPeers(), Managers: mem.managers, Vault: mem, Dial: mem.node.cfg.Environment.dial(), Log: mem.node.cfg.Log,
 		IsRemoved: mem.isRemoved, ResolveImage: resolve, ImagePlatforms: platforms, FindImage: find, Observer: mem.node.cfg.Environment.observer(),
+		VerifyIdentities: verifier.New(bundle.Parents(mem.node.cfg.StateDir)).Verify,
 	})
 	if errors.Is(err, sealed.ErrUnknownKey) {
 		err = errors.Join(err, mem.fetchRing(ctx))

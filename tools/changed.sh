@@ -30,6 +30,7 @@ readers_of() {
 code=() tests=(./internal/arch) # which checks all sources, documents and the Makefile
 while read -r file; do
 	case $file in
+	tools/verify/*) tests+=(./internal/verifier) ;;
 	tools/runtime/*) code+=(./agent/containerd) ;;
 	tools/nfpm/* | tools/release/* | integration/vm/*.sh) tests+=(./integration/lab/deb) ;;
 	packaging/*) tests+=(./integration/lab/deb) ;;& # also a package like any other

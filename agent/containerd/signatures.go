@@ -21,8 +21,10 @@ import (
 const (
 	// bundleType begins the media type of the layer with a signature of cosign 3.
 	bundleType = "application/vnd.dev.sigstore.bundle"
-	// signatureAnnotation has the signature of a layer of cosign 2.
-	signatureAnnotation = "dev.cosignproject.cosign/signature"
+	// signatureAnnotation has the signature of a layer of cosign 2. That of an identity also has the other two.
+	signatureAnnotation   = "dev.cosignproject.cosign/signature"
+	certificateAnnotation = "dev.sigstore.cosign/certificate"
+	logEntryAnnotation    = "dev.sigstore.cosign/bundle"
 	// predicateAnnotation has the type of the statement in a bundle, in the lists of some registries.
 	predicateAnnotation = "dev.sigstore.bundle.predicateType"
 )
@@ -93,7 +95,7 @@ func (s *signatureReader) readAll(ctx context.Context, image reference.Canonical
 // readingOrder puts the referrers first that can be signatures, so that the daily reports of a scanner push none beyond the limit.
 func readingOrder(referrer imagespec.Descriptor) int {
 	kind, predicate := referrer.ArtifactType, referrer.Annotations[predicateAnnotation]
-	if (kind == "" || kind == imagespec.MediaTypeEmptyJSON || strings.HasPrefix(kind, bundleType)) && (predicate == "" || predicate == imagetrust.SignPredicate) {
+	if (kind == "" || kind == imagespec.MediaTypeEmptyJSON || strings.HasPrefix(kind, bundleType)) && (predicate == "" || imagetrust.Approves(predicate)) {
 		return 0
 	}
 	return 1
@@ -112,7 +114,10 @@ func (s *signatureReader) readManifest(ctx context.Context, desc imagespec.Descr
 		return err
 	}
 	for _, layer := range manifest.Layers {
-		one := imagetrust.Signature{Detached: layer.Annotations[signatureAnnotation], Flaw: imagetrust.Unread}
+		one := imagetrust.Signature{
+			Detached: layer.Annotations[signatureAnnotation], Certificate: layer.Annotations[certificateAnnotation], LogEntry: layer.Annotations[logEntryAnnotation],
+			Flaw: imagetrust.Unread,
+		}
 		if one.Detached == "" && !strings.HasPrefix(layer.MediaType, bundleType) {
 			continue
 		}

@@ -3,8 +3,10 @@ package containerd_test
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -99,6 +101,44 @@ func TestTheSignaturesOfBothCosignsCount(t *testing.T) {
 		}
 		if got := s.judge("two-signers", s.Digest("two-signers"), "p384", "ed25519"); !strings.HasSuffix(got, ": 2 by another signer") {
 			t.Errorf("other keys, referrers API %v: %q", referrersAPI, got)
+		}
+	}
+}
+
+func TestTheSignaturesOfIdentitiesAreReadWholeWithALogin(t *testing.T) {
+	t.Parallel()
+	runtime, _ := runtimeWithoutContainerd(t)
+	for _, referrersAPI := range []bool{false, true} {
+		registry := imagetrusttest.NewRegistry(t, referrersAPI)
+		server := httptest.NewServer(withTokens(registry))
+		t.Cleanup(server.Close)
+		host := strings.TrimPrefix(server.URL, "http://")
+		for _, repository := range []string{"ci-v2", "ci-v3"} {
+			named, _ := reference.ParseNormalizedNamed(host + "/" + repository + "@" + registry.Digest(repository).String())
+			if _, err := runtime.FindImage(t.Context(), named.(reference.Canonical), nil, true); err == nil {
+				t.Errorf("%s is found without a login", repository)
+			}
+			got, err := runtime.FindImage(t.Context(), named.(reference.Canonical), &modelv1.RegistryAuth{Registry: host, Username: "bee", Password: []byte("honey")}, true)
+			s := imagetrusttest.ReadKeyless(t).Signatures[repository]
+			if want := []imagetrust.Signature{{Content: s.Content, Detached: s.Detached, Certificate: s.Certificate, LogEntry: s.LogEntry}}; !reflect.DeepEqual(got, want) {
+				t.Errorf("%s, referrers API %v: got %d signatures, %v", repository, referrersAPI, len(got), err)
+			}
+		}
+	}
+}
+
+// withTokens demands a token, which the user bee gets, as hosted registries do.
+func withTokens(registry http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		switch {
+		case r.URL.Path == "/token" && user == "bee" && password == "honey":
+			fmt.Fprint(w, `{"token":"wax"}`)
+		case r.Header.Get("Authorization") == "Bearer wax":
+			registry.ServeHTTP(w, r)
+		default:
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="registry"`)
+			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}
 }

@@ -32,13 +32,24 @@ func trust(s *iostreams.Streams) *cli.Command {
 			"A change of the rules stops no task.",
 		Subcommands: []*cli.Command{
 			trustAdd(s), trustCheck(s), trustMode(s, "enforce", "refuse new images that the rules do not trust"),
-			trustLs(s), trustRm(s), trustMode(s, "warn", "only warn of images that the rules do not trust"),
+			trustLs(s), trustRm(s), trustRoot(s), trustMode(s, "warn", "only warn of images that the rules do not trust"),
 		},
 	}
 }
 
 func forceFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "force", Aliases: []string{"f"}, Usage: "make the change although the enforced rules then do not trust the image of a service"}
+}
+
+// signerFlags returns the flags that name signers. action begins their texts.
+func signerFlags(action string) []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "key", Usage: action + " with the public key in `FILE`"},
+		&cli.StringSliceFlag{Name: "identity", Usage: action + " with the identity `NAME`: the URL of a pipeline, which can end with /* or @*, or an e-mail address"},
+		&cli.StringSliceFlag{Name: "issuer", Usage: "the `URL` of the OpenID provider of --identity"},
+		&cli.StringSliceFlag{Name: "source", Usage: "the `URL` of the repository that calls --identity, or that of its owner with /* (default: the repository of --identity)"},
+		forceFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
+	}
 }
 
 func trustAdd(s *iostreams.Streams) *cli.Command {
@@ -48,10 +59,7 @@ func trustAdd(s *iostreams.Streams) *cli.Command {
 		ArgsUsage: "PATTERN",
 		Description: patternHelp + "Only the most specific rule applies to an image, and one of its signers is enough. " +
 			"A rule without signers trusts every image in its repositories. A rule for a digest needs no registry.",
-		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "key", Usage: "trust only images that cosign has signed with the public key in `FILE`"},
-			forceFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
-		},
+		Flags: signerFlags("trust images that cosign has signed"),
 		Action: func(c *cli.Context) error {
 			rule, err := ruleOf(c)
 			if err != nil {
@@ -69,11 +77,8 @@ func trustRm(s *iostreams.Streams) *cli.Command {
 		Usage:       "remove a rule, or some of its signers",
 		ArgsUsage:   "PATTERN",
 		Description: patternHelp + "To replace a key: add the new one, sign the images, run \"ctl image trust check\", and remove the old one.",
-		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "key", Usage: "remove only the signer with the public key in `FILE`"},
-			&cli.StringSliceFlag{Name: "signer", Usage: "remove only the signer that \"ctl image trust ls\" shows as `NAME`"},
-			forceFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
-		},
+		Flags: append([]cli.Flag{&cli.StringSliceFlag{Name: "signer", Usage: "remove only the signer that \"ctl image trust ls\" shows as `NAME`"}},
+			signerFlags("remove only the signer")...),
 		Action: func(c *cli.Context) error {
 			rule, err := ruleOf(c)
 			if err != nil {
@@ -104,7 +109,7 @@ func trustMode(s *iostreams.Streams, mode, usage string) *cli.Command {
 	}
 }
 
-// ruleOf returns the rule with the pattern and the keys of a command line.
+// ruleOf returns the rule with the pattern and the signers of a command line.
 func ruleOf(c *cli.Context) (*modelv1.ImageRule, error) {
 	if c.NArg() != 1 {
 		return nil, iostreams.WithHint(iostreams.UsageError("%s: want one PATTERN, got %d arguments", iostreams.CommandPath(c.Command.HelpName), c.NArg()),
@@ -126,7 +131,27 @@ func ruleOf(c *cli.Context) (*modelv1.ImageRule, error) {
 		}
 		rule.Signers = append(rule.Signers, signer)
 	}
-	return rule, nil
+	if !c.IsSet("identity") && !c.IsSet("issuer") && !c.IsSet("source") {
+		return rule, nil
+	}
+	signer, err := identityOf(c)
+	rule.Signers = append(rule.Signers, signer)
+	return rule, err
+}
+
+func identityOf(c *cli.Context) (*modelv1.ImageSigner, error) {
+	issuers, identities, sources := c.StringSlice("issuer"), c.StringSlice("identity"), c.StringSlice("source")
+	switch {
+	case len(issuers) == 0 || len(identities) == 0:
+		return nil, iostreams.WithHint(iostreams.UsageError("an identity needs --issuer and --identity"), "for GitHub Actions: --issuer https://token.actions.githubusercontent.com")
+	case max(len(issuers), len(identities), len(sources)) > 1:
+		return nil, iostreams.WithHint(iostreams.UsageError("want one --issuer, --identity and --source"), "repeat the command for each identity")
+	}
+	signer := &modelv1.ImageSigner{Issuer: issuers[0], Identity: identities[0], Source: strings.Join(sources, "")}
+	if err := imagetrust.CheckIdentity(signer); err != nil {
+		return nil, iostreams.UsageError("%v", err)
+	}
+	return signer, nil
 }
 
 // signerName returns the name of a key's file, in the characters that a signer may have.

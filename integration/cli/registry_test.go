@@ -73,12 +73,17 @@ func (r *registry) push(ts *testscript.TestScript, neg bool, args []string) {
 	r.pushes[args[0]]++
 }
 
-// publicKey returns the command cosignkey NAME FILE, which writes a key of package imagetrusttest.
+// publicKey returns the command cosignkey NAME FILE, which writes a key of package imagetrusttest, or for the name "root" its
+// root of Sigstore.
 func publicKey(t *testing.T) func(*testscript.TestScript, bool, []string) {
 	return func(ts *testscript.TestScript, neg bool, args []string) {
 		if neg || len(args) != 2 {
 			ts.Fatalf("usage: cosignkey NAME FILE")
 		}
-		ts.Check(os.WriteFile(ts.MkAbs(args[1]), imagetrusttest.Key(t, args[0]), 0o644))
+		text := imagetrusttest.Key(t, args[0])
+		if args[0] == "root" {
+			text = []byte(imagetrusttest.ReadKeyless(t).Root)
+		}
+		ts.Check(os.WriteFile(ts.MkAbs(args[1]), text, 0o644))
 	}
 }

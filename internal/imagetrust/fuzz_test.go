@@ -42,8 +42,9 @@ func FuzzSignature(f *testing.F) {
 	f.Add([]byte(`{"dsseEnvelope":{"payload":"e30=","payloadType":"application/vnd.in-toto+json","signatures":[{"sig":"AAAA"}]}}`), "")
 	trust, image := trustOf(f, rule(f, "*", "p256", "p384", "rsa", "ed25519")), named(f, "web@"+someDigest).(reference.Canonical)
 	f.Fuzz(func(t *testing.T, content []byte, detached string) {
-		checkSimpleSigning(content, someDigest) // must not panic for the text of a signer
-		checkStatement(content, someDigest)
+		checkSimpleSigning(content, someDigest, Approves) // must not panic for the text of a signer
+		checkStatement(content, someDigest, Approves)
+		Signature{Content: content}.HasCertificate()
 		if proof, _ := Prove(trust, image, []Signature{{Content: content, Detached: detached}}); len(proof.GetSignedBy()) > 0 {
 			t.Errorf("%q with %q counts as a signature", content, detached)
 		}

@@ -22,6 +22,9 @@ const (
 	maxBytes   = 256 << 10
 )
 
+// MaxRootBytes limits the root of Sigstore. A larger one is refused.
+const MaxRootBytes = 64 << 10
+
 var signerName = regexp.MustCompile(`^[\w.@+-]{1,100}$`)
 
 // ErrNoRule means that the swarm has no rule with a pattern, or that the rule has no such signer.
@@ -63,32 +66,45 @@ func Add(trust *modelv1.ImageTrust, added *modelv1.ImageRule) (*modelv1.ImageTru
 			return nil, fmt.Errorf("rule %s: %w", pattern, err)
 		}
 	}
-	if len(next.GetRules()) > maxRules || proto.Size(next) > maxBytes {
+	if len(next.GetRules()) > maxRules || proto.Size(next)-len(next.GetSigstoreRoot()) > maxBytes {
 		return nil, fmt.Errorf("rule %s: a swarm has at most %d rules, with %d KiB; use a prefix, such as REGISTRY/PROJECT/*", pattern, maxRules, maxBytes>>10)
 	}
 	return next, nil
 }
 
 func addSigner(rule *modelv1.ImageRule, s *modelv1.ImageSigner) error {
-	name, key := s.GetName(), s.GetPublicKey()
-	switch _, err := parseKey(key); {
+	switch err := checkSigner(s); {
 	case isDigestRule(rule):
 		return errors.New("a digest names exactly one image, so its rule has no signers")
-	case !signerName.MatchString(name):
-		return fmt.Errorf("signer %q: want a name of at most 100 letters, digits and . _ @ + -", faults.Truncate(name))
 	case err != nil:
-		return fmt.Errorf("signer %s: %w", name, err)
-	case slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return bytes.Equal(o.GetPublicKey(), key) }):
+		return err
+	case slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return isSame(o, s) }):
 		return nil
 	case len(rule.GetSigners()) == maxSigners:
 		return fmt.Errorf("at most %d signers", maxSigners)
 	}
+	name := cmp.Or(s.GetIdentity(), s.GetName())
 	if slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return o.GetName() == name }) { // cosign calls each key cosign.pub
-		name = fmt.Sprintf("%s-%.4x", name, keyID(key))
+		name = fmt.Sprintf("%s-%.4x", name, signerID(nil, s))
 	}
-	rule.Signers = append(rule.Signers, &modelv1.ImageSigner{Name: name, PublicKey: key})
+	rule.Signers = append(rule.Signers, &modelv1.ImageSigner{Name: name, PublicKey: s.GetPublicKey(), Issuer: s.GetIssuer(), Identity: s.GetIdentity(), Source: s.GetSource()})
 	return nil
 }
+
+func checkSigner(s *modelv1.ImageSigner) error {
+	if isIdentity(s) {
+		return CheckIdentity(s)
+	}
+	if !signerName.MatchString(s.GetName()) {
+		return fmt.Errorf("signer %q: want a name of at most 100 letters, digits and . _ @ + -", faults.Truncate(s.GetName()))
+	}
+	if _, err := parseKey(s.GetPublicKey()); err != nil {
+		return fmt.Errorf("signer %s: %w", s.GetName(), err)
+	}
+	return nil
+}
+
+func isSame(a, b *modelv1.ImageSigner) bool { return bytes.Equal(signerID(nil, a), signerID(nil, b)) }
 
 // Remove returns the rules without some signers of one, or without the rule if removed has no signers. It refuses a removal
 // that would end a check: that of a rule's last signer, and of the last enforced rule.
@@ -101,22 +117,27 @@ func Remove(trust *modelv1.ImageTrust, removed *modelv1.ImageRule) (*modelv1.Ima
 		return nil, fmt.Errorf("rule %s: %w", pattern, ErrNoRule)
 	case len(removed.GetSigners()) > 0:
 		return next, removeSigners(next.GetRules()[at], removed.GetSigners())
-	case len(next.GetRules()) > 1:
-		next.Rules = slices.Delete(next.Rules, at, at+1)
-		return next, nil
-	case next.GetEnforce():
+	case len(next.GetRules()) == 1 && next.GetEnforce():
 		return nil, fmt.Errorf(`rule %s: it is the last one, and without rules every image may run; add another one, or first run "ctl image trust warn"`, pattern)
 	}
-	return nil, nil
+	next.Rules = slices.Delete(next.Rules, at, at+1)
+	return nilIfEmpty(next), nil
+}
+
+func nilIfEmpty(trust *modelv1.ImageTrust) *modelv1.ImageTrust {
+	if proto.Size(trust) == 0 {
+		return nil
+	}
+	return trust
 }
 
 func removeSigners(rule *modelv1.ImageRule, removed []*modelv1.ImageSigner) error {
 	for _, s := range removed {
 		at := slices.IndexFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool {
-			return bytes.Equal(o.GetPublicKey(), s.GetPublicKey()) || len(s.GetPublicKey()) == 0 && o.GetName() == s.GetName()
+			return isSame(o, s) || len(s.GetPublicKey()) == 0 && !isIdentity(s) && o.GetName() == s.GetName()
 		})
 		if at < 0 {
-			return fmt.Errorf("rule %s: signer %q: %w", rule.GetPattern(), faults.Truncate(s.GetName()), ErrNoRule)
+			return fmt.Errorf("rule %s: signer %.*q: %w", rule.GetPattern(), maxName, describe(s), ErrNoRule)
 		}
 		rule.Signers = slices.Delete(rule.Signers, at, at+1)
 	}
@@ -128,13 +149,15 @@ func removeSigners(rule *modelv1.ImageRule, removed []*modelv1.ImageSigner) erro
 
 // Enforce returns the rules in another mode.
 func Enforce(trust *modelv1.ImageTrust, enforce bool) (*modelv1.ImageTrust, error) {
-	switch {
-	case len(trust.GetRules()) > 0:
-		return &modelv1.ImageTrust{Enforce: enforce, Rules: trust.GetRules()}, nil
-	case enforce:
+	if enforce && len(trust.GetRules()) == 0 {
 		return nil, errors.New("the swarm has no rules to enforce; add one: ctl image trust add PATTERN")
 	}
-	return nil, nil
+	return nilIfEmpty(&modelv1.ImageTrust{Enforce: enforce, Rules: trust.GetRules(), SigstoreRoot: trust.GetSigstoreRoot()}), nil
+}
+
+// WithRoot returns the rules with another root of Sigstore, which package verifier has accepted.
+func WithRoot(trust *modelv1.ImageTrust, root []byte) *modelv1.ImageTrust {
+	return nilIfEmpty(&modelv1.ImageTrust{Enforce: trust.GetEnforce(), Rules: trust.GetRules(), SigstoreRoot: root})
 }
 
 // Surprise returns a warning if the addition or removal of a whole rule leaves its images with other demands than a user
@@ -153,12 +176,24 @@ func Surprise(old, next *modelv1.ImageTrust, changed *modelv1.ImageRule) string 
 	return ""
 }
 
-// SignerNames returns the names of a rule's signers.
+// SignerNames returns the names of a rule's signers, those of identities with their issuers and sources.
 func SignerNames(rule *modelv1.ImageRule) (names []string) {
 	for _, s := range rule.GetSigners() {
-		names = append(names, s.GetName())
+		names = append(names, describe(s))
 	}
 	return names
+}
+
+// describe is also a part of [Changes], so its text never changes.
+func describe(s *modelv1.ImageSigner) string {
+	switch name := cmp.Or(s.GetName(), s.GetIdentity()); {
+	case !isIdentity(s):
+		return name
+	case s.GetSource() == "":
+		return fmt.Sprintf("%s (issuer %s)", name, s.GetIssuer())
+	default:
+		return fmt.Sprintf("%s (issuer %s, source %s)", name, s.GetIssuer(), s.GetSource())
+	}
 }
 
 // Changes describes the differences between two versions of the rules. The audit trail stores the texts, so they never change.
@@ -180,9 +215,20 @@ func Changes(old, next *modelv1.ImageTrust) (all []string) {
 		}
 		var text strings.Builder
 		for _, s := range r.GetSigners() {
-			fmt.Fprintf(&text, " key %s (sha256:%.8x)", s.GetName(), keyID(s.GetPublicKey()))
+			if isIdentity(s) {
+				text.WriteString(" identity " + describe(s))
+			} else {
+				fmt.Fprintf(&text, " key %s (sha256:%.8x)", s.GetName(), keyID(s.GetPublicKey()))
+			}
 		}
 		all = append(all, "image rule "+r.GetPattern()+text.String())
+	}
+	switch root := next.GetSigstoreRoot(); {
+	case bytes.Equal(root, old.GetSigstoreRoot()):
+	case len(root) == 0:
+		all = append(all, "sigstore root of the release")
+	default:
+		all = append(all, fmt.Sprintf("sigstore root sha256:%.8x", keyID(root)))
 	}
 	if Mode(old) != Mode(next) {
 		all = append(all, "image trust "+Mode(next))

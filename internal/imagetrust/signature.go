@@ -1,6 +1,8 @@
 package imagetrust
 
 import (
+	"bytes"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -18,9 +20,18 @@ const (
 	MaxSignatures = 64
 	// MaxSignatureBytes limits one signature. A larger one does not count.
 	MaxSignatureBytes = 1 << 20
-	// SignPredicate is the type of the statement that "cosign sign" of version 3 writes.
-	SignPredicate = "https://sigstore.dev/cosign/sign/v1"
+	// maxFlaws limits the reasons in one message. The others are left out.
+	maxFlaws = 5
 )
+
+// signPredicate is the type of the statement that "cosign sign" of version 3 writes.
+const signPredicate = "https://sigstore.dev/cosign/sign/v1"
+
+// Approves reports whether a statement of a type can count as a signature. That of an identity can also say that its pipeline
+// has built the image.
+func Approves(predicate string) bool {
+	return predicate == signPredicate || predicate == "https://slsa.dev/provenance/v1" || predicate == "https://slsa.dev/provenance/v0.2"
+}
 
 // A Flaw is the reason why a signature does not count. It completes "1 signature …".
 type Flaw string
@@ -39,14 +50,18 @@ const (
 	attestation Flaw = "only an attestation"
 )
 
-// A Signature is what a registry stores beside an image. Nothing in it is verified.
+// A Signature is what a registry stores beside an image. Only its Verification is verified.
 type Signature struct {
 	// Content is a Sigstore bundle of cosign 3, or the payload of cosign 2.
 	Content []byte
 	// Detached is the signature of a payload in base64. It is empty for a bundle.
 	Detached string
+	// Certificate and LogEntry are the annotations with which cosign 2 proves an identity.
+	Certificate, LogEntry string
 	// Flaw is set if the signature could not be read.
 	Flaw Flaw
+	// Verification is nil unless package verifier has checked the certificate.
+	Verification *Verification
 }
 
 // Prove returns the proof for an image with a digest that its repository has. If no signer of its rule has signed it, flaws
@@ -54,25 +69,36 @@ type Signature struct {
 func Prove(trust *modelv1.ImageTrust, image reference.Canonical, signatures []Signature) (proof *modelv1.ImageProof, flaws string) {
 	proof, counts := &modelv1.ImageProof{Image: Pinned(image)}, map[Flaw]int{}
 	for _, s := range signatures {
-		key, flaw := s.signer(RuleOf(trust, image).GetSigners(), image.Digest().String())
+		signers, flaw := s.signers(RuleOf(trust, image), image.Digest().String())
 		if flaw != "" {
 			counts[flaw]++
-		} else if !hasKey(proof, key) {
-			proof.SignedBy = append(proof.SignedBy, keyID(key))
+			continue
 		}
+		for _, signer := range signers {
+			if x := signerID(trust, signer); !hasSigner(proof, x) {
+				proof.SignedBy = append(proof.SignedBy, x)
+			}
+		}
+	}
+	return proof, describeFlaws(counts)
+}
+
+func describeFlaws(counts map[Flaw]int) string {
+	if len(counts) == 0 {
+		return "the registry has no signature"
 	}
 	var parts []string
 	for _, flaw := range slices.Sorted(maps.Keys(counts)) {
 		parts = append(parts, fmt.Sprintf("%d %s", counts[flaw], flaw))
 	}
-	if len(parts) == 0 {
-		return proof, "the registry has no signature"
+	if len(parts) > maxFlaws {
+		parts = append(parts[:maxFlaws], "and more")
 	}
-	return proof, "signatures in the registry: " + strings.Join(parts, ", ")
+	return "signatures in the registry: " + strings.Join(parts, ", ")
 }
 
-// signer returns the key with which one of the signers has signed the image with a digest.
-func (s Signature) signer(signers []*modelv1.ImageSigner, digest string) ([]byte, Flaw) {
+// signers returns the signers of a rule that have made this signature. It counts for the image with a digest only without a flaw.
+func (s Signature) signers(rule *modelv1.ImageRule, digest string) (found []*modelv1.ImageSigner, _ Flaw) {
 	if s.Flaw != "" {
 		return nil, s.Flaw
 	}
@@ -80,18 +106,30 @@ func (s Signature) signer(signers []*modelv1.ImageSigner, digest string) ([]byte
 	if !ok {
 		return nil, Malformed
 	}
-	for _, signer := range signers {
-		if verifies(signer.GetPublicKey(), e.signed, e.signature) {
-			return signer.GetPublicKey(), e.check(e.payload, digest)
+	for _, signer := range rule.GetSigners() {
+		if !isIdentity(signer) && verifies(signer.GetPublicKey(), e.signed, e.signature) {
+			return []*modelv1.ImageSigner{signer}, e.check(e.payload, digest, func(predicate string) bool { return predicate == signPredicate })
 		}
 	}
-	return nil, otherKey
+	v := s.Verification
+	switch sum := sha256.Sum256(e.payload); {
+	case v == nil:
+		return nil, otherKey
+	case v.Fault != "":
+		return nil, Flaw(fmt.Sprintf("not valid for the root of Sigstore: %.200q", v.Fault))
+	case !bytes.Equal(v.Payload, sum[:]): // the two programs read the bundle differently
+		return nil, Malformed
+	}
+	if found = slices.DeleteFunc(slices.Clone(rule.GetSigners()), func(x *modelv1.ImageSigner) bool { return !v.isBy(x) }); len(found) == 0 {
+		return nil, v.otherIdentity()
+	}
+	return found, e.check(e.payload, digest, Approves)
 }
 
 // An envelope is a signature in either format. signed contains payload, which check compares with the digest of the image.
 type envelope struct {
 	payload, signed, signature []byte
-	check                      func(payload []byte, digest string) Flaw
+	check                      func(payload []byte, digest string, approves func(predicate string) bool) Flaw
 }
 
 const statementType = "application/vnd.in-toto+json"
@@ -122,7 +160,7 @@ func (s Signature) open() (e envelope, ok bool) {
 // checkSimpleSigning checks the payload of cosign 2.
 //
 // Source: specs/SIGNATURE_SPEC.md of cosign.
-func checkSimpleSigning(payload []byte, digest string) Flaw {
+func checkSimpleSigning(payload []byte, digest string, _ func(string) bool) Flaw {
 	var p struct {
 		Critical struct {
 			Type  string `json:"type"`
@@ -142,7 +180,7 @@ func checkSimpleSigning(payload []byte, digest string) Flaw {
 
 // checkStatement checks the in-toto statement of cosign 3. A scanner can sign a list of vulnerabilities with the same key, and that
 // is no approval.
-func checkStatement(payload []byte, digest string) Flaw {
+func checkStatement(payload []byte, digest string, approves func(predicate string) bool) Flaw {
 	type subject struct {
 		Digest map[string]string `json:"digest"`
 	}
@@ -156,7 +194,7 @@ func checkStatement(payload []byte, digest string) Flaw {
 		return Malformed
 	case !slices.ContainsFunc(s.Subject, func(x subject) bool { return x.Digest[algorithm] == sum }):
 		return otherImage
-	case s.PredicateType != SignPredicate:
+	case !approves(s.PredicateType):
 		return attestation
 	}
 	return ""

@@ -50,7 +50,7 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 	}
 	var names []string
 	for _, s := range rule.GetSigners() {
-		if hasKey(proof, s.GetPublicKey()) {
+		if hasSigner(proof, signerID(trust, s)) {
 			names = append(names, s.GetName())
 		}
 	}
@@ -60,6 +60,14 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 	return Verdict{Reason: "signed by " + strings.Join(names, ", "), Incomplete: len(names) < len(rule.GetSigners())}
 }
 
+// SignCommand returns the command that signs an image for its rule. For an identity, it must run in that pipeline.
+func SignCommand(trust *modelv1.ImageTrust, image reference.Named) string {
+	if slices.ContainsFunc(RuleOf(trust, image).GetSigners(), func(s *modelv1.ImageSigner) bool { return !isIdentity(s) }) {
+		return "cosign sign --key KEY " + Pinned(image)
+	}
+	return "cosign sign " + Pinned(image)
+}
+
 func proofOf(proofs []*modelv1.ImageProof, pinned string) *modelv1.ImageProof {
 	if at := slices.IndexFunc(proofs, func(p *modelv1.ImageProof) bool { return p.GetImage() == pinned }); at >= 0 {
 		return proofs[at]
@@ -67,9 +75,7 @@ func proofOf(proofs []*modelv1.ImageProof, pinned string) *modelv1.ImageProof {
 	return nil
 }
 
-func hasKey(proof *modelv1.ImageProof, key []byte) bool { return hasKeyID(proof, keyID(key)) }
-
-func hasKeyID(proof *modelv1.ImageProof, x []byte) bool {
+func hasSigner(proof *modelv1.ImageProof, x []byte) bool {
 	return slices.ContainsFunc(proof.GetSignedBy(), func(y []byte) bool { return bytes.Equal(x, y) })
 }
 
@@ -85,7 +91,7 @@ func WithProof(proofs []*modelv1.ImageProof, found *modelv1.ImageProof) (next []
 	}
 	merged := proto.CloneOf(old)
 	for _, x := range found.GetSignedBy() {
-		if !hasKeyID(old, x) {
+		if !hasSigner(old, x) {
 			merged.SignedBy = append(merged.SignedBy, x)
 		}
 	}

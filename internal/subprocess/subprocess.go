@@ -51,6 +51,8 @@ type Program struct {
 	Watchdog bool
 	// MaxOutput limits the standard output in bytes. A program that prints more is ended.
 	MaxOutput int
+	// Isolated gives the program namespaces without a network and without other processes. It needs root.
+	Isolated bool
 }
 
 // Output contains what a program has printed.
@@ -79,6 +81,9 @@ func Run(ctx context.Context, p Program) (Output, error) {
 		cmd.Stdin = p.Input
 	}
 	cancelWithChildren(cmd)
+	if p.Isolated {
+		isolate(cmd)
+	}
 	err := cmd.Run()
 	if p.Watchdog && cmd.Process != nil {
 		_ = cmd.Cancel() // the watchdog has kept the process group, unless the time limit has ended both

@@ -68,10 +68,10 @@ func (a *admission) checkImageTrust() error {
 		a.warnings = append(a.warnings, text)
 		return nil
 	}
-	return inSetting(imageSetting, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", text), trustHint(v.Fault, image, a.name)))
+	return inSetting(imageSetting, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "%s", text), trustHint(trust, v.Fault, image, a.name)))
 }
 
-func trustHint(fault imagetrust.Fault, image reference.Named, service string) string {
+func trustHint(trust *modelv1.ImageTrust, fault imagetrust.Fault, image reference.Named, service string) string {
 	pinned := cmp.Or(imagetrust.Pinned(image), image.Name()+"@DIGEST")
 	switch fault {
 	case imagetrust.NoRule:
@@ -79,7 +79,7 @@ func trustHint(fault imagetrust.Fault, image reference.Named, service string) st
 	case imagetrust.NoDigest:
 		return "name the image instead of a rollback: ctl service update --image " + reference.FamiliarString(image) + " " + service
 	case imagetrust.NoSignature:
-		return "sign it: cosign sign --key KEY " + pinned
+		return "sign it: " + imagetrust.SignCommand(trust, image)
 	}
 	return "without its registry, the service must name the image with its digest, and an admin must allow that one: ctl image trust add " + pinned
 }

@@ -95,6 +95,8 @@ type Config struct {
 	ImagePlatforms PlatformLister
 	// FindImage gets the proof of an image from its registry. If nil, only rules for digests trust an image.
 	FindImage ImageFinder
+	// VerifyIdentities verifies signatures without a key. If nil, none of them counts.
+	VerifyIdentities IdentityVerifier
 	// CallNode sends a request to the agent of a node and stores the answer in response. Nil
 	// disables the methods that need it.
 	CallNode func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error

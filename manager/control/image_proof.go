@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,10 @@ import (
 // An ImageFinder returns an error unless the repository of an image has its digest. With withSignatures, it also returns the
 // signatures beside the image. Its errors do not quote auth, which may be nil.
 type ImageFinder func(ctx context.Context, image reference.Canonical, auth *modelv1.RegistryAuth, withSignatures bool) ([]imagetrust.Signature, error)
+
+// An IdentityVerifier sets the Verification of the signatures that have a certificate. An unusable root of Sigstore is an
+// invalid argument, also without signatures.
+type IdentityVerifier func(ctx context.Context, root []byte, signatures []imagetrust.Signature) error
 
 // proofTimeout limits the wait for a registry. After it, the image has no proof.
 const proofTimeout = 10 * time.Second
@@ -89,7 +94,7 @@ func (s *Server) askRegistry(ctx context.Context, trust *modelv1.ImageTrust, q i
 	late := fmt.Errorf("registry %s has not answered within %v", reference.Domain(q.image), proofTimeout)
 	ctx, stop := context.WithTimeoutCause(ctx, proofTimeout, late)
 	defer stop()
-	if a.failure = s.findProof(ctx, trust, q, &a); a.failure != nil && ctx.Err() != nil {
+	if a.failure = s.findProof(ctx, trust, q, &a); a.failure != nil && a.proof == nil && ctx.Err() != nil {
 		a.failure = context.Cause(ctx)
 	}
 	return a
@@ -109,11 +114,25 @@ func (s *Server) findProof(ctx context.Context, trust *modelv1.ImageTrust, q ima
 	if !hasDigest || !imagetrust.Judge(trust, image, nil).Incomplete {
 		return nil
 	}
-	signatures, err := s.cfg.FindImage(ctx, image, q.auth, len(imagetrust.RuleOf(trust, image).GetSigners()) > 0)
-	if err == nil {
-		a.proof, a.flaws = imagetrust.Prove(trust, image, signatures)
+	rule := imagetrust.RuleOf(trust, image)
+	signatures, err := s.cfg.FindImage(ctx, image, q.auth, len(rule.GetSigners()) > 0)
+	if err != nil {
+		return err
+	}
+	if imagetrust.HasIdentity(rule) && slices.ContainsFunc(signatures, imagetrust.Signature.HasCertificate) {
+		err = s.verifyIdentities(ctx, trust.GetSigstoreRoot(), signatures)
+	}
+	if a.proof, a.flaws = imagetrust.Prove(trust, image, signatures); len(a.proof.GetSignedBy()) > 0 { // a key needs no verifier
+		return nil
 	}
 	return err
+}
+
+func (s *Server) verifyIdentities(ctx context.Context, root []byte, signatures []imagetrust.Signature) error {
+	if s.cfg.VerifyIdentities == nil {
+		return errors.New("this manager cannot verify identities")
+	}
+	return s.cfg.VerifyIdentities(ctx, root, signatures)
 }
 
 // explain adds what the registry has said to a verdict on the same image.

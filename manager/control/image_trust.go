@@ -1,6 +1,7 @@
 package control
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -26,6 +27,9 @@ import (
 
 // UpdateImageTrust changes the rules for images. It stops no task.
 func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImageTrustRequest) (*controlv1.UpdateImageTrustResponse, error) {
+	if err := s.checkSigstoreRoot(ctx, msg.GetSigstoreRoot()); err != nil {
+		return nil, err
+	}
 	resp := &controlv1.UpdateImageTrustResponse{}
 	_, err := s.change(ctx, msg, func(*store.Snapshot) (id.ID, error) { return id.ID{}, nil }, func(tx *store.Tx, _ id.ID) error {
 		c, err := cluster(tx.Snapshot)
@@ -55,6 +59,22 @@ func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImag
 	return resp, err
 }
 
+func (s *Server) checkSigstoreRoot(ctx context.Context, root []byte) error {
+	if len(root) == 0 {
+		return nil
+	}
+	if len(root) > imagetrust.MaxRootBytes {
+		return rpc.Errorf(errdefs.ErrInvalidArgument, "a root of Sigstore with %d bytes: want at most %d", len(root), imagetrust.MaxRootBytes)
+	}
+	switch err := s.verifyIdentities(ctx, root, nil); {
+	case errdefs.IsInvalidArgument(err):
+		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err), `want a trusted_root.json, as "cosign trusted-root create" writes it`)
+	case err != nil:
+		return rpc.Errorf(errdefs.ErrFailedPrecondition, "check the root of Sigstore: %v", err)
+	}
+	return nil
+}
+
 func changedTrust(old *modelv1.ImageTrust, msg *controlv1.UpdateImageTrustRequest) (next *modelv1.ImageTrust, err error) {
 	switch change := msg.GetChange().(type) {
 	case *controlv1.UpdateImageTrustRequest_Add:
@@ -63,6 +83,8 @@ func changedTrust(old *modelv1.ImageTrust, msg *controlv1.UpdateImageTrustReques
 		next, err = imagetrust.Remove(old, change.Remove)
 	case *controlv1.UpdateImageTrustRequest_Enforce:
 		next, err = imagetrust.Enforce(old, change.Enforce)
+	case *controlv1.UpdateImageTrustRequest_SigstoreRoot:
+		next = imagetrust.WithRoot(old, change.SigstoreRoot)
 	default:
 		err = errors.New("rules for images: this version does not know the kind of the change")
 	}
@@ -88,10 +110,13 @@ func checkTrustChange(snap *store.Snapshot, next *modelv1.ImageTrust, force bool
 			newlyRefused = append(newlyRefused, svc.GetSpec().GetName())
 		}
 	}
+	hint := `"ctl image trust check" looks for their signatures; --force makes the change anyway, and their tasks keep running`
+	if !bytes.Equal(old.GetSigstoreRoot(), next.GetSigstoreRoot()) {
+		hint = `their proofs are of the present root: repeat the command with --force, which stops no task, and then run "ctl image trust check"`
+	}
 	switch {
 	case next.GetEnforce() && len(newlyRefused) > 0 && !force:
-		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the enforced rules would not trust the images of %s", display.ServiceNames(newlyRefused)),
-			`"ctl image trust check" looks for their signatures; --force makes the change anyway, and their tasks keep running`)
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrFailedPrecondition, "the enforced rules would not trust the images of %s", display.ServiceNames(newlyRefused)), hint)
 	case len(untrusted) > 0:
 		return []string{fmt.Sprintf(`the images of %s are not trusted; "ctl image trust check" asks their registries`, display.ServiceNames(untrusted))}, nil
 	}

@@ -30,7 +30,8 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 	db := s.cfg.DB.ForTeams(names)
 	cfg := Config{
 		Self: s.cfg.Self, DB: db, Group: s.cfg.Group, Events: events.Scoped{Reader: s.cfg.Events, Snapshot: db.Snapshot},
-		ResolveImage: s.cfg.ResolveImage, ImagePlatforms: s.cfg.ImagePlatforms, FindImage: s.cfg.FindImage, RecordUse: s.cfg.RecordUse,
+		ResolveImage: s.cfg.ResolveImage, ImagePlatforms: s.cfg.ImagePlatforms, FindImage: s.cfg.FindImage, VerifyIdentities: s.cfg.VerifyIdentities,
+		RecordUse: s.cfg.RecordUse,
 	}
 	if s.cfg.CallNode != nil {
 		cfg.CallNode = func(ctx context.Context, node id.ID, kind dispatchv1.StreamKind, request, response proto.Message) error {

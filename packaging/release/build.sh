@@ -7,7 +7,7 @@ here=$PWD/packaging/release
 . packaging/release/debian.sh
 url=https://github.com/skep-project/skep/releases/download/$version
 arches=(amd64 arm64)
-runtime=(containerd containerd-shim-runc-v2 runc)
+runtime=(containerd containerd-shim-runc-v2 runc skep-verify)
 
 # No setting of this machine may change a byte.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct) GOTOOLCHAIN=go$(sed -n 's/^go //p' go.mod)
@@ -48,6 +48,7 @@ for arch in "${arches[@]}"; do
 	build_ctl linux "$arch" "$bin/ctl"
 	GOARCH=$arch go build -C tools/runtime -ldflags '-s -w' -tags "$RUNTIME_TAGS" -o "$bin/" github.com/containerd/containerd/v2/cmd/containerd{,-shim-runc-v2}
 	(cd tools/runtime && "$here/runc.sh" "$arch" "$libraries/$arch" "$bin/runc")
+	GOARCH=$arch GOFIPS140=$FIPS go build -C tools/verify -ldflags '-s -w' -o "$bin/skep-verify" .
 	go run -C tools/release . "$bin/runtime.zip" "${runtime[@]/#/$bin/}"
 	cat "$bin/ctl" "$bin/runtime.zip" | gzip -n >"$out/ctl_linux_$arch.gz"
 done

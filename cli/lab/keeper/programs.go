@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/iostreams"
 	"github.com/skep-project/skep/cli/lab/hosts"
 	"github.com/skep-project/skep/internal/bundle"
+	"github.com/skep-project/skep/internal/verifier"
 )
 
 // copyProgram creates the directory of the hosts' programs with a copy of this one, and returns it. So this program can have
@@ -34,10 +35,13 @@ func provideRuntime(l *hosts.Lab, bin string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc"} {
+	for _, name := range []string{"containerd", "containerd-shim-runc-v2", "runc", verifier.Program} {
 		path, err := exec.LookPath(filepath.Join(filepath.Dir(self), name))
 		if err != nil {
 			path, err = exec.LookPath(name)
+		}
+		if err != nil && name == verifier.Program { // only identities need it
+			continue
 		}
 		if err != nil {
 			return "", iostreams.WithHint(fmt.Errorf("%w, and %s is neither beside it nor in PATH", bundle.ErrNone, name), `for bin/ctl of a clone, run "make runtime"; otherwise `+bundle.InstallHint)

@@ -23,7 +23,7 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 	trust := snap.Cluster().GetImageTrust()
 	if trust.GetEnforce() {
 		trustsAll := slices.ContainsFunc(trust.GetRules(), func(r *modelv1.ImageRule) bool { return r.GetPattern() == "*" && len(r.GetSigners()) == 0 })
-		return weakIf(trustsAll, "the rule * has no key", addRule+"--key FILE '*'")
+		return weakIf(trustsAll, "the rule * has no signer", addRule+"--key FILE '*'")
 	}
 	var rules, updates []string
 	for svc := range snap.Services() {
@@ -79,7 +79,7 @@ func mendImage(trust *modelv1.ImageTrust, svc *modelv1.Service, image reference.
 	case imagetrust.NoRule:
 		commands = []string{addRule + image.Name()}
 	case imagetrust.NoSignature:
-		commands = []string{"cosign sign --key KEY " + imagetrust.Pinned(image)}
+		commands = []string{imagetrust.SignCommand(trust, image)}
 	}
 	if imagetrust.Pinned(image) == "" {
 		return append(commands, pin(trust, svc, image)...)

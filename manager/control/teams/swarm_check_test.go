@@ -60,5 +60,5 @@ func TestRulesThatTrustEverythingOrOneDigestHaveFindings(t *testing.T) {
 	w.wantWeaknesses("untrusted-images",
 		"web: example.com/web:2: it has no digest, so a push or a load can replace it [ctl service update --image example.com/web:2@DIGEST web]")
 	w.must(w.changeTrust(`add {pattern: "*"}`))
-	w.wantWeaknesses("image-trust", "swarm: the rule * has no key [ctl image trust add --key FILE '*']")
+	w.wantWeaknesses("image-trust", "swarm: the rule * has no signer [ctl image trust add --key FILE '*']")
 }

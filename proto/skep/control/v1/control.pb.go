@@ -9115,7 +9115,7 @@ type TrialRefusal struct {
 	Error  string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// What the user can do next. May be empty.
 	Hint string `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`
-	// The part of a service that is refused: "ports", "volumes", or empty.
+	// The part of a service that is refused: "ports", "volumes", "image", or empty.
 	Setting       string `protobuf:"bytes,4,opt,name=setting,proto3" json:"setting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -30,6 +30,7 @@ type UpdateImageTrustRequest struct {
 	//	*UpdateImageTrustRequest_Add
 	//	*UpdateImageTrustRequest_Remove
 	//	*UpdateImageTrustRequest_Enforce
+	//	*UpdateImageTrustRequest_SigstoreRoot
 	Change isUpdateImageTrustRequest_Change `protobuf_oneof:"change"`
 	// Also make a change after which the enforced rules do not trust the image of a service. Its tasks keep running.
 	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
@@ -108,6 +109,15 @@ func (x *UpdateImageTrustRequest) GetEnforce() bool {
 	return false
 }
 
+func (x *UpdateImageTrustRequest) GetSigstoreRoot() []byte {
+	if x != nil {
+		if x, ok := x.Change.(*UpdateImageTrustRequest_SigstoreRoot); ok {
+			return x.SigstoreRoot
+		}
+	}
+	return nil
+}
+
 func (x *UpdateImageTrustRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
@@ -125,7 +135,7 @@ type UpdateImageTrustRequest_Add struct {
 }
 
 type UpdateImageTrustRequest_Remove struct {
-	// Removes the signers, each given by its name or its key. Without signers, it removes the rule.
+	// Removes the signers, each given by its name, its key or its identity. Without signers, it removes the rule.
 	Remove *v1.ImageRule `protobuf:"bytes,3,opt,name=remove,proto3,oneof"`
 }
 
@@ -133,11 +143,18 @@ type UpdateImageTrustRequest_Enforce struct {
 	Enforce bool `protobuf:"varint,4,opt,name=enforce,proto3,oneof"`
 }
 
+type UpdateImageTrustRequest_SigstoreRoot struct {
+	// Replaces ImageTrust.sigstore_root.
+	SigstoreRoot []byte `protobuf:"bytes,6,opt,name=sigstore_root,json=sigstoreRoot,proto3,oneof"`
+}
+
 func (*UpdateImageTrustRequest_Add) isUpdateImageTrustRequest_Change() {}
 
 func (*UpdateImageTrustRequest_Remove) isUpdateImageTrustRequest_Change() {}
 
 func (*UpdateImageTrustRequest_Enforce) isUpdateImageTrustRequest_Change() {}
+
+func (*UpdateImageTrustRequest_SigstoreRoot) isUpdateImageTrustRequest_Change() {}
 
 type UpdateImageTrustResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -404,13 +421,14 @@ var File_skep_control_v1_image_trust_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_image_trust_proto_rawDesc = "" +
 	"\n" +
-	"!skep/control/v1/image_trust.proto\x12\x0fskep.control.v1\x1a\x1fskep/model/v1/image_trust.proto\x1a\x19skep/model/v1/model.proto\"\xd6\x01\n" +
+	"!skep/control/v1/image_trust.proto\x12\x0fskep.control.v1\x1a\x1fskep/model/v1/image_trust.proto\x1a\x19skep/model/v1/model.proto\"\xfd\x01\n" +
 	"\x17UpdateImageTrustRequest\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12,\n" +
 	"\x03add\x18\x02 \x01(\v2\x18.skep.model.v1.ImageRuleH\x00R\x03add\x122\n" +
 	"\x06remove\x18\x03 \x01(\v2\x18.skep.model.v1.ImageRuleH\x00R\x06remove\x12\x1a\n" +
-	"\aenforce\x18\x04 \x01(\bH\x00R\aenforce\x12\x14\n" +
+	"\aenforce\x18\x04 \x01(\bH\x00R\aenforce\x12%\n" +
+	"\rsigstore_root\x18\x06 \x01(\fH\x00R\fsigstoreRoot\x12\x14\n" +
 	"\x05force\x18\x05 \x01(\bR\x05forceB\b\n" +
 	"\x06change\"6\n" +
 	"\x18UpdateImageTrustResponse\x12\x1a\n" +
@@ -475,6 +493,7 @@ func file_skep_control_v1_image_trust_proto_init() {
 		(*UpdateImageTrustRequest_Add)(nil),
 		(*UpdateImageTrustRequest_Remove)(nil),
 		(*UpdateImageTrustRequest_Enforce)(nil),
+		(*UpdateImageTrustRequest_SigstoreRoot)(nil),
 	}
 	file_skep_control_v1_image_trust_proto_msgTypes[2].OneofWrappers = []any{
 		(*CheckImagesRequest_Service)(nil),

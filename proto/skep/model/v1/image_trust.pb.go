@@ -27,7 +27,9 @@ type ImageTrust struct {
 	// The managers refuse a new image that is not trusted. Otherwise they only warn. It needs a rule.
 	Enforce bool `protobuf:"varint,1,opt,name=enforce,proto3" json:"enforce,omitempty"`
 	// Sorted by pattern.
-	Rules         []*ImageRule `protobuf:"bytes,2,rep,name=rules,proto3" json:"rules,omitempty"`
+	Rules []*ImageRule `protobuf:"bytes,2,rep,name=rules,proto3" json:"rules,omitempty"`
+	// The trusted_root.json with which the managers verify identities. Empty: that of the public Sigstore, in the release of the leader.
+	SigstoreRoot  []byte `protobuf:"bytes,3,opt,name=sigstore_root,json=sigstoreRoot,proto3" json:"sigstore_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -72,6 +74,13 @@ func (x *ImageTrust) GetEnforce() bool {
 func (x *ImageTrust) GetRules() []*ImageRule {
 	if x != nil {
 		return x.Rules
+	}
+	return nil
+}
+
+func (x *ImageTrust) GetSigstoreRoot() []byte {
+	if x != nil {
+		return x.SigstoreRoot
 	}
 	return nil
 }
@@ -131,13 +140,19 @@ func (x *ImageRule) GetSigners() []*ImageSigner {
 	return nil
 }
 
-// An ImageSigner signs images with cosign.
+// An ImageSigner signs images with cosign. It has either a public key or an identity.
 type ImageSigner struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// For people. It is unique in its rule.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Public key for ECDSA, RSA or Ed25519, PKIX in DER.
-	PublicKey     []byte `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	PublicKey []byte `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
+	// The OpenID provider that has vouched for the identity.
+	Issuer string `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	// The name in Sigstore's certificate: the URL of a pipeline, or an e-mail address. A URL may end with "*" after "/" or "@".
+	Identity string `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
+	// The repository whose pipeline has signed. It may end with "/*". Empty: the identity must be in that repository.
+	Source        string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,12 +201,33 @@ func (x *ImageSigner) GetPublicKey() []byte {
 	return nil
 }
 
+func (x *ImageSigner) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *ImageSigner) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *ImageSigner) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
 // An ImageProof is what a manager has seen in a registry. No request contains one.
 type ImageProof struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// REPOSITORY@DIGEST.
 	Image string `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
-	// SHA-256 of each ImageSigner.public_key that has signed the image.
+	// For each signer that has signed the image, the SHA-256 of its public key, or of its identity with the root of Sigstore.
 	SignedBy      [][]byte `protobuf:"bytes,2,rep,name=signed_by,json=signedBy,proto3" json:"signed_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -245,18 +281,22 @@ var File_skep_model_v1_image_trust_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_image_trust_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/model/v1/image_trust.proto\x12\rskep.model.v1\"V\n" +
+	"\x1fskep/model/v1/image_trust.proto\x12\rskep.model.v1\"{\n" +
 	"\n" +
 	"ImageTrust\x12\x18\n" +
 	"\aenforce\x18\x01 \x01(\bR\aenforce\x12.\n" +
-	"\x05rules\x18\x02 \x03(\v2\x18.skep.model.v1.ImageRuleR\x05rules\"[\n" +
+	"\x05rules\x18\x02 \x03(\v2\x18.skep.model.v1.ImageRuleR\x05rules\x12#\n" +
+	"\rsigstore_root\x18\x03 \x01(\fR\fsigstoreRoot\"[\n" +
 	"\tImageRule\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x124\n" +
-	"\asigners\x18\x02 \x03(\v2\x1a.skep.model.v1.ImageSignerR\asigners\"@\n" +
+	"\asigners\x18\x02 \x03(\v2\x1a.skep.model.v1.ImageSignerR\asigners\"\x8c\x01\n" +
 	"\vImageSigner\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\x02 \x01(\fR\tpublicKey\"?\n" +
+	"public_key\x18\x02 \x01(\fR\tpublicKey\x12\x16\n" +
+	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\tR\bidentity\x12\x16\n" +
+	"\x06source\x18\x05 \x01(\tR\x06source\"?\n" +
 	"\n" +
 	"ImageProof\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\tR\x05image\x12\x1b\n" +
