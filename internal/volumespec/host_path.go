@@ -1,6 +1,7 @@
 package volumespec
 
 import (
+	"slices"
 	"strings"
 
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -14,7 +15,9 @@ func HostPath(m *modelv1.Mount) string {
 	}
 	options := m.GetVolumeOptions()
 	switch kind := options["type"]; {
-	case strings.Contains(options["o"], "bind"):
+	case slices.ContainsFunc(strings.Split(options["o"], ","), func(o string) bool {
+		return strings.HasSuffix(strings.TrimSpace(o), "bind") && !strings.Contains(o, "=")
+	}):
 	case kind == "nfs", kind == "nfs4", kind == "cifs", kind == "smb3", kind == "tmpfs":
 		return ""
 	}

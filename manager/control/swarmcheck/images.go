@@ -23,7 +23,7 @@ func imageTrust(snap *store.Snapshot) weaknesses {
 	trust := snap.Cluster().GetImageTrust()
 	if trust.GetEnforce() {
 		trustsAll := slices.ContainsFunc(trust.GetRules(), func(r *modelv1.ImageRule) bool { return r.GetPattern() == "*" && len(r.GetSigners()) == 0 })
-		return weakIf(trustsAll, "the rule * has no signer", addRule+"--key FILE '*'")
+		return weakIf(trustsAll, "the rule * has no signer; sign the running images first", addRule+"--key FILE '*'")
 	}
 	var rules, updates []string
 	for svc := range snap.Services() {
@@ -79,7 +79,9 @@ func mendImage(trust *modelv1.ImageTrust, svc *modelv1.Service, image reference.
 	case imagetrust.NoRule:
 		commands = []string{addRule + image.Name()}
 	case imagetrust.NoSignature:
-		commands = []string{imagetrust.SignCommand(trust, image)}
+		if !imagetrust.HasIdentity(imagetrust.RuleOf(trust, image)) { // only its pipeline can sign as an identity
+			commands = []string{"cosign sign --key KEY " + imagetrust.Pinned(image)}
+		}
 	}
 	if imagetrust.Pinned(image) == "" {
 		return append(commands, pin(trust, svc, image)...)

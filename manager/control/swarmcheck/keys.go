@@ -60,7 +60,7 @@ func longLivedUsers(snap *store.Snapshot) (found weaknesses) {
 
 func oldRoot(snap *store.Snapshot) weaknesses {
 	root := snap.Cluster().GetRoot()
-	if len(root.GetCertificates()) == 0 || root.GetRotation() != nil {
+	if len(root.GetCertificates()) == 0 {
 		return nil
 	}
 	signing, err := x509.ParseCertificate(root.GetCertificates()[0])
@@ -76,7 +76,11 @@ func oldRoot(snap *store.Snapshot) weaknesses {
 		command, created = "ctl swarm ca --rotate --ca-cert FILE --ca-key FILE", signing.NotBefore
 	}
 	age := snap.Now().Sub(created)
-	return weakIf(age > maxRootAge, "the root CA is "+display.Duration(age)+" old", command)
+	detail := "the root CA is " + display.Duration(age) + " old"
+	if root.GetRotation() != nil {
+		detail, command = detail+", and its rotation has not ended", "ctl swarm ca --rotate" // follows it
+	}
+	return weakIf(age > maxRootAge, detail, command)
 }
 
 // backup knows only scheduled backups: "ctl swarm backup" leaves no trace in the state.
@@ -84,7 +88,11 @@ func backup(snap *store.Snapshot) weaknesses {
 	c := snap.Cluster()
 	saved, schedule := c.GetBackups().GetSavedAt(), c.GetSpec().GetBackup()
 	age := snap.Now().Sub(time.Unix(0, saved))
-	detail, command := "no scheduled backup was saved", "ctl swarm update --backup-every 24h"
+	detail, every := "no scheduled backup was saved", "24h"
+	if d := time.Duration(schedule.GetEvery()); d > 0 && d < maxBackupAge { // the same interval starts the next attempt
+		every = d.String()
+	}
+	command := "ctl swarm update --backup-every " + every
 	if saved != 0 {
 		detail = "the last scheduled backup is " + display.Duration(age) + " old"
 	}

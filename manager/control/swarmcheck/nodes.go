@@ -51,10 +51,8 @@ func addressCheck(snap *store.Snapshot) (found weaknesses) {
 	return append(found, weakIf(snap.FeatureLevel() < featurelevel.Fourth, detail, "ctl swarm update --feature-level latest")...)
 }
 
-// limitSockets is the command that gives all sockets of a node the role discovery.
-const limitSockets = `sed -i -E 's/role=[A-Za-z]+/role=discovery/g' /etc/default/skep && systemctl restart skep`
-
-// dockerSockets leaves out the role discovery, which is made for such sockets.
+// dockerSockets leaves out the role discovery, which is made for such sockets. Only the user can edit the file of a daemon
+// without harm to its other flags.
 func dockerSockets(snap *store.Snapshot) (found weaknesses) {
 	for n := range snap.Nodes() {
 		var sockets []string
@@ -64,7 +62,11 @@ func dockerSockets(snap *store.Snapshot) (found weaknesses) {
 			}
 		}
 		if len(sockets) > 0 {
-			found = append(found, weakness(display.NodeName(n), strings.Join(sockets, ", ")+"; run the command on that node", limitSockets)...)
+			detail := strings.Join(sockets, ", ") + "; on that node, change it to role=discovery"
+			if snap.Cluster().GetSpec().GetAutolock() && n.GetRole() == modelv1.Role_ROLE_MANAGER {
+				detail += "; after the restart, the manager needs its unlock key"
+			}
+			found = append(found, weakness(display.NodeName(n), detail, "vi /etc/default/skep", "systemctl restart skep")...)
 		}
 	}
 	return found

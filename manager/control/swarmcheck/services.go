@@ -110,6 +110,22 @@ func hostUsers(t *modelv1.TaskTemplate) (detail string, flags []string) {
 	return "it has the users of the host", []string{"--userns", "private"}
 }
 
+// ifNodesHaveUserns removes the commands of a check if no node could run the tasks after them.
+func ifNodesHaveUserns(check func(*store.Snapshot) weaknesses) func(*store.Snapshot) weaknesses {
+	return func(snap *store.Snapshot) weaknesses {
+		found, fault := check(snap), ""
+		for n := range snap.Nodes() {
+			if fault = n.GetDescription().GetUsernsFault(); fault == "" {
+				return found
+			}
+		}
+		for _, w := range found {
+			w.Detail, w.Commands = w.GetDetail()+"; no node can run private users: "+fault, nil
+		}
+		return found
+	}
+}
+
 func defaultUserns(snap *store.Snapshot) weaknesses {
 	isPrivate := snap.Cluster().GetSpec().GetDefaultUserns() == modelv1.Userns_USERNS_PRIVATE
 	return weakIf(!isPrivate, "the default is --userns host", "ctl swarm update --default-userns private")

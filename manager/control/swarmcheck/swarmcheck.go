@@ -48,12 +48,12 @@ var checks = []struct {
 	{"long-lived-users", medium, "a stolen key of these users works in the whole swarm for a long time", longLivedUsers},
 	{"host-network", medium, "these containers reach every port of their nodes, also on loopback", eachService(hostNetwork)},
 	{"capabilities", medium, "these containers have more rights in the kernel than others", eachService(capabilities)},
-	{"host-users", medium, "root in these containers is root on their nodes", eachService(hostUsers)},
+	{"host-users", medium, "root in these containers is root on their nodes", ifNodesHaveUserns(eachService(hostUsers))},
 	{"image-trust", medium, "a service can get any image from any registry", imageTrust},
 	{"untrusted-images", medium, "these services run images that the rules do not trust", untrustedImages},
 	{"address-check", medium, "a compromised node can use the address of any container", addressCheck},
 	{"old-root", low, "every former manager and every old backup has the key that signs certificates", oldRoot},
-	{"default-userns", low, "new services get the users of the host", defaultUserns},
+	{"default-userns", low, "new services get the users of the host", ifNodesHaveUserns(defaultUserns)},
 }
 
 // Run returns the result of each check, the worst first.

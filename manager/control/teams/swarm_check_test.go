@@ -4,7 +4,12 @@ import (
 	"fmt"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
+	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 // wantWeaknesses compares the result of a check, each weakness with its commands.
@@ -60,5 +65,24 @@ func TestRulesThatTrustEverythingOrOneDigestHaveFindings(t *testing.T) {
 	w.wantWeaknesses("untrusted-images",
 		"web: example.com/web:2: it has no digest, so a push or a load can replace it [ctl service update --image example.com/web:2@DIGEST web]")
 	w.must(w.changeTrust(`add {pattern: "*"}`))
-	w.wantWeaknesses("image-trust", "swarm: the rule * has no signer [ctl image trust add --key FILE '*']")
+	w.wantWeaknesses("image-trust", "swarm: the rule * has no signer; sign the running images first [ctl image trust add --key FILE '*']")
+}
+
+func TestACommandKeepsAScheduleAndProposesNothingThatNoNodeCanRun(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.must(w.service(w.Server, "web", `networks {ref: "front"}`,
+		`template {container {mounts {type: MOUNT_TYPE_VOLUME source: "share" target: "/share" volume_options [{key: "type" value: "nfs"}, {key: "o" value: "addr=bind"}, {key: "device" value: ":/"}]}}}`))
+	w.must(w.DB.Update(w.Ctx(), nil, func(tx *store.Tx) error {
+		c := proto.CloneOf(tx.Cluster())
+		proto.Merge(c, parse(t, &modelv1.Cluster{}, `spec {backup {recipients: "age1x" every: 3600000000000}}`))
+		return tx.PutCluster(c)
+	}))
+	for n := range w.Snapshot().Nodes() {
+		old := &logv1.NodeObservation{Node: n.GetId(), Description: &modelv1.NodeDescription{UsernsFault: "runc is old"}}
+		w.Do(&logv1.Operation{Op: &logv1.Operation_NodeObservation{NodeObservation: old}})
+	}
+	w.wantWeaknesses("backup", "swarm: no scheduled backup was saved; the daemon of a manager needs --backup-command [ctl swarm update --backup-every 1h0m0s]")
+	w.wantWeaknesses("default-userns", "swarm: the default is --userns host; no node can run private users: runc is old []")
+	w.wantWeaknesses("host-files", "")
 }
