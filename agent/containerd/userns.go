@@ -115,14 +115,17 @@ func (c *controller) withUserNamespace(ids idmap.Map, volumes []attachedVolume) 
 	}
 }
 
-// limitPingGroups ends the range of the groups that may ping at the container's last one. The kernel refuses an id that it lacks.
+// limitPingGroups ends the range of the groups that may ping at one that the container has. The kernel refuses an id that it lacks.
 func limitPingGroups(sysctls map[string]string, ids idmap.Map) {
 	var from, to uint32
 	if _, err := fmt.Sscan(sysctls[pingGroups], &from, &to); err != nil {
 		return
 	}
-	last := ids[len(ids)-1]
-	sysctls[pingGroups] = fmt.Sprint(from, min(to, last.Container+last.Size-1))
+	for _, e := range ids { // in ascending order
+		if e.Container <= to {
+			sysctls[pingGroups] = fmt.Sprint(from, min(to, e.Container+e.Size-1))
+		}
+	}
 }
 
 // checkUser returns an error if a container lacks the user or a group of a process.
