@@ -17,6 +17,10 @@ export GOFLAGS := $(strip $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -tr
 RUNTIME_BINS := bin/containerd bin/containerd-shim-runc-v2 bin/ctr bin/runc
 RUNTIME_TAGS := no_btrfs no_devmapper no_zfs no_cri no_aufs no_tracing
 
+# The version of the Go Cryptographic Module that has a FIPS 140-3 certificate.
+# "ctl daemon --fips" turns the mode on; the code is the same without it.
+FIPS    := certified
+
 # The pinned runtime and build tools are built once and shared by all clones. Each has a
 # directory named after the hash of its module files, the build tags and Go's version.
 CACHE   := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/skep
@@ -29,7 +33,7 @@ GOTESTSUM := $(call pinned,gotestsum)/gotestsum
 # nfpm has a main package here, so its source is part of the hash.
 NFPM    := $(CACHE)/nfpm-$(shell cat tools/nfpm/go.mod tools/nfpm/go.sum tools/nfpm/main.go | sha256sum | cut -c1-16)/nfpm
 # skep-verify is a part of the product with a module of its own.
-VERIFY  := $(CACHE)/verify-$(shell { cat $(filter-out %_test.go,$(wildcard tools/verify/*.*)); $(GO) env GOVERSION; } | sha256sum | cut -c1-16)/skep-verify
+VERIFY  := $(CACHE)/verify-$(shell { cat $(filter-out %_test.go,$(wildcard tools/verify/*.*)); echo $(FIPS); $(GO) env GOVERSION; } | sha256sum | cut -c1-16)/skep-verify
 # The runtime and skep-verify as an archive for the one file.
 BUNDLE  := $(RUNTIME)/bundle-$(shell { cat tools/release/main.go; echo $(notdir $(VERIFY:/skep-verify=)); } | sha256sum | cut -c1-16).zip
 # Programs that use Docker's API, and the docker command.
@@ -50,9 +54,6 @@ BROWSER_PACKAGES := npm=npm chromium=chromium
 
 VERSION := $(shell tools/version.sh)
 LDFLAGS := -s -w -X github.com/skep-project/skep/internal/version.Version=$(VERSION)
-# The version of the Go Cryptographic Module that has a FIPS 140-3 certificate.
-# "ctl daemon --fips" turns the mode on; the code is the same without it.
-FIPS    := certified
 # The environment of all builds, tests and checks without the race detector, so that they share compiled packages.
 PRODUCT := CGO_ENABLED=0 GOFIPS140=$(FIPS)
 STATIC  := $(PRODUCT) $(GO) build -trimpath -ldflags '$(LDFLAGS)'

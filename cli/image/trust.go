@@ -45,9 +45,9 @@ func forceFlag() cli.Flag {
 func signerFlags(action string) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "key", Usage: action + " with the public key in `FILE`"},
-		&cli.StringSliceFlag{Name: "identity", Usage: action + " with the identity `NAME`: the URL of a pipeline, which can end with /* or @*, or an e-mail address"},
+		&cli.StringSliceFlag{Name: "identity", Usage: action + " with the identity `NAME`: the URL of a pipeline, which can end with * after / or in its ref, or an e-mail address"},
 		&cli.StringSliceFlag{Name: "issuer", Usage: "the `URL` of the OpenID provider of --identity"},
-		&cli.StringSliceFlag{Name: "source", Usage: "the `URL` of the repository that calls --identity, or that of its owner with /* (default: the repository of --identity)"},
+		&cli.StringSliceFlag{Name: "source", Usage: "the repository whose pipeline calls --identity: `URL[@REF]`, which can end with * (default: the repository and the ref in --identity)"},
 		forceFlag(), conn.TimeoutFlag(conn.AnswerTimeout),
 	}
 }
@@ -181,8 +181,8 @@ func readTrust(ctx context.Context, api *conn.Conn) (*modelv1.ImageTrust, error)
 }
 
 var ruleTable = formatter.Table{
-	Columns: []formatter.Column{{Field: "Pattern", Header: "PATTERN"}, {Field: "Signers", Header: "SIGNERS"}, {Field: "Mode", Header: "MODE"}},
-	Default: []formatter.Cell{{Text: "{{.Pattern}}"}, {Text: "{{.Signers}}"}, {Text: "{{.Mode}}"}},
+	Columns: []formatter.Column{{Field: "Pattern", Header: "PATTERN"}, {Field: "Mode", Header: "MODE"}, {Field: "Signers", Header: "SIGNERS"}},
+	Default: []formatter.Cell{{Text: "{{.Pattern}}"}, {Text: "{{.Mode}}"}, {Text: "{{.Signers}}"}},
 	Quiet:   "Pattern",
 }
 

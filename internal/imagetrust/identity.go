@@ -19,7 +19,9 @@ var (
 	oneWord = regexp.MustCompile(`^[!-~]+$`)
 	anyURL  = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/*]+[^*]*$`)
 	// A wildcard needs a host and an owner before it. With "https://github.com/*", every account could sign.
-	urlPrefix = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/*]+/[^/*][^*]*[/@]\*$`)
+	urlPrefix = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/*]+/[^/*][^*]*([/@]|@[^*]*[^*.])\*$`)
+	// The source of CircleCI has no scheme.
+	validSource = regexp.MustCompile(`^([a-z][a-z0-9+.-]*://)?[^/*]+\.[^/*]+/[^/*][^*]*(([/@]|@[^*]*[^*.])\*)?$`)
 	// regexpSyntax finds what users copy from --certificate-identity-regexp of cosign.
 	regexpSyntax = regexp.MustCompile(`[\\^$*]|\.\+`)
 )
@@ -27,8 +29,8 @@ var (
 // A Verification is what skep-verify has found in a signature with a certificate. It has either a fault or the other fields.
 type Verification struct {
 	Fault string
-	// Source is empty unless a CI system has signed.
-	Issuer, Identity, Source string
+	// Source and Ref are the repository and the branch or tag whose pipeline has signed, if any.
+	Issuer, Identity, Source, Ref string
 	// Payload is the SHA-256 of the signed text.
 	Payload []byte
 }
@@ -44,9 +46,9 @@ func CheckIdentity(s *modelv1.ImageSigner) error {
 	case !anyURL.MatchString(issuer):
 		return fmt.Errorf("issuer %q: want the URL of an OpenID provider", issuer)
 	case !urlPrefix.MatchString(identity) && regexpSyntax.MatchString(identity):
-		return fmt.Errorf(`identity %q: want no regular expression; only a URL with a host and an owner can end with "/*" or "@*"`, identity)
-	case source != "" && !anyURL.MatchString(source) && !urlPrefix.MatchString(source):
-		return fmt.Errorf(`source %q: want the URL of a repository, or that of its owner with "/*"`, source)
+		return fmt.Errorf(`identity %q: want no regular expression; only a URL with a host and an owner can end with "/*", or with "*" in its ref`, identity)
+	case source != "" && !validSource.MatchString(source):
+		return fmt.Errorf(`source %q: want the URL of a repository, or REPOSITORY@REF; after an owner, it can end with "/*", or with "*" in its ref`, source)
 	}
 	return nil
 }
@@ -75,11 +77,13 @@ func (v *Verification) isBy(s *modelv1.ImageSigner) bool {
 		return false
 	}
 	if s.GetSource() != "" {
-		return matches(s.GetSource(), v.Source)
+		return matches(s.GetSource(), v.Source) || matches(s.GetSource(), v.sourceWithRef())
 	}
-	// Every repository can call a public reusable workflow, and then signs with the identity of that workflow.
-	return v.Source == "" || strings.HasPrefix(v.Identity, v.Source+"/")
+	// Another repository or branch that calls a reusable workflow signs with the identity of that workflow.
+	return v.Source == "" || strings.HasPrefix(v.Identity, v.Source+"/") && strings.HasSuffix(v.Identity, "@"+v.Ref)
 }
+
+func (v *Verification) sourceWithRef() string { return strings.TrimSuffix(v.Source+"@"+v.Ref, "@") }
 
 func matches(pattern, name string) bool {
 	prefix, isPrefix := strings.CutSuffix(pattern, "*")
@@ -90,7 +94,7 @@ func matches(pattern, name string) bool {
 func (v *Verification) otherIdentity() Flaw {
 	text := fmt.Sprintf("by the identity %.*q of the issuer %.*q", maxName, v.Identity, maxName, v.Issuer)
 	if v.Source != "" {
-		text += fmt.Sprintf(" with the source %.*q", maxName, v.Source)
+		text += fmt.Sprintf(" with the source %.*q", maxName, v.sourceWithRef())
 	}
 	return Flaw(text)
 }

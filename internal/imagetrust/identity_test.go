@@ -42,29 +42,34 @@ func prove(t *testing.T, trust *modelv1.ImageTrust, signatures ...Signature) (ju
 }
 
 func TestAnIdentityCountsOnlyWithItsIssuerAndItsSource(t *testing.T) {
-	const tagged, other = workflow + "@refs/tags/v1", "https://github.com/other/app"
+	const tag, tagged, other = "refs/tags/v1", workflow + "@refs/tags/v1", "https://github.com/other/app"
 	for _, tt := range []struct {
 		identity, source string
 		signer           Verification
 		want             Fault
 	}{
-		{tagged, "", Verification{Identity: tagged, Source: shop}, Trusted},
-		{workflow + "@refs/tags/*", "", Verification{Identity: tagged, Source: shop}, Trusted},
-		{workflow + "@*", "", Verification{Identity: tagged, Source: shop}, Trusted},
+		{tagged, "", Verification{Identity: tagged, Source: shop, Ref: tag}, Trusted},
+		{workflow + "@refs/tags/*", "", Verification{Identity: tagged, Source: shop, Ref: tag}, Trusted},
+		{workflow + "@refs/tags/v*", "", Verification{Identity: tagged, Source: shop, Ref: tag}, Trusted},
+		{workflow + "@*", "", Verification{Identity: tagged, Source: shop, Ref: tag}, Trusted},
 		{"release@example.com", "", Verification{Identity: "release@example.com"}, Trusted},
-		{tagged, other, Verification{Identity: tagged, Source: other}, Trusted},
-		{tagged, "https://github.com/other/*", Verification{Identity: tagged, Source: other}, Trusted},
+		{tagged, other, Verification{Identity: tagged, Source: other, Ref: tag}, Trusted},
+		{tagged, "https://github.com/other/*", Verification{Identity: tagged, Source: other, Ref: tag}, Trusted},
+		{tagged, other + "@refs/tags/*", Verification{Identity: tagged, Source: other, Ref: tag}, Trusted},
+		{"https://circleci.com/api/v2/projects/7/*", "github.com/example/shop", Verification{Identity: "https://circleci.com/api/v2/projects/7/a", Source: "github.com/example/shop"}, Trusted},
 
-		{tagged, "", Verification{Identity: tagged + "0", Source: shop}, NoSignature},
-		{tagged, "", Verification{Identity: tagged, Source: shop, Issuer: github + ".example.com"}, NoSignature},
+		{tagged, "", Verification{Identity: tagged, Source: shop, Ref: "refs/heads/test"}, NoSignature}, // a branch calls the workflow
+		{tagged, other + "@refs/tags/*", Verification{Identity: tagged, Source: other, Ref: "refs/heads/test"}, NoSignature},
+		{tagged, "", Verification{Identity: tagged + "0", Source: shop, Ref: tag + "0"}, NoSignature},
+		{tagged, "", Verification{Identity: tagged, Source: shop, Ref: tag, Issuer: github + ".example.com"}, NoSignature},
 		{workflow + "@refs/tags/*", "", Verification{Identity: workflow + "@refs/heads/refs/tags/v1", Source: shop}, NoSignature},
-		{shop + "/*", "", Verification{Identity: shop + "s/.github/workflows/x.yml@refs/heads/main", Source: shop + "s"}, NoSignature},
-		{tagged, "", Verification{Identity: tagged, Source: other}, NoSignature}, // it calls the workflow
-		{tagged, "", Verification{Identity: tagged, Source: "https://github.com/example/sh"}, NoSignature},
-		{tagged, other, Verification{Identity: tagged, Source: shop}, NoSignature},
+		{shop + "/*", "", Verification{Identity: shop + "s/.github/workflows/x.yml@refs/heads/main", Source: shop + "s", Ref: "refs/heads/main"}, NoSignature},
+		{tagged, "", Verification{Identity: tagged, Source: other, Ref: tag}, NoSignature}, // it calls the workflow
+		{tagged, "", Verification{Identity: tagged, Source: "https://github.com/example/sh", Ref: tag}, NoSignature},
+		{tagged, other, Verification{Identity: tagged, Source: shop, Ref: tag}, NoSignature},
 		{tagged, other, Verification{Identity: tagged}, NoSignature},
-		{tagged, "", Verification{Identity: tagged, Source: shop, Fault: "it is forged"}, NoSignature},
-		{tagged, "", Verification{Identity: tagged, Source: shop, Payload: []byte("of another text")}, NoSignature},
+		{tagged, "", Verification{Identity: tagged, Source: shop, Ref: tag, Fault: "it is forged"}, NoSignature},
+		{tagged, "", Verification{Identity: tagged, Source: shop, Ref: tag, Payload: []byte("of another text")}, NoSignature},
 	} {
 		trust := trustOf(t, identityRule(tt.identity, tt.source))
 		if judge, flaws := prove(t, trust, verified(tt.signer)); judge(trust) != tt.want {
@@ -76,7 +81,7 @@ func TestAnIdentityCountsOnlyWithItsIssuerAndItsSource(t *testing.T) {
 func TestTheProofOfAnIdentityEndsWithItsSignerOrItsRoot(t *testing.T) {
 	narrow, wide := identityRule(workflow+"@refs/tags/v1", ""), identityRule(shop+"/*", "")
 	trust := WithRoot(trustOf(t, narrow, wide, identityRule(shop+"/*", "https://github.com/other/*")), []byte("first"))
-	judge, _ := prove(t, trust, verified(Verification{Identity: workflow + "@refs/tags/v1", Source: shop}))
+	judge, _ := prove(t, trust, verified(Verification{Identity: workflow + "@refs/tags/v1", Source: shop, Ref: "refs/tags/v1"}))
 	if judge(WithRoot(trust, []byte("second"))) != NoSignature || judge(WithRoot(trust, nil)) != NoSignature {
 		t.Error("the proof counts with another root")
 	}
@@ -103,17 +108,27 @@ func TestTheRootOutlivesTheRulesAndTheMode(t *testing.T) {
 	}
 	got := slices.Concat(Changes(nil, first), Changes(first, trustOf(t, identityRule(shop+"/*", shop))))
 	if want := []string{
-		"sigstore root sha256:4813494d137e1631", "image rule * identity " + shop + "/* (issuer " + github + ", source " + shop + ")",
+		"sigstore root sha256:4813494d137e1631", "image rule *", "image rule * gains identity " + shop + "/* (issuer " + github + ", source " + shop + ")",
 		"sigstore root of the release", "image trust warn",
 	}; !slices.Equal(got, want) {
 		t.Errorf("got the changes %q, want %q", got, want)
 	}
 }
 
+// The audit trail cuts long texts.
+func TestAChangeNamesOnlyTheSignerThatDiffers(t *testing.T) {
+	first, second := identityRule(workflow+"@*", ""), identityRule(workflow+"@*", shop)
+	one, both := trustOf(t, first), trustOf(t, first, second)
+	const signer = "identity " + workflow + "@* (issuer " + github + ", source " + shop + ")"
+	if got := slices.Concat(Changes(one, both), Changes(both, one)); !slices.Equal(got, []string{"image rule * gains " + signer, "image rule * loses " + signer}) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestAnIdentityThatEverybodyCanHaveIsRefused(t *testing.T) {
 	for _, tt := range [][2]string{
 		{"*", ""}, {"https://*", ""}, {"https://github.com/*", ""}, {"https://github.com//*", ""}, {"https://github.com/example*", ""}, {"release@*", ""}, {"*@example.com", ""},
-		{shop + "/.*", ""}, {"^" + shop + "/.+$", ""}, {"https://github.com/*/shop/*", ""}, {shop + "\n", ""}, {shop + strings.Repeat("a", maxName), ""}, {"", ""},
+		{shop + "/.*", ""}, {workflow + "@refs/tags/v.*", ""}, {"^" + shop + "/.+$", ""}, {"https://github.com/*/shop/*", ""}, {shop + "\n", ""}, {shop + strings.Repeat("a", maxName), ""}, {"", ""},
 		{workflow, "*"}, {workflow, "https://github.com/*"}, {workflow, "example/shop"},
 	} {
 		if _, err := Add(nil, identityRule(tt[0], tt[1])); err == nil {

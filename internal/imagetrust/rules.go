@@ -84,7 +84,7 @@ func addSigner(rule *modelv1.ImageRule, s *modelv1.ImageSigner) error {
 		return fmt.Errorf("at most %d signers", maxSigners)
 	}
 	name := cmp.Or(s.GetIdentity(), s.GetName())
-	if slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return o.GetName() == name }) { // cosign calls each key cosign.pub
+	if !isIdentity(s) && slices.ContainsFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool { return o.GetName() == name }) { // cosign calls each key cosign.pub
 		name = fmt.Sprintf("%s-%.4x", name, signerID(nil, s))
 	}
 	rule.Signers = append(rule.Signers, &modelv1.ImageSigner{Name: name, PublicKey: s.GetPublicKey(), Issuer: s.GetIssuer(), Identity: s.GetIdentity(), Source: s.GetSource()})
@@ -133,13 +133,13 @@ func nilIfEmpty(trust *modelv1.ImageTrust) *modelv1.ImageTrust {
 
 func removeSigners(rule *modelv1.ImageRule, removed []*modelv1.ImageSigner) error {
 	for _, s := range removed {
-		at := slices.IndexFunc(rule.GetSigners(), func(o *modelv1.ImageSigner) bool {
-			return isSame(o, s) || len(s.GetPublicKey()) == 0 && !isIdentity(s) && o.GetName() == s.GetName()
+		had := len(rule.GetSigners())
+		rule.Signers = slices.DeleteFunc(rule.Signers, func(o *modelv1.ImageSigner) bool {
+			return isSame(o, s) || len(s.GetPublicKey()) == 0 && !isIdentity(s) && (s.GetName() == o.GetName() || s.GetName() == describe(o))
 		})
-		if at < 0 {
+		if len(rule.GetSigners()) == had {
 			return fmt.Errorf("rule %s: signer %.*q: %w", rule.GetPattern(), maxName, describe(s), ErrNoRule)
 		}
-		rule.Signers = slices.Delete(rule.Signers, at, at+1)
 	}
 	if len(rule.GetSigners()) == 0 {
 		return fmt.Errorf("rule %s: without its last signer it would trust unsigned images; add another signer first", rule.GetPattern())
@@ -210,18 +210,11 @@ func Changes(old, next *modelv1.ImageTrust) (all []string) {
 		}
 	}
 	for _, r := range next.GetRules() {
-		if proto.Equal(find(old, r), r) {
-			continue
+		was, name := find(old, r), "image rule "+r.GetPattern()
+		if was == nil {
+			all = append(all, name)
 		}
-		var text strings.Builder
-		for _, s := range r.GetSigners() {
-			if isIdentity(s) {
-				text.WriteString(" identity " + describe(s))
-			} else {
-				fmt.Fprintf(&text, " key %s (sha256:%.8x)", s.GetName(), keyID(s.GetPublicKey()))
-			}
-		}
-		all = append(all, "image rule "+r.GetPattern()+text.String())
+		all = slices.Concat(all, onlyIn(r, was, name+" gains "), onlyIn(was, r, name+" loses "))
 	}
 	switch root := next.GetSigstoreRoot(); {
 	case bytes.Equal(root, old.GetSigstoreRoot()):
@@ -234,4 +227,18 @@ func Changes(old, next *modelv1.ImageTrust) (all []string) {
 		all = append(all, "image trust "+Mode(next))
 	}
 	return all
+}
+
+// onlyIn describes the signers of a rule that another one lacks, each after prefix.
+func onlyIn(rule, other *modelv1.ImageRule, prefix string) (texts []string) {
+	for _, s := range rule.GetSigners() {
+		switch {
+		case slices.ContainsFunc(other.GetSigners(), func(o *modelv1.ImageSigner) bool { return isSame(o, s) }):
+		case isIdentity(s):
+			texts = append(texts, prefix+"identity "+describe(s))
+		default:
+			texts = append(texts, fmt.Sprintf("%skey %s (sha256:%.8x)", prefix, s.GetName(), keyID(s.GetPublicKey())))
+		}
+	}
+	return texts
 }

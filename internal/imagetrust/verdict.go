@@ -21,6 +21,8 @@ const (
 	NoDigest
 	NoProof
 	NoSignature
+	// NoVerifier means that the signatures of identities could not be verified. Judge does not return it.
+	NoVerifier
 )
 
 // A Verdict compares an image with the rules.
@@ -58,14 +60,6 @@ func Judge(trust *modelv1.ImageTrust, image reference.Named, proofs []*modelv1.I
 		return Verdict{Fault: NoSignature, Reason: "no known signature by a signer of " + rule.GetPattern(), Incomplete: true}
 	}
 	return Verdict{Reason: "signed by " + strings.Join(names, ", "), Incomplete: len(names) < len(rule.GetSigners())}
-}
-
-// SignCommand returns the command that signs an image for its rule. For an identity, it must run in that pipeline.
-func SignCommand(trust *modelv1.ImageTrust, image reference.Named) string {
-	if slices.ContainsFunc(RuleOf(trust, image).GetSigners(), func(s *modelv1.ImageSigner) bool { return !isIdentity(s) }) {
-		return "cosign sign --key KEY " + Pinned(image)
-	}
-	return "cosign sign " + Pinned(image)
 }
 
 func proofOf(proofs []*modelv1.ImageProof, pinned string) *modelv1.ImageProof {

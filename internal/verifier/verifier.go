@@ -88,7 +88,7 @@ func (v *Verifier) run(ctx context.Context, req request) (resp response, err err
 	case v.runs <- struct{}{}:
 		defer func() { <-v.runs }()
 	case <-ctx.Done():
-		return resp, context.Cause(ctx)
+		return resp, errors.New("the leader is busy with the signatures of other images")
 	}
 	path, err := v.find()
 	if err != nil {
@@ -121,5 +121,5 @@ func (v *Verifier) find() (string, error) {
 			return filepath.Abs(path)
 		}
 	}
-	return "", fmt.Errorf(`the leader has it neither in %s nor in PATH; it is a part of each release, and "make runtime" builds it`, filepath.Dir(self))
+	return "", fmt.Errorf("the program is neither in %s nor in PATH; each release has it", filepath.Dir(self))
 }

@@ -65,7 +65,7 @@ func TestOnlyTheApprovalOfTheVeryImageByTheIdentityCounts(t *testing.T) {
 	for repository, want := range map[string]string{
 		"ci-v2": "signed by " + tags, "ci-v3": "signed by " + tags, "ci-provenance": "signed by " + tags,
 		"ci-scanned": "1 only an attestation", "ci-v2-copied": "1 of another image", "ci-v3-copied": "1 of another image",
-		"ci-branch": `release.yml@refs/heads/test" of the issuer`, "ci-caller": `with the source "https://github.com/other/app"`,
+		"ci-branch": `release.yml@refs/heads/test" of the issuer`, "ci-caller": `with the source "https://github.com/other/app@refs/tags/v1"`,
 		"person": `"release@example.com" of the issuer "https://login.example.com"`, "ci-other-root": "1 not valid for the root of Sigstore",
 	} {
 		s := k.Signatures[repository]

@@ -79,7 +79,12 @@ func trustHint(trust *modelv1.ImageTrust, fault imagetrust.Fault, image referenc
 	case imagetrust.NoDigest:
 		return "name the image instead of a rollback: ctl service update --image " + reference.FamiliarString(image) + " " + service
 	case imagetrust.NoSignature:
-		return "sign it: " + imagetrust.SignCommand(trust, image)
+		if imagetrust.HasIdentity(imagetrust.RuleOf(trust, image)) {
+			return `a signer of its rule must sign it, an identity in its own pipeline; if one has, compare the reason with "ctl image trust ls" and "ctl image trust root"`
+		}
+		return "sign it: cosign sign --key KEY " + pinned
+	case imagetrust.NoVerifier:
+		return "repeat the command; if skep-verify is missing, install the release again on each manager"
 	}
 	return "without its registry, the service must name the image with its digest, and an admin must allow that one: ctl image trust add " + pinned
 }

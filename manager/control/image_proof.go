@@ -139,6 +139,8 @@ func (s *Server) verifyIdentities(ctx context.Context, root []byte, signatures [
 func (a imageAnswer) explain(v imagetrust.Verdict) imagetrust.Verdict {
 	switch {
 	case !needsRegistry(v):
+	case a.failure != nil && a.proof != nil:
+		v.Fault, v.Reason = imagetrust.NoVerifier, "its signatures cannot be verified: "+a.failure.Error()
 	case a.failure != nil:
 		v.Fault, v.Reason = imagetrust.NoProof, "it cannot be checked: "+a.failure.Error()
 	case v.Fault == imagetrust.NoSignature && a.proof != nil:

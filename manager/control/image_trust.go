@@ -27,7 +27,7 @@ import (
 
 // UpdateImageTrust changes the rules for images. It stops no task.
 func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImageTrustRequest) (*controlv1.UpdateImageTrustResponse, error) {
-	if err := s.checkSigstoreRoot(ctx, msg.GetSigstoreRoot()); err != nil {
+	if err := s.checkVerifier(ctx, msg); err != nil {
 		return nil, err
 	}
 	resp := &controlv1.UpdateImageTrustResponse{}
@@ -59,8 +59,10 @@ func (s *Server) UpdateImageTrust(ctx context.Context, msg *controlv1.UpdateImag
 	return resp, err
 }
 
-func (s *Server) checkSigstoreRoot(ctx context.Context, root []byte) error {
-	if len(root) == 0 {
+// checkVerifier returns an error if this manager could not verify with a new root or for a new identity.
+func (s *Server) checkVerifier(ctx context.Context, msg *controlv1.UpdateImageTrustRequest) error {
+	root := msg.GetSigstoreRoot()
+	if len(root) == 0 && !imagetrust.HasIdentity(msg.GetAdd()) {
 		return nil
 	}
 	if len(root) > imagetrust.MaxRootBytes {
@@ -70,7 +72,7 @@ func (s *Server) checkSigstoreRoot(ctx context.Context, root []byte) error {
 	case errdefs.IsInvalidArgument(err):
 		return rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "%v", err), `want a trusted_root.json, as "cosign trusted-root create" writes it`)
 	case err != nil:
-		return rpc.Errorf(errdefs.ErrFailedPrecondition, "check the root of Sigstore: %v", err)
+		return rpc.Errorf(errdefs.ErrFailedPrecondition, "the leader cannot verify identities: %v", err)
 	}
 	return nil
 }

@@ -34,10 +34,11 @@ type response struct {
 	Results []result
 }
 
-// A result has either a fault or the other fields. Source is empty unless a CI system has signed.
+// A result has either a fault or the other fields. Source and Ref are the repository and the branch or tag whose pipeline has
+// signed, if any.
 type result struct {
-	Fault                    string `json:",omitempty"`
-	Issuer, Identity, Source string `json:",omitempty"`
+	Fault                         string `json:",omitempty"`
+	Issuer, Identity, Source, Ref string `json:",omitempty"`
 	// Payload is the SHA-256 of the signed text.
 	Payload []byte `json:",omitempty"`
 }

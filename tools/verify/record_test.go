@@ -25,7 +25,8 @@ func record() recording {
 		`"size":2,"digest":"sha256:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a"},"layers":[]}`
 	s, digest := newSigstore(), fmt.Sprintf("%x", sha256.Sum256([]byte(image)))
 	branch, caller := release, release
-	branch.Identity, caller.Source = release.Source+"/.github/workflows/release.yml@refs/heads/test", "https://github.com/other/app"
+	branch.Identity, branch.Ref = release.Source+"/.github/workflows/release.yml@refs/heads/test", "refs/heads/test"
+	caller.Source = "https://github.com/other/app"
 	approval := statementOf(digest, signPredicate)
 	return recording{string(s.trustedRoot(nil)), image, map[string]signature{
 		"ci-v2": s.cosign2(release, payloadOf(digest)), "ci-v3": s.cosign3(release, approval),

@@ -69,7 +69,7 @@ func (s sigstore) trustedRoot(ctLogs map[string]*root.TransparencyLog) []byte {
 func (s sigstore) sign(who result, message []byte) (leaf *x509.Certificate, signature []byte) {
 	leaf = &x509.Certificate{
 		NotBefore: time.Now(), NotAfter: time.Now().Add(10 * time.Minute), KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning},
-		ExtraExtensions: []pkix.Extension{{Id: certificate.OIDIssuerV2, Value: must(asn1.MarshalWithParams(who.Issuer, "utf8"))}},
+		ExtraExtensions: []pkix.Extension{extension(certificate.OIDIssuerV2, who.Issuer)},
 	}
 	if strings.Contains(who.Identity, "://") {
 		leaf.URIs = []*url.URL{must(url.Parse(who.Identity))}
@@ -77,10 +77,14 @@ func (s sigstore) sign(who result, message []byte) (leaf *x509.Certificate, sign
 		leaf.EmailAddresses = []string{who.Identity}
 	}
 	if who.Source != "" {
-		leaf.ExtraExtensions = append(leaf.ExtraExtensions, pkix.Extension{Id: certificate.OIDSourceRepositoryURI, Value: must(asn1.MarshalWithParams(who.Source, "utf8"))})
+		leaf.ExtraExtensions = append(leaf.ExtraExtensions, extension(certificate.OIDSourceRepositoryURI, who.Source), extension(certificate.OIDSourceRepositoryRef, who.Ref))
 	}
 	key, sum := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), sha256.Sum256(message)
 	return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, leaf, s.intermediate, key.Public(), s.key)))), must(ecdsa.SignASN1(rand.Reader, key, sum[:]))
+}
+
+func extension(id asn1.ObjectIdentifier, text string) pkix.Extension {
+	return pkix.Extension{Id: id, Value: must(asn1.MarshalWithParams(text, "utf8"))}
 }
 
 // promise returns the signed promise of the log to include an entry.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	_ "embed"
 	"errors"
@@ -20,7 +21,7 @@ import (
 //go:embed trusted_root.json
 var publicRoot []byte
 
-// maxName limits the issuer, identity and source of a certificate, in bytes. A signature with a longer one is not valid.
+// maxName limits each name in a certificate, in bytes. A signature with a longer one is not valid.
 const maxName = 1024
 
 // A verifier demands a certificate of the root's CA that was valid when the signature entered the root's transparency log.
@@ -68,8 +69,8 @@ func (v verifier) verify(s signature) (_ result, err error) {
 	if c == nil {
 		return result{}, errors.New("it has no certificate")
 	}
-	r := result{Issuer: c.Issuer, Identity: c.SubjectAlternativeName, Source: sourceOf(c), Payload: sum[:]}
-	if max(len(r.Issuer), len(r.Identity), len(r.Source)) > maxName {
+	r := result{Issuer: c.Issuer, Identity: c.SubjectAlternativeName, Source: sourceOf(c), Ref: cmp.Or(c.SourceRepositoryRef, c.GithubWorkflowRef), Payload: sum[:]}
+	if max(len(r.Issuer), len(r.Identity), len(r.Source), len(r.Ref)) > maxName {
 		return result{}, fmt.Errorf("its certificate has a name of more than %d bytes", maxName)
 	}
 	return r, nil
@@ -90,7 +91,7 @@ func open(s signature) (b *bundle.Bundle, payload []byte, artifact verify.Artifa
 
 // sourceOf returns the repository whose pipeline has got a certificate.
 //
-// Source: docs/oid-info.md of Fulcio. The first certificates for GitHub have only an extension of their own.
+// Source: docs/oid-info.md of Fulcio. The first certificates for GitHub have only extensions of their own.
 func sourceOf(c *certificate.Summary) string {
 	if c.SourceRepositoryURI == "" && c.GithubWorkflowRepository != "" {
 		return "https://github.com/" + c.GithubWorkflowRepository

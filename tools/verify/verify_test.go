@@ -19,7 +19,7 @@ const (
 )
 
 var (
-	release = result{Issuer: github, Identity: "https://github.com/example/shop/.github/workflows/release.yml@refs/tags/v1", Source: "https://github.com/example/shop"}
+	release = result{Issuer: github, Identity: "https://github.com/example/shop/.github/workflows/release.yml@refs/tags/v1", Source: "https://github.com/example/shop", Ref: "refs/tags/v1"}
 	person  = result{Issuer: "https://login.example.com", Identity: "release@example.com"}
 
 	someDigest         = strings.Repeat("a", 64)
@@ -62,7 +62,7 @@ func TestASignatureOfEitherCosignNamesItsSignerAndItsPayload(t *testing.T) {
 func TestTheRootOfTheReleaseAcceptsASignatureOfThePublicSigstore(t *testing.T) {
 	public := signature{Content: must(data.Bundle(t, "sigstore.js@2.0.0-provenance.sigstore.json").MarshalJSON())}
 	got := ask(t, nil, public, newSigstore().cosign3(release, statement)).Results
-	if r := got[0]; r.Issuer != github || r.Source != "https://github.com/sigstore/sigstore-js" || r.Identity != r.Source+"/.github/workflows/release.yml@refs/heads/main" {
+	if r := got[0]; r.Issuer != github || r.Source != "https://github.com/sigstore/sigstore-js" || r.Identity != r.Source+"/.github/workflows/release.yml@"+r.Ref || r.Ref != "refs/heads/main" {
 		t.Errorf("got %+v", r)
 	}
 	if got[1].Fault == "" {

@@ -32,6 +32,9 @@ func main() {
 		if err != nil {
 			log.Fatalf("read %s: %v", path, err)
 		}
+		if p.Main.Version == "(devel)" { // skep-verify, whose module has no versions of its own
+			p.Main.Version = *version
+		}
 		programs = append(programs, p)
 	}
 	text, err := licensesOf(programs)

@@ -143,15 +143,16 @@ func (x *ImageRule) GetSigners() []*ImageSigner {
 // An ImageSigner signs images with cosign. It has either a public key or an identity.
 type ImageSigner struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For people. It is unique in its rule.
+	// For people. That of a key is unique in its rule.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Public key for ECDSA, RSA or Ed25519, PKIX in DER.
 	PublicKey []byte `protobuf:"bytes,2,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`
 	// The OpenID provider that has vouched for the identity.
 	Issuer string `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
-	// The name in Sigstore's certificate: the URL of a pipeline, or an e-mail address. A URL may end with "*" after "/" or "@".
+	// The name in Sigstore's certificate: the URL of a pipeline, or an e-mail address. A URL may end with "*" after "/" or in its ref.
 	Identity string `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`
-	// The repository whose pipeline has signed. It may end with "/*". Empty: the identity must be in that repository.
+	// The repository whose pipeline has signed. It may have "@REF", and end as identity may. Empty: the identity must have
+	// that repository and ref.
 	Source        string `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
