@@ -21,6 +21,8 @@ func FourthLevelSetting(t *modelv1.TaskTemplate) string {
 		return "an empty entrypoint"
 	case t.GetContainer().GetUserns() != modelv1.Userns_USERNS_UNSPECIFIED:
 		return "a choice of the user namespace"
+	case t.GetIdentity() != nil:
+		return "an identity"
 	}
 	return ""
 }

@@ -4,6 +4,7 @@ package ratelimit
 
 import (
 	"sync"
+	"time"
 
 	"golang.org/x/time/rate"
 )
@@ -28,7 +29,10 @@ func NewPerKey(r rate.Limit, burst int) *PerKey {
 }
 
 // Allow reports whether a request of key is within its limit.
-func (p *PerKey) Allow(key string) bool {
+func (p *PerKey) Allow(key string) bool { return p.AllowN(key, 1) }
+
+// AllowN is Allow for a request that counts n times.
+func (p *PerKey) AllowN(key string, n int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	one := p.keys[key]
@@ -39,7 +43,7 @@ func (p *PerKey) Allow(key string) bool {
 		one = rate.NewLimiter(p.rate, p.burst)
 		p.keys[key] = one
 	}
-	return one.Allow()
+	return one.AllowN(time.Now(), n)
 }
 
 // dropIdle drops idle keys and reports whether it dropped any. The caller holds p.mu.

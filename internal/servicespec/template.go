@@ -25,6 +25,7 @@ import (
 	"github.com/skep-project/skep/internal/constraint"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/faults"
+	"github.com/skep-project/skep/internal/identityspec"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -43,6 +44,7 @@ func (f *findings) template(t *modelv1.TaskTemplate) {
 	f.resources(t.GetReservations(), t.GetLimits())
 	f.ports(t.GetHostPorts())
 	f.logDriver(t.GetLogDriver())
+	identityspec.Complete(&f.List, t)
 	for _, c := range t.GetPlacement().GetConstraints() {
 		_, err := constraint.Parse(c)
 		f.Check(err == nil, "%v", err)

@@ -25,6 +25,7 @@ const (
 	AllowCapability AllowKind = "cap"
 	AllowDevice     AllowKind = "device"
 	AllowHost       AllowKind = "host"
+	AllowIdentity   AllowKind = "identity"
 	AllowLogDriver  AllowKind = "log-driver"
 	AllowNetwork    AllowKind = "network"
 	AllowNodePort   AllowKind = "node-port"
@@ -47,6 +48,7 @@ var allowKinds = map[AllowKind]struct {
 	AllowCapability: {"a capability, such as NET_ADMIN", knownCapability},
 	AllowDevice:     {"a path or the name of a CDI device", matching(`^\S+$`)},
 	AllowHost:       {"a host name, or *.DOMAIN", func(v string) string { return matching(`^(\*\.)?` + hostName + `$`)(strings.ToLower(v)) }},
+	AllowIdentity:   {"expiry", matching(`^expiry$`)},
 	AllowLogDriver:  {"journald", matching(`^journald$`)},
 	AllowNetwork:    {"the name of a network that an operator creates", normalNetwork},
 	AllowNodePort:   {"PORT or FIRST-LAST", normalPorts},

@@ -57,7 +57,7 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"Schedule":      {free: "cron timezone overlap deadline", checked: "keep", check: with((*Check).schedule)},
 	"PublishedPort": {free: "target protocol", checked: "published", check: with((*Check).port)},
 	"TaskTemplate": {
-		free:    "container reservations placement force host_ports log_driver",
+		free:    "container reservations placement force host_ports log_driver identity",
 		checked: "limits defaults networks secrets configs", check: with((*Check).template),
 	},
 	"Resources":         {free: "nano_cpus memory_bytes", checked: "generic", check: with((*Check).reservations)},
@@ -65,6 +65,8 @@ var fieldRules = map[protoreflect.Name]fieldRule{
 	"Placement":         {free: "constraints max_replicas_per_node spread platforms"},
 	"NetworkMembership": {free: "aliases", checked: "network", check: with((*Check).membership)},
 	"FileReference":     {free: "file name target uid gid mode template"},
+	"ServiceIdentity":   {free: "uid gid mode signal command tokens", checked: "expiry", check: with((*Check).identity)},
+	"IdentityToken":     {free: "name audience"},
 	"LogDriver":         {free: "tag labels", checked: "name max_size max_files", check: with((*Check).logs)},
 	"ContainerSpec": {
 		free:    "image command args env dir user groups hostname stop_signal read_only cap_drop tty init ulimits hosts dns health devices no_new_privileges",
@@ -171,6 +173,13 @@ func (c *Check) users(t *modelv1.TaskTemplate) {
 // File checks that a service may use the secret or config with a name.
 func (c *Check) File(kind, name string) {
 	c.require(Owns(c.team, name), "the %s %s, which it does not own", kind, shown(name))
+}
+
+// identity needs an allowance for a lifetime of its own, because a copied key is valid for that long.
+func (c *Check) identity(i *modelv1.ServiceIdentity) {
+	if i.GetExpiry() != 0 {
+		c.requireAllowed(AllowIdentity, "expiry", "a certificate with a lifetime of its own")
+	}
 }
 
 func (c *Check) reservations(r *modelv1.Resources) {

@@ -63,6 +63,8 @@ const (
 	StreamKind_STREAM_KIND_LOAD_IMAGE StreamKind = 15
 	// skep.local.v1.ReadReportRequest, answered by ReadReportResponse messages.
 	StreamKind_STREAM_KIND_READ_REPORT StreamKind = 16
+	// skep.workload.v1.ListCertificatesRequest, answered by one ListCertificatesResponse.
+	StreamKind_STREAM_KIND_LIST_CERTIFICATES StreamKind = 17
 )
 
 // Enum value maps for StreamKind.
@@ -85,25 +87,27 @@ var (
 		14: "STREAM_KIND_SAVE_BACKUP",
 		15: "STREAM_KIND_LOAD_IMAGE",
 		16: "STREAM_KIND_READ_REPORT",
+		17: "STREAM_KIND_LIST_CERTIFICATES",
 	}
 	StreamKind_value = map[string]int32{
-		"STREAM_KIND_UNSPECIFIED":    0,
-		"STREAM_KIND_CHECK_NETWORK":  1,
-		"STREAM_KIND_READ_LOGS":      2,
-		"STREAM_KIND_LIST_VOLUMES":   3,
-		"STREAM_KIND_CREATE_VOLUME":  4,
-		"STREAM_KIND_REMOVE_VOLUME":  5,
-		"STREAM_KIND_EXEC":           6,
-		"STREAM_KIND_STATS":          7,
-		"STREAM_KIND_PROCESSES":      8,
-		"STREAM_KIND_COPY_FROM":      9,
-		"STREAM_KIND_COPY_TO":        10,
-		"STREAM_KIND_SEND_VOLUME":    11,
-		"STREAM_KIND_RECEIVE_VOLUME": 12,
-		"STREAM_KIND_LIST_PULLS":     13,
-		"STREAM_KIND_SAVE_BACKUP":    14,
-		"STREAM_KIND_LOAD_IMAGE":     15,
-		"STREAM_KIND_READ_REPORT":    16,
+		"STREAM_KIND_UNSPECIFIED":       0,
+		"STREAM_KIND_CHECK_NETWORK":     1,
+		"STREAM_KIND_READ_LOGS":         2,
+		"STREAM_KIND_LIST_VOLUMES":      3,
+		"STREAM_KIND_CREATE_VOLUME":     4,
+		"STREAM_KIND_REMOVE_VOLUME":     5,
+		"STREAM_KIND_EXEC":              6,
+		"STREAM_KIND_STATS":             7,
+		"STREAM_KIND_PROCESSES":         8,
+		"STREAM_KIND_COPY_FROM":         9,
+		"STREAM_KIND_COPY_TO":           10,
+		"STREAM_KIND_SEND_VOLUME":       11,
+		"STREAM_KIND_RECEIVE_VOLUME":    12,
+		"STREAM_KIND_LIST_PULLS":        13,
+		"STREAM_KIND_SAVE_BACKUP":       14,
+		"STREAM_KIND_LOAD_IMAGE":        15,
+		"STREAM_KIND_READ_REPORT":       16,
+		"STREAM_KIND_LIST_CERTIFICATES": 17,
 	}
 )
 
@@ -1086,7 +1090,9 @@ type DesiredNodeState struct {
 	// As in skep.model.v1.NodeStatus. If it is the node's next key, the node uses it from now on.
 	WireguardSharedKey []byte `protobuf:"bytes,20,opt,name=wireguard_shared_key,json=wireguardSharedKey,proto3" json:"wireguard_shared_key,omitempty"`
 	// Absent: the node is not the witness and is not to be it.
-	Witness       *WitnessState `protobuf:"bytes,30,opt,name=witness,proto3" json:"witness,omitempty"`
+	Witness *WitnessState `protobuf:"bytes,30,opt,name=witness,proto3" json:"witness,omitempty"`
+	// Absent: the swarm has no CA for services.
+	ServiceTrust  *v1.TrustBundle `protobuf:"bytes,31,opt,name=service_trust,json=serviceTrust,proto3" json:"service_trust,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1208,6 +1214,13 @@ func (x *DesiredNodeState) GetWireguardSharedKey() []byte {
 func (x *DesiredNodeState) GetWitness() *WitnessState {
 	if x != nil {
 		return x.Witness
+	}
+	return nil
+}
+
+func (x *DesiredNodeState) GetServiceTrust() *v1.TrustBundle {
+	if x != nil {
+		return x.ServiceTrust
 	}
 	return nil
 }
@@ -2840,7 +2853,7 @@ var File_skep_dispatch_v1_dispatch_proto protoreflect.FileDescriptor
 
 const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\n" +
-	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
+	"\x1fskep/dispatch/v1/dispatch.proto\x12\x10skep.dispatch.v1\x1a\x13skep/ca/v1/ca.proto\x1a skep/dispatch/v1/exclusive.proto\x1a\x1bskep/dispatch/v1/team.proto\x1a\x1dskep/dispatch/v1/volume.proto\x1a\x1eskep/dispatch/v1/witness.proto\x1a\x19skep/model/v1/model.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/team.proto\x1a\x15skep/rpc/v1/rpc.proto\"S\n" +
 	"\vDialRequest\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\fR\x06stream\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\fR\x04node\x12\x18\n" +
@@ -2903,7 +2916,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2\x12.skep.rpc.v1.HelloR\x05hello\x12)\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\x03R\x0fheartbeatPeriod\x12\x14\n" +
 	"\x05lease\x18\x03 \x01(\x03R\x05lease\x12\x16\n" +
-	"\x06leader\x18\x04 \x01(\bR\x06leader\"\x9d\x03\n" +
+	"\x06leader\x18\x04 \x01(\bR\x06leader\"\xde\x03\n" +
 	"\x10DesiredNodeState\x12'\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x13.skep.model.v1.RoleR\x04role\x12\x14\n" +
 	"\x05renew\x18\x02 \x01(\bR\x05renew\x12\x14\n" +
@@ -2919,7 +2932,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"clockAhead\x12\x19\n" +
 	"\bclock_by\x18\v \x01(\fR\aclockBy\x120\n" +
 	"\x14wireguard_shared_key\x18\x14 \x01(\fR\x12wireguardSharedKey\x128\n" +
-	"\awitness\x18\x1e \x01(\v2\x1e.skep.dispatch.v1.WitnessStateR\awitness\"\xd6\x01\n" +
+	"\awitness\x18\x1e \x01(\v2\x1e.skep.dispatch.v1.WitnessStateR\awitness\x12?\n" +
+	"\rservice_trust\x18\x1f \x01(\v2\x1a.skep.model.v1.TrustBundleR\fserviceTrust\"\xd6\x01\n" +
 	"\n" +
 	"SessionEnd\x12;\n" +
 	"\x06reason\x18\x01 \x01(\x0e2#.skep.dispatch.v1.SessionEnd.ReasonR\x06reason\x12\x18\n" +
@@ -3068,7 +3082,7 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1c\n" +
 	"\theartbeat\x18\x03 \x01(\x04R\theartbeat\x12\x1a\n" +
 	"\bfarewell\x18\x04 \x01(\bR\bfarewell\x12>\n" +
-	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\xea\x03\n" +
+	"\texclusive\x18\x05 \x01(\v2 .skep.dispatch.v1.ExclusiveLeaseR\texclusive*\x8d\x04\n" +
 	"\n" +
 	"StreamKind\x12\x1b\n" +
 	"\x17STREAM_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
@@ -3088,7 +3102,8 @@ const file_skep_dispatch_v1_dispatch_proto_rawDesc = "" +
 	"\x16STREAM_KIND_LIST_PULLS\x10\r\x12\x1b\n" +
 	"\x17STREAM_KIND_SAVE_BACKUP\x10\x0e\x12\x1a\n" +
 	"\x16STREAM_KIND_LOAD_IMAGE\x10\x0f\x12\x1b\n" +
-	"\x17STREAM_KIND_READ_REPORT\x10\x10*\x8b\x02\n" +
+	"\x17STREAM_KIND_READ_REPORT\x10\x10\x12!\n" +
+	"\x1dSTREAM_KIND_LIST_CERTIFICATES\x10\x11*\x8b\x02\n" +
 	"\n" +
 	"ObjectKind\x12\x1b\n" +
 	"\x17OBJECT_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
@@ -3169,17 +3184,18 @@ var file_skep_dispatch_v1_dispatch_proto_goTypes = []any{
 	(*ExclusiveLease)(nil),       // 39: skep.dispatch.v1.ExclusiveLease
 	(v1.Role)(0),                 // 40: skep.model.v1.Role
 	(*WitnessState)(nil),         // 41: skep.dispatch.v1.WitnessState
-	(*NetworkTeam)(nil),          // 42: skep.dispatch.v1.NetworkTeam
-	(*NetworkHost)(nil),          // 43: skep.dispatch.v1.NetworkHost
-	(v1.DataPathEncryption)(0),   // 44: skep.model.v1.DataPathEncryption
-	(*v1.Attachment)(nil),        // 45: skep.model.v1.Attachment
-	(*v1.PublishedPort)(nil),     // 46: skep.model.v1.PublishedPort
-	(*v1.NetworkMembership)(nil), // 47: skep.model.v1.NetworkMembership
-	(v1.TaskState)(0),            // 48: skep.model.v1.TaskState
-	(*AssignedVolume)(nil),       // 49: skep.dispatch.v1.AssignedVolume
-	(*v1.TeamSpec)(nil),          // 50: skep.model.v1.TeamSpec
-	(*v1.TaskTemplate)(nil),      // 51: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),      // 52: skep.model.v1.RegistryAuth
+	(*v1.TrustBundle)(nil),       // 42: skep.model.v1.TrustBundle
+	(*NetworkTeam)(nil),          // 43: skep.dispatch.v1.NetworkTeam
+	(*NetworkHost)(nil),          // 44: skep.dispatch.v1.NetworkHost
+	(v1.DataPathEncryption)(0),   // 45: skep.model.v1.DataPathEncryption
+	(*v1.Attachment)(nil),        // 46: skep.model.v1.Attachment
+	(*v1.PublishedPort)(nil),     // 47: skep.model.v1.PublishedPort
+	(*v1.NetworkMembership)(nil), // 48: skep.model.v1.NetworkMembership
+	(v1.TaskState)(0),            // 49: skep.model.v1.TaskState
+	(*AssignedVolume)(nil),       // 50: skep.dispatch.v1.AssignedVolume
+	(*v1.TeamSpec)(nil),          // 51: skep.model.v1.TeamSpec
+	(*v1.TaskTemplate)(nil),      // 52: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),      // 53: skep.model.v1.RegistryAuth
 }
 var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	0,  // 0: skep.dispatch.v1.ConnectResponse.kind:type_name -> skep.dispatch.v1.StreamKind
@@ -3203,56 +3219,57 @@ var file_skep_dispatch_v1_dispatch_proto_depIdxs = []int32{
 	36, // 18: skep.dispatch.v1.SessionParameters.hello:type_name -> skep.rpc.v1.Hello
 	40, // 19: skep.dispatch.v1.DesiredNodeState.role:type_name -> skep.model.v1.Role
 	41, // 20: skep.dispatch.v1.DesiredNodeState.witness:type_name -> skep.dispatch.v1.WitnessState
-	2,  // 21: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
-	25, // 22: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
-	26, // 23: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
-	24, // 24: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
-	18, // 25: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
-	17, // 26: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
-	19, // 27: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
-	20, // 28: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
-	21, // 29: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
-	22, // 30: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
-	23, // 31: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
-	42, // 32: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
-	43, // 33: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
-	44, // 34: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
-	45, // 35: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
-	46, // 36: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
-	45, // 37: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
-	47, // 38: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
-	46, // 39: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
-	1,  // 40: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
-	48, // 41: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
-	49, // 42: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
-	50, // 43: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
-	32, // 44: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
-	51, // 45: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
-	52, // 46: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	36, // 47: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
-	28, // 48: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
-	29, // 49: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
-	34, // 50: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
-	33, // 51: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
-	8,  // 52: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
-	11, // 53: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
-	36, // 54: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
-	31, // 55: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
-	3,  // 56: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
-	39, // 57: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
-	7,  // 58: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
-	27, // 59: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
-	3,  // 60: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
-	5,  // 61: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
-	12, // 62: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
-	30, // 63: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
-	4,  // 64: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
-	6,  // 65: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
-	62, // [62:66] is the sub-list for method output_type
-	58, // [58:62] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	42, // 21: skep.dispatch.v1.DesiredNodeState.service_trust:type_name -> skep.model.v1.TrustBundle
+	2,  // 22: skep.dispatch.v1.SessionEnd.reason:type_name -> skep.dispatch.v1.SessionEnd.Reason
+	25, // 23: skep.dispatch.v1.Assignments.put:type_name -> skep.dispatch.v1.Assignment
+	26, // 24: skep.dispatch.v1.Assignments.templates:type_name -> skep.dispatch.v1.Template
+	24, // 25: skep.dispatch.v1.Assignments.drop_objects:type_name -> skep.dispatch.v1.ObjectRef
+	18, // 26: skep.dispatch.v1.Assignments.networks:type_name -> skep.dispatch.v1.NetworkState
+	17, // 27: skep.dispatch.v1.Assignments.files:type_name -> skep.dispatch.v1.FileData
+	19, // 28: skep.dispatch.v1.NetworkState.data_path:type_name -> skep.dispatch.v1.DataPath
+	20, // 29: skep.dispatch.v1.NetworkState.peers:type_name -> skep.dispatch.v1.NetworkPeer
+	21, // 30: skep.dispatch.v1.NetworkState.networks:type_name -> skep.dispatch.v1.Network
+	22, // 31: skep.dispatch.v1.NetworkState.tasks:type_name -> skep.dispatch.v1.NetworkTask
+	23, // 32: skep.dispatch.v1.NetworkState.services:type_name -> skep.dispatch.v1.NetworkService
+	43, // 33: skep.dispatch.v1.NetworkState.teams:type_name -> skep.dispatch.v1.NetworkTeam
+	44, // 34: skep.dispatch.v1.NetworkState.hosts:type_name -> skep.dispatch.v1.NetworkHost
+	45, // 35: skep.dispatch.v1.DataPath.encryption:type_name -> skep.model.v1.DataPathEncryption
+	46, // 36: skep.dispatch.v1.NetworkTask.attachments:type_name -> skep.model.v1.Attachment
+	47, // 37: skep.dispatch.v1.NetworkTask.host_ports:type_name -> skep.model.v1.PublishedPort
+	46, // 38: skep.dispatch.v1.NetworkService.virtual_addresses:type_name -> skep.model.v1.Attachment
+	48, // 39: skep.dispatch.v1.NetworkService.memberships:type_name -> skep.model.v1.NetworkMembership
+	47, // 40: skep.dispatch.v1.NetworkService.ports:type_name -> skep.model.v1.PublishedPort
+	1,  // 41: skep.dispatch.v1.ObjectRef.kind:type_name -> skep.dispatch.v1.ObjectKind
+	49, // 42: skep.dispatch.v1.Assignment.desired:type_name -> skep.model.v1.TaskState
+	50, // 43: skep.dispatch.v1.Assignment.volumes:type_name -> skep.dispatch.v1.AssignedVolume
+	51, // 44: skep.dispatch.v1.Assignment.team:type_name -> skep.model.v1.TeamSpec
+	32, // 45: skep.dispatch.v1.Template.service_labels:type_name -> skep.dispatch.v1.Template.ServiceLabelsEntry
+	52, // 46: skep.dispatch.v1.Template.template:type_name -> skep.model.v1.TaskTemplate
+	53, // 47: skep.dispatch.v1.Template.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	36, // 48: skep.dispatch.v1.RelayRequest.hello:type_name -> skep.rpc.v1.Hello
+	28, // 49: skep.dispatch.v1.RelayRequest.liveness:type_name -> skep.dispatch.v1.Liveness
+	29, // 50: skep.dispatch.v1.RelayRequest.reports:type_name -> skep.dispatch.v1.NodeReports
+	34, // 51: skep.dispatch.v1.Liveness.farewell:type_name -> skep.model.v1.Farewell
+	33, // 52: skep.dispatch.v1.Liveness.description:type_name -> skep.model.v1.NodeDescription
+	8,  // 53: skep.dispatch.v1.Liveness.conditions:type_name -> skep.dispatch.v1.NodeConditions
+	11, // 54: skep.dispatch.v1.NodeReports.reports:type_name -> skep.dispatch.v1.TaskReport
+	36, // 55: skep.dispatch.v1.RelayResponse.hello:type_name -> skep.rpc.v1.Hello
+	31, // 56: skep.dispatch.v1.RelayResponse.acks:type_name -> skep.dispatch.v1.HeartbeatAck
+	3,  // 57: skep.dispatch.v1.RelayResponse.dials:type_name -> skep.dispatch.v1.DialRequest
+	39, // 58: skep.dispatch.v1.HeartbeatAck.exclusive:type_name -> skep.dispatch.v1.ExclusiveLease
+	7,  // 59: skep.dispatch.v1.Dispatch.Session:input_type -> skep.dispatch.v1.SessionRequest
+	27, // 60: skep.dispatch.v1.Dispatch.Relay:input_type -> skep.dispatch.v1.RelayRequest
+	3,  // 61: skep.dispatch.v1.Streams.Dial:input_type -> skep.dispatch.v1.DialRequest
+	5,  // 62: skep.dispatch.v1.Streams.Connect:input_type -> skep.dispatch.v1.ConnectRequest
+	12, // 63: skep.dispatch.v1.Dispatch.Session:output_type -> skep.dispatch.v1.SessionResponse
+	30, // 64: skep.dispatch.v1.Dispatch.Relay:output_type -> skep.dispatch.v1.RelayResponse
+	4,  // 65: skep.dispatch.v1.Streams.Dial:output_type -> skep.dispatch.v1.DialResponse
+	6,  // 66: skep.dispatch.v1.Streams.Connect:output_type -> skep.dispatch.v1.ConnectResponse
+	63, // [63:67] is the sub-list for method output_type
+	59, // [59:63] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_skep_dispatch_v1_dispatch_proto_init() }

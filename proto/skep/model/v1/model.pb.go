@@ -1756,8 +1756,10 @@ type Cluster struct {
 	// A node accepts from another one only the addresses of the containers that run there. The leader sets it when all agents
 	// have feature level 4, and it is never cleared.
 	ChecksAddresses bool `protobuf:"varint,39,opt,name=checks_addresses,json=checksAddresses,proto3" json:"checks_addresses,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Absent: no service has had an identity yet. From feature level 4.
+	ServiceCa     *ServiceCA `protobuf:"bytes,41,opt,name=service_ca,json=serviceCa,proto3" json:"service_ca,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -1977,6 +1979,13 @@ func (x *Cluster) GetChecksAddresses() bool {
 		return x.ChecksAddresses
 	}
 	return false
+}
+
+func (x *Cluster) GetServiceCa() *ServiceCA {
+	if x != nil {
+		return x.ServiceCa
+	}
+	return nil
 }
 
 type UnlockKeyReservation struct {
@@ -2563,6 +2572,8 @@ type ClusterSpec struct {
 	RootRotation int64 `protobuf:"varint,36,opt,name=root_rotation,json=rootRotation,proto3" json:"root_rotation,omitempty"`
 	// The ContainerSpec.userns of new services. Unspecified: USERNS_HOST; in a request, the swarm keeps its value. From feature level 4.
 	DefaultUserns Userns `protobuf:"varint,37,opt,name=default_userns,json=defaultUserns,proto3,enum=skep.model.v1.Userns" json:"default_userns,omitempty"`
+	// Absent: the defaults; in a request, the swarm keeps its values. From feature level 4.
+	ServiceCerts  *ServiceCertSettings `protobuf:"bytes,38,opt,name=service_certs,json=serviceCerts,proto3" json:"service_certs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2770,6 +2781,13 @@ func (x *ClusterSpec) GetDefaultUserns() Userns {
 		return x.DefaultUserns
 	}
 	return Userns_USERNS_UNSPECIFIED
+}
+
+func (x *ClusterSpec) GetServiceCerts() *ServiceCertSettings {
+	if x != nil {
+		return x.ServiceCerts
+	}
+	return nil
 }
 
 // NetworkSettings contains the settings that all networks share.
@@ -6554,7 +6572,9 @@ type TaskTemplate struct {
 	Secrets []*FileReference `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	Configs []*FileReference `protobuf:"bytes,10,rep,name=configs,proto3" json:"configs,omitempty"`
 	// Stores the output of the containers. Not set: "local" with its defaults.
-	LogDriver     *LogDriver `protobuf:"bytes,11,opt,name=log_driver,json=logDriver,proto3" json:"log_driver,omitempty"`
+	LogDriver *LogDriver `protobuf:"bytes,11,opt,name=log_driver,json=logDriver,proto3" json:"log_driver,omitempty"`
+	// Absent: the tasks get no certificates.
+	Identity      *ServiceIdentity `protobuf:"bytes,30,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6662,6 +6682,13 @@ func (x *TaskTemplate) GetConfigs() []*FileReference {
 func (x *TaskTemplate) GetLogDriver() *LogDriver {
 	if x != nil {
 		return x.LogDriver
+	}
+	return nil
+}
+
+func (x *TaskTemplate) GetIdentity() *ServiceIdentity {
+	if x != nil {
+		return x.Identity
 	}
 	return nil
 }
@@ -7875,9 +7902,11 @@ type Login struct {
 	// For the audit trail: the claims of these rules, and those that name a person, a run or a commit.
 	Claims map[string]string `protobuf:"bytes,4,rep,name=claims,proto3" json:"claims,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Clock of the leader at which the login ends, in Unix nanoseconds. No renewal moves it.
-	EndsAt        int64 `protobuf:"varint,5,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	EndsAt int64 `protobuf:"varint,5,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
+	// Set for a token of a service: ServiceCA.distrusted_at when it was verified. The login ends when that changes.
+	ServiceKeysSince *int64 `protobuf:"varint,6,opt,name=service_keys_since,json=serviceKeysSince,proto3,oneof" json:"service_keys_since,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Login) Reset() {
@@ -7941,6 +7970,13 @@ func (x *Login) GetClaims() map[string]string {
 func (x *Login) GetEndsAt() int64 {
 	if x != nil {
 		return x.EndsAt
+	}
+	return 0
+}
+
+func (x *Login) GetServiceKeysSince() int64 {
+	if x != nil && x.ServiceKeysSince != nil {
+		return *x.ServiceKeysSince
 	}
 	return 0
 }
@@ -8309,14 +8345,14 @@ var File_skep_model_v1_model_proto protoreflect.FileDescriptor
 
 const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
-	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
+	"\x19skep/model/v1/model.proto\x12\rskep.model.v1\x1a\x1askep/model/v1/backup.proto\x1a\x1bskep/model/v1/balance.proto\x1a\x1askep/model/v1/device.proto\x1a\x1askep/model/v1/health.proto\x1a\x1fskep/model/v1/image_trust.proto\x1a\x17skep/model/v1/job.proto\x1a\x19skep/model/v1/level.proto\x1a\x1bskep/model/v1/logging.proto\x1a\x19skep/model/v1/mount.proto\x1a\x1cskep/model/v1/rotation.proto\x1a$skep/model/v1/service_identity.proto\x1a\x18skep/model/v1/slot.proto\x1a\x1bskep/model/v1/witness.proto\"\x83\x01\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12#\n" +
 	"\rcreated_index\x18\x02 \x01(\x04R\fcreatedIndex\x12\x1d\n" +
 	"\n" +
 	"created_at\x18\x03 \x01(\x03R\tcreatedAt\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xb3\t\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xec\t\n" +
 	"\aCluster\x12'\n" +
 	"\x04meta\x18\x01 \x01(\v2\x13.skep.model.v1.MetaR\x04meta\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x18\n" +
@@ -8349,7 +8385,9 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x16unlock_key_reservation\x18% \x01(\v2#.skep.model.v1.UnlockKeyReservationR\x14unlockKeyReservation\x12:\n" +
 	"\vimage_trust\x18& \x01(\v2\x19.skep.model.v1.ImageTrustR\n" +
 	"imageTrust\x12)\n" +
-	"\x10checks_addresses\x18' \x01(\bR\x0fchecksAddressesJ\x04\b\x11\x10\x1e\">\n" +
+	"\x10checks_addresses\x18' \x01(\bR\x0fchecksAddresses\x127\n" +
+	"\n" +
+	"service_ca\x18) \x01(\v2\x18.skep.model.v1.ServiceCAR\tserviceCaJ\x04\b\x11\x10\x1e\">\n" +
 	"\x14UnlockKeyReservation\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\fR\x03job\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\x03R\x05until\"\x93\x03\n" +
@@ -8395,7 +8433,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\fR\x04node\x12\x12\n" +
 	"\x04kept\x18\x02 \x01(\rR\x04kept\x12\x14\n" +
 	"\x05clean\x18\x03 \x01(\rR\x05clean\x12\x16\n" +
-	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xa0\t\n" +
+	"\x06locked\x18\x04 \x01(\x04R\x06locked\"\xe9\t\n" +
 	"\vClusterSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12>\n" +
 	"\x06labels\x18\x02 \x03(\v2&.skep.model.v1.ClusterSpec.LabelsEntryR\x06labels\x12)\n" +
@@ -8423,7 +8461,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\x06backup\x18\" \x01(\v2\x1d.skep.model.v1.BackupScheduleR\x06backup\x12%\n" +
 	"\x0edrain_deadline\x18# \x01(\x03R\rdrainDeadline\x12#\n" +
 	"\rroot_rotation\x18$ \x01(\x03R\frootRotation\x12<\n" +
-	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsR\rdefaultUserns\x1a9\n" +
+	"\x0edefault_userns\x18% \x01(\x0e2\x15.skep.model.v1.UsernsR\rdefaultUserns\x12G\n" +
+	"\rservice_certs\x18& \x01(\v2\".skep.model.v1.ServiceCertSettingsR\fserviceCerts\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01J\x04\b\x10\x10\x14J\x04\b\x16\x10\x1e\"\xb0\x02\n" +
@@ -8807,7 +8846,7 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aservice\x18\x02 \x01(\fR\aservice\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x127\n" +
 	"\btemplate\x18\x04 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12#\n" +
-	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xef\x04\n" +
+	"\rfeature_level\x18\x05 \x01(\rR\ffeatureLevel\"\xb1\x05\n" +
 	"\fTaskTemplate\x12:\n" +
 	"\tcontainer\x18\x01 \x01(\v2\x1c.skep.model.v1.ContainerSpecR\tcontainer\x12<\n" +
 	"\freservations\x18\x02 \x01(\v2\x18.skep.model.v1.ResourcesR\freservations\x12-\n" +
@@ -8822,7 +8861,8 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\aconfigs\x18\n" +
 	" \x03(\v2\x1c.skep.model.v1.FileReferenceB\x04\xa8\xbb\x18\x02R\aconfigs\x12=\n" +
 	"\n" +
-	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriverJ\x04\b\f\x10\x1e\"G\n" +
+	"log_driver\x18\v \x01(\v2\x18.skep.model.v1.LogDriverB\x04\xa8\xbb\x18\x02R\tlogDriver\x12@\n" +
+	"\bidentity\x18\x1e \x01(\v2\x1e.skep.model.v1.ServiceIdentityB\x04\xa8\xbb\x18\x04R\bidentityJ\x04\b\f\x10\x1e\"G\n" +
 	"\x11NetworkMembership\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\fR\anetwork\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"\xbb\x01\n" +
@@ -8955,16 +8995,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\b \x01(\tR\tcreatedBy\x12,\n" +
 	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12*\n" +
-	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xdd\x01\n" +
+	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xa7\x02\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
 	"\x05rules\x18\x03 \x03(\fR\x05rules\x128\n" +
 	"\x06claims\x18\x04 \x03(\v2 .skep.model.v1.Login.ClaimsEntryR\x06claims\x12\x17\n" +
-	"\aends_at\x18\x05 \x01(\x03R\x06endsAt\x1a9\n" +
+	"\aends_at\x18\x05 \x01(\x03R\x06endsAt\x121\n" +
+	"\x12service_keys_since\x18\x06 \x01(\x03H\x00R\x10serviceKeysSince\x88\x01\x01\x1a9\n" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"H\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x15\n" +
+	"\x13_service_keys_since\"H\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12+\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xa2\x05\n" +
@@ -9278,21 +9320,24 @@ var file_skep_model_v1_model_proto_goTypes = []any{
 	nil,                          // 105: skep.model.v1.JoinToken.LabelsEntry
 	(*BackupStatus)(nil),         // 106: skep.model.v1.BackupStatus
 	(*ImageTrust)(nil),           // 107: skep.model.v1.ImageTrust
-	(WitnessMode)(0),             // 108: skep.model.v1.WitnessMode
-	(*BackupSchedule)(nil),       // 109: skep.model.v1.BackupSchedule
-	(*FileRotation)(nil),         // 110: skep.model.v1.FileRotation
-	(*JobStatus)(nil),            // 111: skep.model.v1.JobStatus
-	(*TaskMove)(nil),             // 112: skep.model.v1.TaskMove
-	(*ImageProof)(nil),           // 113: skep.model.v1.ImageProof
-	(*ReplicatedJob)(nil),        // 114: skep.model.v1.ReplicatedJob
-	(*GlobalJob)(nil),            // 115: skep.model.v1.GlobalJob
-	(*Schedule)(nil),             // 116: skep.model.v1.Schedule
-	(*LogDriver)(nil),            // 117: skep.model.v1.LogDriver
-	(*HealthCheck)(nil),          // 118: skep.model.v1.HealthCheck
-	(*Device)(nil),               // 119: skep.model.v1.Device
-	(BindRecursion)(0),           // 120: skep.model.v1.BindRecursion
-	(TaskRole)(0),                // 121: skep.model.v1.TaskRole
-	(*SlotMemory)(nil),           // 122: skep.model.v1.SlotMemory
+	(*ServiceCA)(nil),            // 108: skep.model.v1.ServiceCA
+	(WitnessMode)(0),             // 109: skep.model.v1.WitnessMode
+	(*BackupSchedule)(nil),       // 110: skep.model.v1.BackupSchedule
+	(*ServiceCertSettings)(nil),  // 111: skep.model.v1.ServiceCertSettings
+	(*FileRotation)(nil),         // 112: skep.model.v1.FileRotation
+	(*JobStatus)(nil),            // 113: skep.model.v1.JobStatus
+	(*TaskMove)(nil),             // 114: skep.model.v1.TaskMove
+	(*ImageProof)(nil),           // 115: skep.model.v1.ImageProof
+	(*ReplicatedJob)(nil),        // 116: skep.model.v1.ReplicatedJob
+	(*GlobalJob)(nil),            // 117: skep.model.v1.GlobalJob
+	(*Schedule)(nil),             // 118: skep.model.v1.Schedule
+	(*LogDriver)(nil),            // 119: skep.model.v1.LogDriver
+	(*ServiceIdentity)(nil),      // 120: skep.model.v1.ServiceIdentity
+	(*HealthCheck)(nil),          // 121: skep.model.v1.HealthCheck
+	(*Device)(nil),               // 122: skep.model.v1.Device
+	(BindRecursion)(0),           // 123: skep.model.v1.BindRecursion
+	(TaskRole)(0),                // 124: skep.model.v1.TaskRole
+	(*SlotMemory)(nil),           // 125: skep.model.v1.SlotMemory
 }
 var file_skep_model_v1_model_proto_depIdxs = []int32{
 	29,  // 0: skep.model.v1.Cluster.meta:type_name -> skep.model.v1.Meta
@@ -9305,141 +9350,144 @@ var file_skep_model_v1_model_proto_depIdxs = []int32{
 	106, // 7: skep.model.v1.Cluster.backups:type_name -> skep.model.v1.BackupStatus
 	31,  // 8: skep.model.v1.Cluster.unlock_key_reservation:type_name -> skep.model.v1.UnlockKeyReservation
 	107, // 9: skep.model.v1.Cluster.image_trust:type_name -> skep.model.v1.ImageTrust
-	33,  // 10: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
-	3,   // 11: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
-	8,   // 12: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	33,  // 13: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
-	47,  // 14: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	90,  // 15: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
-	38,  // 16: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
-	6,   // 17: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
-	108, // 18: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
-	109, // 19: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
-	22,  // 20: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
-	4,   // 21: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
-	5,   // 22: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
-	43,  // 23: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
-	45,  // 24: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
-	46,  // 25: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
-	41,  // 26: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
-	42,  // 27: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
-	40,  // 28: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
-	7,   // 29: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
-	44,  // 30: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
-	44,  // 31: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
-	8,   // 32: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
-	41,  // 33: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
-	9,   // 34: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
-	47,  // 35: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
-	29,  // 36: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
-	50,  // 37: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
-	0,   // 38: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
-	2,   // 39: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
-	51,  // 40: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
-	54,  // 41: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
-	56,  // 42: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
-	56,  // 43: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
-	49,  // 44: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
-	28,  // 45: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
-	91,  // 46: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
-	0,   // 47: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
-	1,   // 48: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
-	53,  // 49: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
-	92,  // 50: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
-	93,  // 51: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
-	52,  // 52: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
-	25,  // 53: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
-	94,  // 54: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
-	10,  // 55: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
-	12,  // 56: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
-	55,  // 57: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
-	11,  // 58: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
-	0,   // 59: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
-	29,  // 60: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
-	13,  // 61: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
-	29,  // 62: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
-	14,  // 63: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
-	60,  // 64: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
-	110, // 65: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
-	95,  // 66: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
-	29,  // 67: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
-	63,  // 68: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
-	96,  // 69: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
-	97,  // 70: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
-	29,  // 71: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
-	67,  // 72: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
-	73,  // 73: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
-	66,  // 74: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
-	64,  // 75: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
-	111, // 76: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
-	112, // 77: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
-	98,  // 78: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
-	113, // 79: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
-	99,  // 80: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
-	69,  // 81: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
-	70,  // 82: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
-	114, // 83: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
-	115, // 84: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
-	71,  // 85: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
-	71,  // 86: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
-	72,  // 87: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
-	16,  // 88: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
-	68,  // 89: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
-	116, // 90: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
-	15,  // 91: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
-	18,  // 92: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
-	17,  // 93: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
-	19,  // 94: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
-	20,  // 95: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
-	21,  // 96: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
-	29,  // 97: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
-	75,  // 98: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
-	79,  // 99: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
-	53,  // 100: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
-	77,  // 101: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
-	78,  // 102: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
-	76,  // 103: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
-	68,  // 104: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
-	61,  // 105: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
-	61,  // 106: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
-	117, // 107: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
-	100, // 108: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
-	82,  // 109: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
-	101, // 110: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
-	81,  // 111: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
-	80,  // 112: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
-	118, // 113: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
-	119, // 114: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
-	22,  // 115: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
-	23,  // 116: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
-	102, // 117: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
-	103, // 118: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
-	120, // 119: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
-	24,  // 120: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
-	84,  // 121: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
-	64,  // 122: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
-	121, // 123: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
-	122, // 124: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
-	24,  // 125: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
-	29,  // 126: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
-	25,  // 127: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
-	56,  // 128: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
-	56,  // 129: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
-	87,  // 130: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
-	86,  // 131: skep.model.v1.User.login:type_name -> skep.model.v1.Login
-	104, // 132: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
-	25,  // 133: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
-	29,  // 134: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
-	0,   // 135: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
-	105, // 136: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
-	89,  // 137: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
-	26,  // 138: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
-	27,  // 139: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
-	140, // [140:140] is the sub-list for method output_type
-	140, // [140:140] is the sub-list for method input_type
-	140, // [140:140] is the sub-list for extension type_name
-	140, // [140:140] is the sub-list for extension extendee
-	0,   // [0:140] is the sub-list for field type_name
+	108, // 10: skep.model.v1.Cluster.service_ca:type_name -> skep.model.v1.ServiceCA
+	33,  // 11: skep.model.v1.Condemnation.nodes:type_name -> skep.model.v1.Condemned
+	3,   // 12: skep.model.v1.Condemnation.step:type_name -> skep.model.v1.CondemnationStep
+	8,   // 13: skep.model.v1.Condemnation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	33,  // 14: skep.model.v1.CondemnationEnd.nodes:type_name -> skep.model.v1.Condemned
+	47,  // 15: skep.model.v1.CondemnationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	90,  // 16: skep.model.v1.ClusterSpec.labels:type_name -> skep.model.v1.ClusterSpec.LabelsEntry
+	38,  // 17: skep.model.v1.ClusterSpec.networks:type_name -> skep.model.v1.NetworkSettings
+	6,   // 18: skep.model.v1.ClusterSpec.expired_renewal:type_name -> skep.model.v1.ExpiredRenewal
+	109, // 19: skep.model.v1.ClusterSpec.witness:type_name -> skep.model.v1.WitnessMode
+	110, // 20: skep.model.v1.ClusterSpec.backup:type_name -> skep.model.v1.BackupSchedule
+	22,  // 21: skep.model.v1.ClusterSpec.default_userns:type_name -> skep.model.v1.Userns
+	111, // 22: skep.model.v1.ClusterSpec.service_certs:type_name -> skep.model.v1.ServiceCertSettings
+	4,   // 23: skep.model.v1.NetworkSettings.encryption:type_name -> skep.model.v1.DataPathEncryption
+	5,   // 24: skep.model.v1.NetworkSettings.default_network:type_name -> skep.model.v1.DefaultNetwork
+	43,  // 25: skep.model.v1.RootCA.rotation:type_name -> skep.model.v1.RootRotation
+	45,  // 26: skep.model.v1.RootCA.former:type_name -> skep.model.v1.FormerRoot
+	46,  // 27: skep.model.v1.RootCA.last:type_name -> skep.model.v1.RootRotationEnd
+	41,  // 28: skep.model.v1.RootCA.external:type_name -> skep.model.v1.ExternalCA
+	42,  // 29: skep.model.v1.RootCA.external_health:type_name -> skep.model.v1.ExternalHealth
+	40,  // 30: skep.model.v1.RootCA.ancestors:type_name -> skep.model.v1.RootLink
+	7,   // 31: skep.model.v1.RootRotation.phase:type_name -> skep.model.v1.RootPhase
+	44,  // 32: skep.model.v1.RootRotation.from:type_name -> skep.model.v1.RootKey
+	44,  // 33: skep.model.v1.RootRotation.to:type_name -> skep.model.v1.RootKey
+	8,   // 34: skep.model.v1.RootRotation.on_straggler:type_name -> skep.model.v1.StragglerPolicy
+	41,  // 35: skep.model.v1.RootKey.external:type_name -> skep.model.v1.ExternalCA
+	9,   // 36: skep.model.v1.RootRotationEnd.outcome:type_name -> skep.model.v1.RootOutcome
+	47,  // 37: skep.model.v1.RootRotationEnd.stragglers:type_name -> skep.model.v1.RootStraggler
+	29,  // 38: skep.model.v1.Node.meta:type_name -> skep.model.v1.Meta
+	50,  // 39: skep.model.v1.Node.spec:type_name -> skep.model.v1.NodeSpec
+	0,   // 40: skep.model.v1.Node.role:type_name -> skep.model.v1.Role
+	2,   // 41: skep.model.v1.Node.membership:type_name -> skep.model.v1.Membership
+	51,  // 42: skep.model.v1.Node.description:type_name -> skep.model.v1.NodeDescription
+	54,  // 43: skep.model.v1.Node.status:type_name -> skep.model.v1.NodeStatus
+	56,  // 44: skep.model.v1.Node.current:type_name -> skep.model.v1.Certificate
+	56,  // 45: skep.model.v1.Node.previous:type_name -> skep.model.v1.Certificate
+	49,  // 46: skep.model.v1.Node.wait:type_name -> skep.model.v1.RenewalWait
+	28,  // 47: skep.model.v1.RenewalWait.verdict:type_name -> skep.model.v1.RenewalWait.Verdict
+	91,  // 48: skep.model.v1.NodeSpec.labels:type_name -> skep.model.v1.NodeSpec.LabelsEntry
+	0,   // 49: skep.model.v1.NodeSpec.role:type_name -> skep.model.v1.Role
+	1,   // 50: skep.model.v1.NodeSpec.availability:type_name -> skep.model.v1.Availability
+	53,  // 51: skep.model.v1.NodeDescription.resources:type_name -> skep.model.v1.Resources
+	92,  // 52: skep.model.v1.NodeDescription.engine_labels:type_name -> skep.model.v1.NodeDescription.EngineLabelsEntry
+	93,  // 53: skep.model.v1.NodeDescription.volumes:type_name -> skep.model.v1.NodeDescription.VolumesEntry
+	52,  // 54: skep.model.v1.NodeDescription.docker_sockets:type_name -> skep.model.v1.DockerSocket
+	25,  // 55: skep.model.v1.DockerSocket.role:type_name -> skep.model.v1.UserRole
+	94,  // 56: skep.model.v1.Resources.generic:type_name -> skep.model.v1.Resources.GenericEntry
+	10,  // 57: skep.model.v1.NodeStatus.state:type_name -> skep.model.v1.NodeState
+	12,  // 58: skep.model.v1.NodeStatus.farewell:type_name -> skep.model.v1.Farewell
+	55,  // 59: skep.model.v1.NodeStatus.conditions:type_name -> skep.model.v1.NodeCondition
+	11,  // 60: skep.model.v1.NodeCondition.type:type_name -> skep.model.v1.NodeConditionType
+	0,   // 61: skep.model.v1.Certificate.role:type_name -> skep.model.v1.Role
+	29,  // 62: skep.model.v1.Member.meta:type_name -> skep.model.v1.Meta
+	13,  // 63: skep.model.v1.Member.kind:type_name -> skep.model.v1.MemberKind
+	29,  // 64: skep.model.v1.File.meta:type_name -> skep.model.v1.Meta
+	14,  // 65: skep.model.v1.File.kind:type_name -> skep.model.v1.FileKind
+	60,  // 66: skep.model.v1.File.spec:type_name -> skep.model.v1.FileSpec
+	112, // 67: skep.model.v1.File.rotation:type_name -> skep.model.v1.FileRotation
+	95,  // 68: skep.model.v1.FileSpec.labels:type_name -> skep.model.v1.FileSpec.LabelsEntry
+	29,  // 69: skep.model.v1.Network.meta:type_name -> skep.model.v1.Meta
+	63,  // 70: skep.model.v1.Network.spec:type_name -> skep.model.v1.NetworkSpec
+	96,  // 71: skep.model.v1.NetworkSpec.labels:type_name -> skep.model.v1.NetworkSpec.LabelsEntry
+	97,  // 72: skep.model.v1.NetworkSpec.options:type_name -> skep.model.v1.NetworkSpec.OptionsEntry
+	29,  // 73: skep.model.v1.Service.meta:type_name -> skep.model.v1.Meta
+	67,  // 74: skep.model.v1.Service.spec:type_name -> skep.model.v1.ServiceSpec
+	73,  // 75: skep.model.v1.Service.update:type_name -> skep.model.v1.UpdateStatus
+	66,  // 76: skep.model.v1.Service.registry_auths:type_name -> skep.model.v1.RegistryAuth
+	64,  // 77: skep.model.v1.Service.virtual_addresses:type_name -> skep.model.v1.Attachment
+	113, // 78: skep.model.v1.Service.job:type_name -> skep.model.v1.JobStatus
+	114, // 79: skep.model.v1.Service.moves:type_name -> skep.model.v1.TaskMove
+	98,  // 80: skep.model.v1.Service.released_volumes:type_name -> skep.model.v1.Service.ReleasedVolumesEntry
+	115, // 81: skep.model.v1.Service.image_proofs:type_name -> skep.model.v1.ImageProof
+	99,  // 82: skep.model.v1.ServiceSpec.labels:type_name -> skep.model.v1.ServiceSpec.LabelsEntry
+	69,  // 83: skep.model.v1.ServiceSpec.replicated:type_name -> skep.model.v1.Replicated
+	70,  // 84: skep.model.v1.ServiceSpec.global:type_name -> skep.model.v1.Global
+	116, // 85: skep.model.v1.ServiceSpec.replicated_job:type_name -> skep.model.v1.ReplicatedJob
+	117, // 86: skep.model.v1.ServiceSpec.global_job:type_name -> skep.model.v1.GlobalJob
+	71,  // 87: skep.model.v1.ServiceSpec.update:type_name -> skep.model.v1.UpdateConfig
+	71,  // 88: skep.model.v1.ServiceSpec.rollback:type_name -> skep.model.v1.UpdateConfig
+	72,  // 89: skep.model.v1.ServiceSpec.restart:type_name -> skep.model.v1.RestartPolicy
+	16,  // 90: skep.model.v1.ServiceSpec.endpoint_mode:type_name -> skep.model.v1.EndpointMode
+	68,  // 91: skep.model.v1.ServiceSpec.ports:type_name -> skep.model.v1.PublishedPort
+	118, // 92: skep.model.v1.ServiceSpec.schedule:type_name -> skep.model.v1.Schedule
+	15,  // 93: skep.model.v1.PublishedPort.protocol:type_name -> skep.model.v1.PortProtocol
+	18,  // 94: skep.model.v1.UpdateConfig.failure_action:type_name -> skep.model.v1.FailureAction
+	17,  // 95: skep.model.v1.UpdateConfig.order:type_name -> skep.model.v1.UpdateOrder
+	19,  // 96: skep.model.v1.UpdateConfig.wait:type_name -> skep.model.v1.UpdateWait
+	20,  // 97: skep.model.v1.RestartPolicy.condition:type_name -> skep.model.v1.RestartCondition
+	21,  // 98: skep.model.v1.UpdateStatus.state:type_name -> skep.model.v1.UpdateState
+	29,  // 99: skep.model.v1.Revision.meta:type_name -> skep.model.v1.Meta
+	75,  // 100: skep.model.v1.Revision.template:type_name -> skep.model.v1.TaskTemplate
+	79,  // 101: skep.model.v1.TaskTemplate.container:type_name -> skep.model.v1.ContainerSpec
+	53,  // 102: skep.model.v1.TaskTemplate.reservations:type_name -> skep.model.v1.Resources
+	77,  // 103: skep.model.v1.TaskTemplate.limits:type_name -> skep.model.v1.Limits
+	78,  // 104: skep.model.v1.TaskTemplate.placement:type_name -> skep.model.v1.Placement
+	76,  // 105: skep.model.v1.TaskTemplate.networks:type_name -> skep.model.v1.NetworkMembership
+	68,  // 106: skep.model.v1.TaskTemplate.host_ports:type_name -> skep.model.v1.PublishedPort
+	61,  // 107: skep.model.v1.TaskTemplate.secrets:type_name -> skep.model.v1.FileReference
+	61,  // 108: skep.model.v1.TaskTemplate.configs:type_name -> skep.model.v1.FileReference
+	119, // 109: skep.model.v1.TaskTemplate.log_driver:type_name -> skep.model.v1.LogDriver
+	120, // 110: skep.model.v1.TaskTemplate.identity:type_name -> skep.model.v1.ServiceIdentity
+	100, // 111: skep.model.v1.ContainerSpec.labels:type_name -> skep.model.v1.ContainerSpec.LabelsEntry
+	82,  // 112: skep.model.v1.ContainerSpec.mounts:type_name -> skep.model.v1.Mount
+	101, // 113: skep.model.v1.ContainerSpec.sysctls:type_name -> skep.model.v1.ContainerSpec.SysctlsEntry
+	81,  // 114: skep.model.v1.ContainerSpec.ulimits:type_name -> skep.model.v1.Ulimit
+	80,  // 115: skep.model.v1.ContainerSpec.dns:type_name -> skep.model.v1.DNSConfig
+	121, // 116: skep.model.v1.ContainerSpec.health:type_name -> skep.model.v1.HealthCheck
+	122, // 117: skep.model.v1.ContainerSpec.devices:type_name -> skep.model.v1.Device
+	22,  // 118: skep.model.v1.ContainerSpec.userns:type_name -> skep.model.v1.Userns
+	23,  // 119: skep.model.v1.Mount.type:type_name -> skep.model.v1.MountType
+	102, // 120: skep.model.v1.Mount.volume_labels:type_name -> skep.model.v1.Mount.VolumeLabelsEntry
+	103, // 121: skep.model.v1.Mount.volume_options:type_name -> skep.model.v1.Mount.VolumeOptionsEntry
+	123, // 122: skep.model.v1.Mount.bind_recursion:type_name -> skep.model.v1.BindRecursion
+	24,  // 123: skep.model.v1.Task.desired:type_name -> skep.model.v1.TaskState
+	84,  // 124: skep.model.v1.Task.status:type_name -> skep.model.v1.TaskStatus
+	64,  // 125: skep.model.v1.Task.attachments:type_name -> skep.model.v1.Attachment
+	124, // 126: skep.model.v1.Task.role:type_name -> skep.model.v1.TaskRole
+	125, // 127: skep.model.v1.Task.memory:type_name -> skep.model.v1.SlotMemory
+	24,  // 128: skep.model.v1.TaskStatus.state:type_name -> skep.model.v1.TaskState
+	29,  // 129: skep.model.v1.User.meta:type_name -> skep.model.v1.Meta
+	25,  // 130: skep.model.v1.User.role:type_name -> skep.model.v1.UserRole
+	56,  // 131: skep.model.v1.User.current:type_name -> skep.model.v1.Certificate
+	56,  // 132: skep.model.v1.User.previous:type_name -> skep.model.v1.Certificate
+	87,  // 133: skep.model.v1.User.grants:type_name -> skep.model.v1.Grant
+	86,  // 134: skep.model.v1.User.login:type_name -> skep.model.v1.Login
+	104, // 135: skep.model.v1.Login.claims:type_name -> skep.model.v1.Login.ClaimsEntry
+	25,  // 136: skep.model.v1.Grant.role:type_name -> skep.model.v1.UserRole
+	29,  // 137: skep.model.v1.JoinToken.meta:type_name -> skep.model.v1.Meta
+	0,   // 138: skep.model.v1.JoinToken.role:type_name -> skep.model.v1.Role
+	105, // 139: skep.model.v1.JoinToken.labels:type_name -> skep.model.v1.JoinToken.LabelsEntry
+	89,  // 140: skep.model.v1.JoinToken.used:type_name -> skep.model.v1.TokenUse
+	26,  // 141: skep.model.v1.JoinToken.end:type_name -> skep.model.v1.TokenEnd
+	27,  // 142: skep.model.v1.TokenUse.verdict:type_name -> skep.model.v1.TokenVerdict
+	143, // [143:143] is the sub-list for method output_type
+	143, // [143:143] is the sub-list for method input_type
+	143, // [143:143] is the sub-list for extension type_name
+	143, // [143:143] is the sub-list for extension extendee
+	0,   // [0:143] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_model_proto_init() }
@@ -9457,6 +9505,7 @@ func file_skep_model_v1_model_proto_init() {
 	file_skep_model_v1_logging_proto_init()
 	file_skep_model_v1_mount_proto_init()
 	file_skep_model_v1_rotation_proto_init()
+	file_skep_model_v1_service_identity_proto_init()
 	file_skep_model_v1_slot_proto_init()
 	file_skep_model_v1_witness_proto_init()
 	file_skep_model_v1_model_proto_msgTypes[32].OneofWrappers = []any{}
@@ -9468,6 +9517,7 @@ func file_skep_model_v1_model_proto_init() {
 	}
 	file_skep_model_v1_model_proto_msgTypes[48].OneofWrappers = []any{}
 	file_skep_model_v1_model_proto_msgTypes[55].OneofWrappers = []any{}
+	file_skep_model_v1_model_proto_msgTypes[57].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,0 +1,142 @@
+package serviceca
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"math/big"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/skep-project/skep/internal/id"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
+
+// backdate lets hosts with a slow clock accept a certificate.
+const backdate = time.Hour
+
+var leafUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+
+// A Subject is a task with the names of its service.
+type Subject struct {
+	Names *modelv1.ServiceNames
+	Task  id.ID
+}
+
+// A Leaf is a signed certificate.
+type Leaf struct {
+	// Chain is in DER, with the leaf first. It leads to Root.
+	Chain    [][]byte
+	Root     []byte
+	Serial   *big.Int
+	NotAfter time.Time
+}
+
+// A Signer has the parsed keys of a record. Its methods are safe for concurrent use.
+type Signer struct {
+	record *modelv1.ServiceCA
+	// Both have the positions of the record, with nil for a key that no longer signs.
+	issuers []*issuer
+	tokens  []jose.Signer
+}
+
+// NewSigner parses the keys of a record.
+func NewSigner(record *modelv1.ServiceCA) (s *Signer, err error) {
+	if len(record.GetRoots()) == 0 || len(record.GetTokenKeys()) == 0 {
+		return nil, errors.New("the swarm has no CA for services")
+	}
+	s = &Signer{record, make([]*issuer, len(record.GetRoots())), make([]jose.Signer, len(record.GetTokenKeys()))}
+	for i, k := range record.GetRoots() {
+		if len(k.GetPrivateKey()) > 0 && err == nil {
+			s.issuers[i], err = parseIssuer(k)
+		}
+	}
+	for i, k := range record.GetTokenKeys() {
+		if len(k.GetPrivateKey()) > 0 && err == nil {
+			s.tokens[i], err = tokenSigner(k)
+		}
+	}
+	if err == nil && (s.issuers[len(s.issuers)-1] == nil || s.tokens[len(s.tokens)-1] == nil) {
+		err = errors.New("its newest key is missing")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the CA for services: %w", err)
+	}
+	return s, nil
+}
+
+// Certificate signs a public key for a task. The certificate ends before life if its CA does. If it would outlast the trust in the
+// root whose time it is, the next one signs already.
+func (s *Signer) Certificate(who Subject, key *ecdsa.PublicKey, now time.Time, life time.Duration) (Leaf, error) {
+	roots := s.record.GetRoots()
+	i := signing(roots, now)
+	if len(Trusted(roots[i:i+1], now.Add(life))) == 0 {
+		i = len(roots) - 1
+	}
+	return s.issuers[i].sign(who, key, now, life)
+}
+
+// ParsePublicKey parses the key of a request, which must be for ECDSA on P-256.
+func ParsePublicKey(der []byte) (*ecdsa.PublicKey, error) {
+	parsed, err := x509.ParsePKIXPublicKey(der)
+	if key, ok := parsed.(*ecdsa.PublicKey); err == nil && ok && key.Curve == elliptic.P256() {
+		return key, nil
+	}
+	return nil, errors.New("want a public key for ECDSA on P-256")
+}
+
+// An issuer is a parsed root with its private key.
+type issuer struct {
+	stored *modelv1.ServiceKey
+	// cert is that of key. For a root of the swarm, it is root.
+	cert, root *x509.Certificate
+	chain      []*x509.Certificate
+	key        *ecdsa.PrivateKey
+	// notAfter is the earliest end of the certificates between it and its root.
+	notAfter time.Time
+}
+
+// parseIssuer quotes no private key in its errors.
+func parseIssuer(k *modelv1.ServiceKey) (*issuer, error) {
+	all, err := x509.ParseCertificates(slices.Concat(append(slices.Clone(k.GetChain()), k.GetPublic())...))
+	if err != nil || len(all) != len(k.GetChain())+1 {
+		return nil, errors.New("a certificate is damaged")
+	}
+	last := len(all) - 1
+	i, path := &issuer{stored: k, root: all[last], chain: all[:last]}, all[last:]
+	if k.GetGiven() {
+		path = all
+	}
+	i.cert, i.notAfter = path[0], slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+	parsed, _ := x509.ParsePKCS8PrivateKey(k.GetPrivateKey())
+	if i.key, _ = parsed.(*ecdsa.PrivateKey); i.key == nil || !i.key.PublicKey.Equal(i.cert.PublicKey) {
+		return nil, fmt.Errorf("want the ECDSA key of the first certificate, %q; the root comes last", i.cert.Subject)
+	}
+	return i, nil
+}
+
+// Source: sections 2 and 4 of the X509-SVID standard.
+func (i *issuer) sign(who Subject, key *ecdsa.PublicKey, now time.Time, life time.Duration) (Leaf, error) {
+	notAfter := slices.MinFunc([]time.Time{now.Add(life), i.notAfter}, time.Time.Compare).Truncate(time.Second)
+	if !notAfter.After(now) {
+		return Leaf{}, fmt.Errorf(`the CA for services has expired at %s; supply the next one with "ctl swarm service-ca --rotate"`, i.notAfter.UTC().Format(time.RFC3339))
+	}
+	uri, err := url.Parse(who.Names.GetSpiffeId())
+	if err != nil {
+		return Leaf{}, err
+	}
+	serial := new(big.Int).SetBytes(id.New().Bytes())
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		SerialNumber: serial, Subject: pkix.Name{CommonName: who.Names.GetCommonName(), OrganizationalUnit: []string{who.Task.String()}},
+		URIs: []*url.URL{uri}, DNSNames: who.Names.GetDnsNames(), NotBefore: now.Add(-backdate), NotAfter: notAfter,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: leafUsages, BasicConstraintsValid: true,
+	}, i.cert, key, i.key)
+	return Leaf{slices.Concat([][]byte{der}, i.stored.GetChain()), i.stored.GetPublic(), serial, notAfter}, err
+}
