@@ -291,6 +291,15 @@ func (a *Agent) AnnounceHostStop() {
 	}
 }
 
+// ManagerConn returns the connection to the manager of the session. The sessions are spread over the managers, and so are calls on it.
+func (a *Agent) ManagerConn() (grpc.ClientConnInterface, error) {
+	_, c := a.components()
+	if c == nil {
+		return nil, session.ErrNoSession
+	}
+	return c.Conn()
+}
+
 // StopTasks stops all tasks because the host shuts down. It returns when all containers
 // have ended, or an error when ctx ends. The agent starts no task after it.
 func (a *Agent) StopTasks(ctx context.Context) error {

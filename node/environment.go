@@ -15,7 +15,7 @@ import (
 type Environment struct {
 	// Listen opens the port for other nodes.
 	Listen func(address string) (net.Listener, error)
-	// ListenUnix opens the unix socket for users. Its connections must have a method
+	// ListenUnix opens the unix sockets for users and for tasks. Its connections must have a method
 	// PeerUID() (uint32, error) that returns the user of the peer.
 	ListenUnix func(path string) (net.Listener, error)
 	// Dial connects to a port of another node.
@@ -23,7 +23,7 @@ type Environment struct {
 	// Interfaces returns the addresses of each interface that is up.
 	Interfaces func() (map[string][]netip.Addr, error)
 	// Runtime returns the container runtime of a node.
-	Runtime func(cluster, node id.ID) exec.Runtime
+	Runtime func(cluster, node id.ID, identities exec.Identities) exec.Runtime
 	// Observer receives every change of the state while the node is a manager. May be nil.
 	Observer store.Observer
 }

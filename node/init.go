@@ -332,17 +332,17 @@ func (n *Node) removeContainers(ctx context.Context, who ca.Identity, force bool
 }
 
 // newRuntime returns the container runtime of this node. network connects its containers,
-// output stores what they print, and guards end those of exclusive services.
-func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containerd.Output, guards exec.Guards) (runtime, error) {
+// output stores what they print, guards end those of exclusive services, and identities keep their certificates.
+func (n *Node) newRuntime(who ca.Identity, network exec.Network, output containerd.Output, guards exec.Guards, identities exec.Identities) (runtime, error) {
 	if n.cfg.Environment != nil {
-		return sharedRuntime{n.cfg.Environment.Runtime(who.Cluster, who.Node)}, nil
+		return sharedRuntime{n.cfg.Environment.Runtime(who.Cluster, who.Node, identities)}, nil
 	}
 	return containerd.New(containerd.Config{
 		Address: n.containerdAddress(), Cluster: who.Cluster, Node: who.Node,
 		StateDir: filepath.Join(n.cfg.StateDir, agentDir), RunDir: n.cfg.RunDir, HostsDir: n.cfg.HostsDir,
 		CredentialHelpers: n.cfg.CredentialHelpers, CredentialHelperEnv: n.cfg.CredentialHelperEnv,
-		CgroupParent: n.cfg.CgroupParent, Network: network, Volumes: n.volumes, Output: output, Guards: guards, ImageCleanupAbove: n.cfg.ImageCleanupAbove,
-		Devices: n.cfg.Devices, UsernsIDs: n.cfg.UsernsIDs, GenericResources: n.cfg.GenericResources, Log: n.cfg.Log,
+		CgroupParent: n.cfg.CgroupParent, Network: network, Volumes: n.volumes, Output: output, Guards: guards, Identities: identities,
+		ImageCleanupAbove: n.cfg.ImageCleanupAbove, Devices: n.cfg.Devices, UsernsIDs: n.cfg.UsernsIDs, GenericResources: n.cfg.GenericResources, Log: n.cfg.Log,
 	})
 }
 

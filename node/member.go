@@ -22,6 +22,7 @@ import (
 	"github.com/skep-project/skep/agent/network/router"
 	"github.com/skep-project/skep/agent/session"
 	"github.com/skep-project/skep/agent/volume"
+	"github.com/skep-project/skep/agent/workload"
 	"github.com/skep-project/skep/ca"
 	"github.com/skep-project/skep/ca/client"
 	"github.com/skep-project/skep/ca/keystore"
@@ -38,15 +39,16 @@ import (
 // member is this node's membership in a cluster under one identity. It always runs the
 // agent, and runs the manager while the node has that role.
 type member struct {
-	node     *Node
-	identity ca.Identity
-	runtime  runtime
-	network  *containerNetwork
-	output   *containerOutput
-	guards   *guard.Manager
-	mover    *volume.Mover
-	agent    *agent.Agent
-	renewer  *client.Renewer
+	node       *Node
+	identity   ca.Identity
+	runtime    runtime
+	network    *containerNetwork
+	output     *containerOutput
+	guards     *guard.Manager
+	identities *workload.Keeper
+	mover      *volume.Mover
+	agent      *agent.Agent
+	renewer    *client.Renewer
 
 	// farewell is what the agent announces when the membership ends or the daemon stops.
 	farewell modelv1.Farewell
@@ -100,7 +102,8 @@ func (n *Node) newMember(ctx context.Context, me *keystore.Node) (*member, error
 	if mem.guards, err = n.newGuards(); err != nil {
 		return nil, err
 	}
-	if mem.runtime, err = n.newRuntime(mem.identity, mem.network, mem.output, mem.guards); err != nil {
+	mem.identities = mem.newIdentities()
+	if mem.runtime, err = n.newRuntime(mem.identity, mem.network, mem.output, mem.guards, mem.identities); err != nil {
 		return nil, err
 	}
 	if err := n.state.MkdirAll(agentDir, 0o700); err != nil {
@@ -154,6 +157,7 @@ func (mem *member) run(ctx context.Context) error {
 	})
 	g.Go(func() error { return mem.runtime.Run(agentCtx) })
 	g.Go(func() error { return mem.mover.Run(agentCtx) })
+	g.Go(func() error { return mem.identities.Run(agentCtx) })
 	if mem.node.cfg.Environment == nil {
 		g.Go(func() error { return mem.network.Run(agentCtx) })
 		g.Go(func() error {
@@ -351,6 +355,7 @@ func (mem *member) onDesiredState(desired *dispatchv1.DesiredNodeState) {
 	mem.notifyLocked()
 	mem.mu.Unlock()
 	mem.onRoots(desired)
+	mem.identities.SetTrust(desired.GetServiceTrust())
 	mem.onReportedClock(desired)
 	mem.useNextWireGuardKey(desired.GetWireguardSharedKey())
 	if desired.GetRenew() && mem.node.holder.Get().Identity.Role != desired.GetRole() {

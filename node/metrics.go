@@ -42,7 +42,7 @@ func (n *Node) sample() metrics.Sample {
 		s.Runtime = &m
 	}
 	traffic := life.network.Stats()
-	s.Network = &traffic
+	s.Network, s.Certificates = &traffic, new(life.identities.Stats())
 	if manager := life.snapshot().manager; manager != nil {
 		m := manager.Stats()
 		s.Manager = &m

@@ -51,6 +51,8 @@ func (mem *member) streamHandlers() map[dispatchv1.StreamKind]streams.Handler {
 		dispatchv1.StreamKind_STREAM_KIND_SAVE_BACKUP:    streams.Answer(mem.saveBackup),
 		dispatchv1.StreamKind_STREAM_KIND_LOAD_IMAGE:     accessHandler(server.LoadImage),
 		dispatchv1.StreamKind_STREAM_KIND_READ_REPORT:    mem.readReport,
+
+		dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES: streams.Answer(mem.identities.List),
 	}
 }
 

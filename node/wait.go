@@ -18,6 +18,7 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
+	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
 
 // services lists the services of a node's server. All except Local are mounted only while
@@ -25,6 +26,7 @@ import (
 var services = []*grpc.ServiceDesc{
 	&localv1.Local_ServiceDesc, &controlv1.Control_ServiceDesc, &caservice.Authority_ServiceDesc,
 	&dispatchv1.Dispatch_ServiceDesc, &dispatchv1.Streams_ServiceDesc, &raftv1.Raft_ServiceDesc, &raftv1.Members_ServiceDesc, &raftv1.Replicas_ServiceDesc,
+	&workloadv1.Workloads_ServiceDesc,
 }
 
 // markActive changes the state from pending to active after a manager has answered this

@@ -74,6 +74,11 @@ groups:
         expr: skep_node_certificate_expiry_timestamp_seconds - time() < 86400
         annotations:
           summary: The certificate of {{ $labels.instance }} expires in less than a day.
+      - alert: SkepServiceCertificateFault
+        expr: skep_agent_service_certificate_faults > 0
+        for: 5m
+        annotations:
+          summary: The certificate of a task on {{ $labels.instance }} is not renewed, or its program has not learned of the renewal. The command ctl service cert ls shows the reason.
       - alert: SkepRootRotationWaits
         expr: time() - max by (kind, name) (skep_ca_rotation_waiting_since_timestamp_seconds) > 86400
         annotations:

@@ -97,3 +97,14 @@ tests:
       - <<: *firing
         exp_samples:
           - {labels: '{alertname="SkepIssuerKeysOld",issuer="corp"}', value: 1}
+
+  - name: the renewals of one node keep failing, and those of another one have failed for a minute
+    interval: 1m
+    input_series:
+      - {series: 'skep_raft_has_leader{job="skep",instance="a"}', values: 1x62}
+      - {series: 'skep_agent_service_certificate_faults{job="skep",instance="a"}', values: 0x50 2x12}
+      - {series: 'skep_agent_service_certificate_faults{job="skep",instance="b"}', values: 0x58 1x3}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples:
+          - {labels: '{alertname="SkepServiceCertificateFault",instance="a"}', value: 1}

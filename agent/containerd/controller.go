@@ -85,6 +85,9 @@ func (c *controller) prepare(ctx context.Context, step imageStep) error {
 	if c.spec.Exclusive && c.cfg.Guards == nil {
 		return errNoGuards
 	}
+	if tmpl.GetIdentity() != nil && c.cfg.Identities == nil {
+		return errNoIdentities
+	}
 	release, err := c.images.use(ctx, tmpl.GetContainer().GetImage())
 	if err != nil {
 		return err
@@ -201,7 +204,7 @@ func (c *controller) create(ctx context.Context, tmpl *modelv1.TaskTemplate, img
 		return taskstate.Reject(err)
 	}
 	// Last, because a service can have a mount above its secrets, and devices can add mounts.
-	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withUserNamespace(ids, volumes))
+	spec = append(spec, oci.WithMounts(c.fileMounts(tmpl)), devices, c.withGuard(), c.withIdentity(), c.withUserNamespace(ids, volumes))
 	snapshotter, err := c.snapshotter(ctx)
 	if err != nil {
 		return err
@@ -333,6 +336,9 @@ func (c *controller) newTask(ctx context.Context, found client.Container) (clien
 		return nil, err
 	}
 	if err := errors.Join(c.mountFiles(ctx), c.mountVolumes(ctx)); err != nil {
+		return nil, err
+	}
+	if err := c.attachIdentity(ctx, spec); err != nil {
 		return nil, err
 	}
 	if err := c.mountProc(ctx); err != nil { // last, because the other steps unmount it

@@ -50,15 +50,21 @@ func (r *Runtime) recordExitLocked(ctx context.Context, c client.Container, end 
 	if err := r.detach(ctx, c.ID()); err != nil {
 		r.cfg.Log.WarnContext(ctx, "disconnecting an ended container failed, will retry when the container is removed", slog.Any("err", err))
 	}
-	r.unmountVolumes(ctx, c.ID())
+	r.releaseEnded(ctx, c.ID())
 	return end, nil
 }
 
-// unmountVolumes unmounts the volumes of an ended container, whose name is the id of its task. The managers start the next
-// task when they know the end, so the end of ctx does not interrupt it.
-func (r *Runtime) unmountVolumes(ctx context.Context, container string) {
+// releaseEnded deletes the certificate of an ended container, whose name is the id of its task, and unmounts its volumes. The
+// managers start the next task when they know the end, so the end of ctx does not interrupt it.
+func (r *Runtime) releaseEnded(ctx context.Context, container string) {
 	task, err := id.Parse(container)
-	if err != nil || r.cfg.Volumes == nil {
+	if err != nil {
+		return
+	}
+	if err := r.detachIdentity(task); err != nil {
+		r.cfg.Log.WarnContext(ctx, "deleting the certificate of an ended container failed, will retry when the container is removed", slog.Any("err", err))
+	}
+	if r.cfg.Volumes == nil {
 		return
 	}
 	ctx, stop := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)

@@ -26,7 +26,8 @@ type testHost struct {
 	ctx           context.Context
 	cluster, node id.ID
 	network       *loopbackNetwork
-	guards        exec.Guards // for runtimes that are created later; nil: none
+	guards        exec.Guards     // for runtimes that are created later; nil: none
+	identities    exec.Identities // the same
 	runtime       *containerd.Runtime
 	digest        string
 }
@@ -58,7 +59,7 @@ func (th *testHost) newRuntimeWith(cluster, node id.ID, network exec.Network) *c
 	r, err := containerd.New(containerd.Config{
 		Address: th.Supervisor.Address(), Cluster: cluster, Node: node, ImageCleanupAbove: 85,
 		StateDir: filepath.Join(th.Dir, "agent"), HostsDir: th.HostsDir, CgroupParent: th.CgroupParent,
-		Network: network, Volumes: volume.New(filepath.Join(th.Dir, "volumes")), Guards: th.guards,
+		Network: network, Volumes: volume.New(filepath.Join(th.Dir, "volumes")), Guards: th.guards, Identities: th.identities,
 		Devices: []string{filepath.Join(th.Dir, "devices", "*")},
 		Log:     slog.New(slog.NewTextHandler(th.t.Output(), nil)),
 	})

@@ -83,7 +83,7 @@ func (c *controller) removeTaskFiles(ctx context.Context) error {
 	if err := c.detach(ctx, c.ContainerID()); err != nil {
 		return err
 	}
-	if err := c.unmountFiles(c.ContainerID()); err != nil {
+	if err := errors.Join(c.unmountFiles(c.ContainerID()), c.detachIdentity(c.spec.Task)); err != nil {
 		return err
 	}
 	if err := os.RemoveAll(c.pipesDir(c.ContainerID())); err != nil {

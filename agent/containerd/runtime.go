@@ -86,6 +86,8 @@ type Config struct {
 	Network exec.Network
 	// Guards end the containers of exclusive services. Without them, the tasks of such services are rejected.
 	Guards exec.Guards
+	// Identities keep the certificates of services. Without them, tasks with an identity are rejected.
+	Identities exec.Identities
 	// Volumes manages the volumes of this host. Without it, tasks with volumes are rejected.
 	Volumes exec.Volumes
 	// Devices are patterns for the devices of the host that containers may get, see package devices.

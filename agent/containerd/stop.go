@@ -25,7 +25,7 @@ func (c *controller) Shutdown(ctx context.Context) error {
 	}
 	if found == nil {
 		c.releaseImage(ctx)
-		c.unmountVolumes(ctx, c.ContainerID()) // a container that never ran has no exit that does it
+		c.releaseEnded(ctx, c.ContainerID()) // a container that never ran has no exit that does it
 		return nil
 	}
 	c.drain(ctx)

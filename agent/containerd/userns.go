@@ -67,6 +67,9 @@ func namedIDs(tmpl *modelv1.TaskTemplate, img imagespec.ImageConfig) (ids []uint
 	for _, f := range filespec.References(tmpl) {
 		ids = append(ids, f.GetUid(), f.GetGid())
 	}
+	if i := tmpl.GetIdentity(); i != nil {
+		ids = append(ids, i.GetUid(), i.GetGid())
+	}
 	return ids
 }
 
@@ -145,9 +148,10 @@ func (c *controller) mapMount(m *specs.Mount, volumes []attachedVolume) error {
 		*m = specs.Mount{Type: "bind", Source: c.procDir(c.ContainerID()), Destination: m.Destination, Options: []string{"bind", "rprivate", "nosuid", "nodev", "noexec"}}
 		return nil
 	}
-	isSecret := filepath.Dir(m.Source) == c.filesDir(c.ContainerID())          // mountFiles translates the owners
-	ofGuard := c.spec.Exclusive && m.Source == c.cfg.Guards.Files(c.spec.Task) // every user can read them
-	if m.Type != "bind" || isSecret || ofGuard {
+	isSecret := filepath.Dir(m.Source) == c.filesDir(c.ContainerID())                                     // mountFiles translates the owners
+	ofGuard := c.spec.Exclusive && m.Source == c.cfg.Guards.Files(c.spec.Task)                            // every user can read them
+	ofIdentity := c.spec.Template.GetIdentity() != nil && m.Source == c.cfg.Identities.Files(c.spec.Task) // attachIdentity translates them
+	if m.Type != "bind" || isSecret || ofGuard || ofIdentity {
 		return nil
 	}
 	source, namespace := m.Source, c.usernsPath(c.ContainerID())

@@ -57,7 +57,7 @@ func (w *watch) poll(ctx context.Context) (*exec.Exit, error) {
 		return nil, err
 	}
 	if end := exitOf(labels); end != nil {
-		w.unmountVolumes(ctx, found.ID()) // if a former daemon was killed before, or stored an exit that containerd had missed
+		w.releaseEnded(ctx, found.ID()) // if a former daemon was killed before, or stored an exit that containerd had missed
 		return end, nil
 	}
 	if w.pendingExit != nil {
@@ -94,7 +94,7 @@ func (w *watch) missedExit(ctx context.Context, found client.Container) (*exec.E
 	if err != nil {
 		return nil, w.wrapError("container "+found.ID(), err)
 	}
-	w.unmountVolumes(ctx, found.ID()) // the process that stored the exit can have died before
+	w.releaseEnded(ctx, found.ID()) // the process that stored the exit can have died before
 	if end := exitOf(labels); end != nil {
 		return end, nil
 	}

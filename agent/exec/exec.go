@@ -17,6 +17,7 @@ package exec
 
 import (
 	"context"
+	"syscall"
 	"time"
 
 	"github.com/skep-project/skep/internal/id"
@@ -70,6 +71,8 @@ type Controller interface {
 	// Exec starts an additional process in the container. The process runs until ctx ends at the
 	// latest (see Process.Wait). It returns [ErrGone] if the container does not run.
 	Exec(ctx context.Context, spec ProcessSpec) (Process, error)
+	// Signal sends a signal to the container's process. It returns [ErrGone] if the container does not run.
+	Signal(ctx context.Context, sig syscall.Signal) error
 	// Health returns the health check of the container and the state that SaveHealth stored last.
 	// It returns [ErrGone] if there is no container.
 	Health(ctx context.Context) (Health, error)

@@ -251,6 +251,16 @@ func (c *Client) Status() Status {
 	return s
 }
 
+// Conn returns the connection of the session, for other calls to its manager. They fail when the session ends.
+func (c *Client) Conn() (grpc.ClientConnInterface, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.main == nil {
+		return nil, ErrNoSession
+	}
+	return c.main.conn, nil
+}
+
 // setMain makes ms, which may be nil, the current stream.
 func (c *Client) setMain(ms *managerStream) {
 	c.mu.Lock()

@@ -61,6 +61,8 @@ type managerStream struct {
 	// farewellCommitted is true if the managers have committed the farewell. It is set
 	// before done is closed.
 	farewellCommitted bool
+	// conn has the stream. It is set before helloReceived is closed.
+	conn *grpc.ClientConn
 	// hasApplied is true if the worker has applied assignments of this stream.
 	hasApplied atomic.Bool
 
@@ -102,6 +104,7 @@ func (ms *managerStream) run(ctx context.Context, timeout time.Duration) error {
 		return err
 	}
 	defer conn.Close()
+	ms.conn = conn
 	stream, open, err := ms.open(ctx, conn)
 	if err != nil {
 		return cause(ctx, err)

@@ -14,7 +14,8 @@ import (
 )
 
 // runtime returns the host's runtime as one of its nodes sees it.
-func (h *host) runtime(cluster, node id.ID) exec.Runtime {
+func (h *host) runtime(cluster, node id.ID, identities exec.Identities) exec.Runtime {
+	h.containers.UseIdentities(identities)
 	h.former = append(h.former, exec.Spec{Cluster: cluster, Node: node})
 	return &leftoverRuntime{Runtime: h.containers.Runtime(cluster, node), host: h, cluster: cluster, node: node}
 }

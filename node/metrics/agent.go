@@ -1,12 +1,15 @@
 package metrics
 
 import (
+	"strings"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/skep-project/skep/agent"
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/taskstate"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
 var agentMetrics = []metric{
@@ -43,6 +46,18 @@ var agentMetrics = []metric{
 		}
 		return &f.Agent.Worker.Commits
 	}),
+	values(prometheus.GaugeValue, "agent_service_certificates", "Tasks with an identity on this node, by the state of their certificate.", []string{"state"}, func(f *Sample, send emit) {
+		if f.Certificates != nil {
+			for _, s := range certificateStates {
+				send(float64(f.Certificates.ByState[s]), strings.ToLower(strings.TrimPrefix(s.String(), "CERTIFICATE_STATE_")))
+			}
+		}
+	}),
+	gauge("agent_service_certificate_faults", "Tasks whose certificate is not renewed, or whose program has not learned of the renewal.", func(f *Sample, send emit) {
+		if f.Certificates != nil {
+			send(float64(f.Certificates.Faults))
+		}
+	}),
 	gauge("agent_containerd_up", "1 while containerd answers.", ofRuntime(func(m *containerd.Stats) float64 { return boolValue(m.Up) })),
 	histogram("agent_image_pull_duration_seconds", "Duration of image pulls, with unpacking.", func(f *Sample) *meter.Histogram {
 		if f.Runtime == nil {
@@ -58,6 +73,11 @@ var agentMetrics = []metric{
 // activeStates lists the states of tasks that occupy a node.
 var activeStates = []taskstate.State{
 	taskstate.Assigned, taskstate.Accepted, taskstate.Preparing, taskstate.Ready, taskstate.Starting, taskstate.Running,
+}
+
+var certificateStates = []modelv1.CertificateState{
+	modelv1.CertificateState_CERTIFICATE_STATE_NONE, modelv1.CertificateState_CERTIFICATE_STATE_VALID,
+	modelv1.CertificateState_CERTIFICATE_STATE_RESERVE, modelv1.CertificateState_CERTIFICATE_STATE_EXPIRED,
 }
 
 func ofAgent(read func(*agent.Stats) float64) func(*Sample, emit) {

@@ -20,6 +20,7 @@ import (
 	"github.com/skep-project/skep/agent"
 	"github.com/skep-project/skep/agent/containerd"
 	"github.com/skep-project/skep/agent/network"
+	"github.com/skep-project/skep/agent/workload"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/version"
@@ -39,6 +40,7 @@ type Sample struct {
 	Agent             *agent.Stats
 	Runtime           *containerd.Stats
 	Tasks             []TaskUsage
+	Certificates      *workload.Stats
 	Network           *network.Stats
 	Manager           *manager.Stats
 }

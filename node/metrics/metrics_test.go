@@ -16,6 +16,7 @@ import (
 	"github.com/skep-project/skep/agent/exec"
 	"github.com/skep-project/skep/agent/network"
 	"github.com/skep-project/skep/agent/worker"
+	"github.com/skep-project/skep/agent/workload"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/meter"
 	"github.com/skep-project/skep/internal/rpc"
@@ -38,7 +39,7 @@ func fullSample() Sample {
 	m.IssuerKeyAges = map[string]time.Duration{"github": time.Hour}
 	return Sample{
 		State: "active", NotAfter: time.Unix(2e9, 0), RenewAt: time.Unix(1e9, 0),
-		Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m,
+		Agent: &agent.Stats{}, Runtime: &containerd.Stats{}, Manager: m, Certificates: &workload.Stats{},
 		Tasks:   []TaskUsage{{RunningTask: worker.RunningTask{Task: id.ID{1}, Service: "web", Slot: 3, Team: "shop"}, Usage: exec.Usage{CPU: 1500 * time.Millisecond}}},
 		Network: &network.Stats{Updates: d.Read(), CommittedUpdates: d.Read(), Router: &network.RouterStats{Refused: map[string]uint64{"ended": 1}}},
 		RPC: rpc.Stats{Methods: []rpc.MethodStats{{

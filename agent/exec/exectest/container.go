@@ -3,6 +3,7 @@ package exectest
 import (
 	"context"
 	"errors"
+	"syscall"
 	"time"
 
 	"github.com/skep-project/skep/agent/exec"
@@ -24,7 +25,8 @@ type container struct {
 	lost    bool             // it ran, and its exit is unknown
 	exit    *exec.Exit
 	files   map[string]string // the secrets and configs with which it was started, by target
-	update  chan struct{}     // closed and replaced when a field above changes
+	signals []syscall.Signal
+	update  chan struct{} // closed and replaced when a field above changes
 
 	processes map[string]*process // the last additional process of each id
 }
@@ -203,6 +205,9 @@ func (c *controller) Start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := c.attachIdentity(ctx); err != nil {
+		return err
+	}
 	return c.launch(script, files)
 }
 
@@ -258,6 +263,9 @@ func (c *controller) launch(script Script, files map[string]string) error {
 func (c *controller) Wait(ctx context.Context) (exec.Exit, error) {
 	for {
 		exit, news, err := c.ended()
+		if exit != nil {
+			_ = c.detachIdentity() // Remove repeats it
+		}
 		if err != nil || exit != nil {
 			return orZero(exit), err
 		}
@@ -295,6 +303,11 @@ func (c *controller) Shutdown(ctx context.Context) error {
 	if err != nil || found == nil {
 		return err
 	}
+	defer func() {
+		if !c.alive(found) {
+			_ = c.detachIdentity() // Remove repeats it
+		}
+	}()
 	grace := c.spec.StopGrace()
 	delay, code := script.StopDelay, script.StopCode
 	if delay > grace {
@@ -341,6 +354,9 @@ func (c *controller) waitForStop(ctx context.Context, delay time.Duration) error
 }
 
 func (c *controller) Remove(ctx context.Context) error {
+	if err := c.detachIdentity(); err != nil {
+		return err
+	}
 	c.host.mu.Lock()
 	defer c.host.mu.Unlock()
 	if c.host.down {

@@ -62,6 +62,7 @@ type Host struct {
 	script     func(exec.Spec) Script
 	down       bool
 	starts     map[id.ID]int
+	identities exec.Identities
 
 	network *Network
 }
