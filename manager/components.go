@@ -27,12 +27,14 @@ import (
 	"github.com/skep-project/skep/manager/replicacheck"
 	"github.com/skep-project/skep/manager/store"
 	"github.com/skep-project/skep/manager/streams"
+	"github.com/skep-project/skep/manager/workload"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
+	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
 
 // components contains the components of a manager.
@@ -46,6 +48,7 @@ type components struct {
 	registry   *identity.Registry
 	compromise *compromise.Responder
 	replicas   *replicacheck.Checker
+	workloads  *workload.Server
 }
 
 // newComponents creates the components and connects them.
@@ -76,6 +79,7 @@ func (m *Manager) newComponents() (r components, err error) {
 		},
 		Record: r.membership.RecordState, Log: m.cfg.Log,
 	})
+	r.workloads = workload.New(workload.Config{Snapshot: m.store.Snapshot, InContact: a.InContact, Barrier: a.Barrier, Record: m.sendAuditEvents, Log: m.cfg.Log})
 	r.control, err = control.New(control.Config{
 		Self: m.cfg.Node, DB: m.db, Group: group{a, r.membership}, Events: m.events, Users: r.authority, Roots: rootAdapter{r.authority}, Managers: identity.ManagerList,
 		SignCheckpoint: m.signCheckpoint, ResolveImage: m.cfg.ResolveImage, ImagePlatforms: m.cfg.ImagePlatforms, FindImage: m.cfg.FindImage,
@@ -213,13 +217,14 @@ func (g group) CanLose(node id.ID) error { return g.membership.CanLose(node) }
 // services returns the manager's services and their implementations.
 func (m *Manager) services() map[*grpc.ServiceDesc]any {
 	return map[*grpc.ServiceDesc]any{
-		&controlv1.Control_ServiceDesc:   m.components.control,
-		&cav1.Authority_ServiceDesc:      m.counters.Authority(m.components.authority),
-		&dispatchv1.Dispatch_ServiceDesc: m.counters.Dispatch(m.components.dispatch),
-		&dispatchv1.Streams_ServiceDesc:  m.components.streams,
-		&raftv1.Members_ServiceDesc:      m.components.membership,
-		&raftv1.Replicas_ServiceDesc:     m.components.replicas,
-		&raftv1.Raft_ServiceDesc:         m.transport.Server(),
+		&controlv1.Control_ServiceDesc:    m.components.control,
+		&cav1.Authority_ServiceDesc:       m.counters.Authority(m.components.authority),
+		&dispatchv1.Dispatch_ServiceDesc:  m.counters.Dispatch(m.components.dispatch),
+		&dispatchv1.Streams_ServiceDesc:   m.components.streams,
+		&raftv1.Members_ServiceDesc:       m.components.membership,
+		&raftv1.Replicas_ServiceDesc:      m.components.replicas,
+		&raftv1.Raft_ServiceDesc:          m.transport.Server(),
+		&workloadv1.Workloads_ServiceDesc: m.components.workloads,
 	}
 }
 

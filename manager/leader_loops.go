@@ -10,6 +10,7 @@ import (
 	"github.com/skep-project/skep/manager/control"
 	"github.com/skep-project/skep/manager/control/logins"
 	"github.com/skep-project/skep/manager/keys/rootca"
+	"github.com/skep-project/skep/manager/keys/servicekeys"
 	"github.com/skep-project/skep/manager/networks"
 	"github.com/skep-project/skep/manager/store"
 )
@@ -107,6 +108,7 @@ func (m *Manager) leaderLoops() []leaderLoop {
 			step: func(ctx context.Context) error {
 				return rootca.StartScheduled(ctx, m.db, m.cfg.Log, rootAdapter{m.components.authority}.Next)
 			}},
+		{name: "service CA", action: "KeepServiceCA", pause: time.Minute, step: func(ctx context.Context) error { return servicekeys.Prune(ctx, m.db) }},
 		// The end of a login makes no audit record.
 		{name: "logins", pause: 2 * time.Second, step: m.components.control.EndExpiredLogins},
 		{name: "keys of issuers", pause: logins.FetchPause, step: m.refreshIssuerKeys},

@@ -166,6 +166,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	g.Go(func() error { return m.watchContact(ctx) })
 	g.Go(func() error { return m.auditRecorder.Run(ctx) })
 	g.Go(func() error { return m.components.replicas.Run(ctx) })
+	g.Go(func() error { return m.components.workloads.Run(ctx) })
 	err := g.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil

@@ -32,6 +32,7 @@ type Action struct {
 // methods in manager/control enforce them.
 var restrictions = map[string]string{
 	"RotateJoinToken": "the token is shown to admins only",
+	"RotateServiceCA": "only from and to keys that the swarm makes, and not with --now",
 	"RotateRoot": "only to a root that the swarm makes, with the certificates' life as it is and an hour or more to follow; " +
 		"a rotation that is under way is joined as it is",
 	"GetRoot":     "the names of users are shown to admins only",

@@ -29,13 +29,14 @@ import (
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
+	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
 
 func TestEveryMethodHasPolicy(t *testing.T) {
 	t.Parallel()
 	for _, desc := range []*grpc.ServiceDesc{
 		&cav1.Authority_ServiceDesc, &controlv1.Control_ServiceDesc, &dispatchv1.Dispatch_ServiceDesc, &dispatchv1.Streams_ServiceDesc,
-		&localv1.Local_ServiceDesc, &raftv1.Raft_ServiceDesc, &raftv1.Members_ServiceDesc, &raftv1.Replicas_ServiceDesc,
+		&localv1.Local_ServiceDesc, &raftv1.Raft_ServiceDesc, &raftv1.Members_ServiceDesc, &raftv1.Replicas_ServiceDesc, &workloadv1.Workloads_ServiceDesc,
 	} {
 		methods, err := policies(desc)
 		if err != nil {

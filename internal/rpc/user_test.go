@@ -23,6 +23,7 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 	raftv1 "github.com/skep-project/skep/proto/skep/raft/v1"
 	rpcv1 "github.com/skep-project/skep/proto/skep/rpc/v1"
+	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
 
 const (
@@ -73,7 +74,7 @@ var allowed = map[string][]modelv1.UserRole{
 	"Control/CreateUser": admins, "Control/ListUsers": admins, "Control/GetUser": admins, "Control/RemoveUser": admins, "Control/ReissueUser": admins,
 	"Control/CreateToken": admins, "Control/ListTokens": admins, "Control/GetToken": admins, "Control/RevokeToken": admins,
 	"Control/AcceptNode": admins, "Control/RejectNode": admins,
-	"Control/UpdateImageTrust": admins, "Control/CheckImages": operators, "Control/CheckSwarm": admins,
+	"Control/UpdateImageTrust": admins, "Control/CheckImages": operators, "Control/CheckSwarm": admins, "Control/RotateServiceCA": rotators, "Control/ListServiceCertificates": viewers,
 	"Control/CreateTeam": admins, "Control/UpdateTeam": admins, "Control/RemoveTeam": admins, "Control/ListTeams": viewers, "Control/GetTeam": viewers,
 	"Control/ReadAudit": admins, "Control/AbortRootRotation": admins, "Control/ReadNodeReport": admins,
 	"Control/CreateIssuer": admins, "Control/UpdateIssuer": admins, "Control/RemoveIssuer": admins, "Control/ListIssuers": admins, "Control/GetIssuer": admins,
@@ -118,7 +119,7 @@ func everyMethod(t *testing.T) map[string]*method {
 	all := map[string]*method{}
 	for _, desc := range []*grpc.ServiceDesc{
 		&cav1.Authority_ServiceDesc, &controlv1.Control_ServiceDesc, &dispatchv1.Dispatch_ServiceDesc, &dispatchv1.Streams_ServiceDesc,
-		&localv1.Local_ServiceDesc, &raftv1.Raft_ServiceDesc, &raftv1.Members_ServiceDesc, &raftv1.Replicas_ServiceDesc,
+		&localv1.Local_ServiceDesc, &raftv1.Raft_ServiceDesc, &raftv1.Members_ServiceDesc, &raftv1.Replicas_ServiceDesc, &workloadv1.Workloads_ServiceDesc,
 	} {
 		methods, err := policies(desc)
 		if err != nil {

@@ -244,7 +244,8 @@ func (a *admission) warn() error {
 		a.warnings = slices.Concat(a.warnings, networkWarnings(snap, target), exclusiveWarnings(snap, a.spec))
 	}
 	if a.svc.GetTarget() != a.old.GetTarget() {
-		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc))
+		a.warnings = slices.Concat(a.warnings, templateWarnings(name, target), platformWarnings(snap, name, target), oldRunWarnings(a.svc), outageWarnings(snap, a.svc),
+			identityWarnings(snap, a.svc.GetSpec(), a.running.GetIdentity(), target.GetIdentity()))
 	}
 	return nil
 }

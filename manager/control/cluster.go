@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/skep-project/skep/internal/faults"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/id"
+	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/networkspec"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/sealed"
@@ -116,7 +118,7 @@ func (s *Server) UpdateCluster(ctx context.Context, msg *controlv1.UpdateCluster
 		if c.Spec, err = withContainerDefaults(tx.Snapshot, msg.GetSpec()); err != nil {
 			return err
 		}
-		if err := checkRootSchedule(tx.Snapshot, c); err != nil {
+		if err := cmp.Or(checkRootSchedule(tx.Snapshot, c), applyCertSettings(tx.Snapshot, c)); err != nil {
 			return err
 		}
 		if err := s.rescheduleBackups(tx.Snapshot, c, msg.GetRetryBackup(), now(tx.Base())); err != nil {
@@ -207,6 +209,7 @@ func CheckSettings(spec *modelv1.ClusterSpec) error {
 	validateDrainDeadline(&f, "drain deadline", spec.GetDrainDeadline())
 	networkspec.ValidateSettings(&f, spec.GetNetworks())
 	validateBackupSchedule(&f, spec.GetBackup())
+	identityspec.CheckSettings(&f, spec.GetServiceCerts())
 	return f.Err("swarm")
 }
 

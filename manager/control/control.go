@@ -39,6 +39,7 @@ import (
 	"github.com/skep-project/skep/manager/control/request"
 	"github.com/skep-project/skep/manager/control/teams"
 	"github.com/skep-project/skep/manager/control/volumes"
+	"github.com/skep-project/skep/manager/keys/servicekeys"
 	"github.com/skep-project/skep/manager/store"
 	cav1 "github.com/skep-project/skep/proto/skep/ca/v1"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -130,6 +131,8 @@ type Server struct {
 	cfg       Config
 	fetches   *rate.Limiter // see fetchRate
 	teamRates teams.Rates
+	// ensureServiceCA changes the whole state, also in the server for teams.
+	ensureServiceCA func(context.Context) error
 }
 
 // The aliases give the embedded servers different names.
@@ -152,6 +155,7 @@ func New(cfg Config) (*Server, error) {
 
 func newServer(cfg Config) *Server {
 	s := &Server{cfg: cfg, fetches: rate.NewLimiter(fetchRate, fetchBurst)}
+	s.ensureServiceCA = func(ctx context.Context) error { return servicekeys.Ensure(ctx, cfg.DB) }
 	s.nodeServer = nodes.New(nodes.Config{Self: cfg.Self, DB: cfg.DB, Contact: cfg.Group.Contact, CallNode: cfg.CallNode, OpenNode: cfg.OpenNode, RecordUse: cfg.RecordUse})
 	s.volumeServer = volumes.New(volumes.Config{Self: cfg.Self, DB: cfg.DB, CallNode: cfg.CallNode, RecordUse: cfg.RecordUse})
 	s.loginServer = logins.New(logins.Config{DB: cfg.DB, Managers: cfg.Managers, RecordCertificate: s.recordCertificate, SignCertificate: s.signIssued, Dial: cfg.DialIssuer})

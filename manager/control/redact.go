@@ -1,6 +1,9 @@
 package control
 
-import modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+import (
+	"github.com/skep-project/skep/ca/serviceca"
+	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+)
 
 // The functions in this file return the part of a record that every user may see. They
 // list the visible fields, so a new field stays hidden until it is added here. The result
@@ -30,7 +33,7 @@ func publicCluster(c *modelv1.Cluster) *modelv1.Cluster {
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), Spec: c.GetSpec(), Root: publicRoot(c.GetRoot()),
 		FeatureLevel: c.GetFeatureLevel(), PreviousUntil: c.GetPreviousUntil(), TokensRotatedAt: c.GetTokensRotatedAt(),
 		UnlockNumber: c.GetUnlockNumber(), DataKey: c.GetDataKey(), KeyHolders: c.GetKeyHolders(), Fips: c.GetFips(), Backups: c.GetBackups(),
-		ImageTrust: c.GetImageTrust(), ChecksAddresses: c.GetChecksAddresses(),
+		ImageTrust: c.GetImageTrust(), ChecksAddresses: c.GetChecksAddresses(), ServiceCa: serviceca.Public(c.GetServiceCa()),
 	}
 	if condemnation := c.GetCondemnation(); condemnation != nil {
 		out.Condemnation = &modelv1.Condemnation{

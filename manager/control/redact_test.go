@@ -54,7 +54,7 @@ func TestHiddenFieldsOfPublicRecords(t *testing.T) {
 			"manager_token", "previous_manager_token", "previous_worker_token",
 			"root.ancestors", "root.external.auth_key", "root.key", "root.last.stragglers", "root.rotation.by",
 			"root.rotation.from.external.auth_key", "root.rotation.from.key",
-			"root.rotation.to.external.auth_key", "root.rotation.to.key",
+			"root.rotation.to.external.auth_key", "root.rotation.to.key", "service_ca.roots.private_key", "service_ca.token_keys.private_key",
 			"unlock_key", "unlock_key_reservation", "worker_token",
 		}},
 		{node, publicNode(node), []string{"lease_ended", "token_hash", "volumes_index", "wait.decided_by"}},

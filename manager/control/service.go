@@ -72,7 +72,7 @@ func (s *Server) CreateService(ctx context.Context, msg *controlv1.CreateService
 	var image imageAnswer
 	newID := func(snap *store.Snapshot) (id.ID, error) {
 		image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryNewImage(snap, nil, msg.GetTemplate(), msg.GetRegistryAuth()))
-		return id.New(), s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate())
+		return id.New(), cmp.Or(s.CheckOptions(ctx, snap, &modelv1.Service{Spec: msg.GetSpec()}, msg.GetTemplate()), s.prepareIdentity(ctx, msg.GetTemplate()))
 	}
 	a, aboutData, err := s.ChangeService(ctx, msg, newID, func(tx *store.Tx, x id.ID) (err error) {
 		warnings, err = createService(tx, x, msg, image)
@@ -98,7 +98,7 @@ func (s *Server) UpdateService(ctx context.Context, msg *controlv1.UpdateService
 	find := func(snap *store.Snapshot) (id.ID, error) {
 		svc, err := lookup.Service(snap, msg.GetRef())
 		if err == nil {
-			err = s.CheckOptions(ctx, snap, svc, templateToCheck(snap, svc, msg))
+			err = cmp.Or(s.CheckOptions(ctx, snap, svc, templateToCheck(snap, svc, msg)), s.prepareIdentity(ctx, msg.GetTemplate()))
 			image = s.askRegistry(ctx, snap.Cluster().GetImageTrust(), queryUpdate(snap, svc, msg))
 			checked = s.withoutFormerPlatforms(ctx, snap, svc, msg)
 		}

@@ -51,7 +51,9 @@ func (s *Server) ForTeams(ctx context.Context, names []string, isChange bool) (a
 			return s.cfg.OpenNode(ctx, node, kind, request)
 		}
 	}
-	return newServer(cfg), nil
+	scoped := newServer(cfg)
+	scoped.ensureServiceCA = s.ensureServiceCA
+	return scoped, nil
 }
 
 // TeamOwns reports whether ref is a name of the team, or the id of one of its objects.

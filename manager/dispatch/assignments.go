@@ -7,6 +7,7 @@ import (
 	"github.com/distribution/reference"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/featurelevel"
 	"github.com/skep-project/skep/internal/filespec"
 	"github.com/skep-project/skep/internal/id"
@@ -356,7 +357,7 @@ func desiredState(snap *store.Snapshot, node id.ID, shown uint64) *dispatchv1.De
 		Trust:      root.GetTrust(),
 		History:    snap.Cluster().GetHistory(),
 		ClockAhead: n.GetStatus().GetClockAhead(), ClockBy: n.GetStatus().GetClockBy(),
-		WireguardSharedKey: n.GetStatus().GetWireguardSharedKey(), Witness: witnessState(snap, n, member),
+		WireguardSharedKey: n.GetStatus().GetWireguardSharedKey(), Witness: witnessState(snap, n, member), ServiceTrust: serviceca.Bundle(snap.Cluster()),
 	}
 	if r := root.GetRotation(); r.GetPhase() > modelv1.RootPhase_ROOT_PHASE_TRUST {
 		// Nodes with a certificate of another root renew it.

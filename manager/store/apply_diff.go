@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
@@ -66,6 +68,7 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	for _, text := range imagetrust.Changes(a.GetImageTrust(), b.GetImageTrust()) {
 		t.addIf(true, "%s", text)
 	}
+	t.serviceCA(a, b)
 	t.standingToken("worker", a.GetWorkerToken(), b.GetWorkerToken())
 	t.standingToken("manager", a.GetManagerToken(), b.GetManagerToken())
 	t.addIf(a.GetUnlockNumber() != b.GetUnlockNumber() && len(b.GetUnlockKey()) > 0, "unlock key %d", b.GetUnlockNumber())
@@ -76,6 +79,16 @@ func (t *changeText) cluster(a, b *modelv1.Cluster) {
 	t.addIf(a.GetDataKey().GetActive() != b.GetDataKey().GetActive(), "data key %d", b.GetDataKey().GetActive())
 	// This text is part of the state, so it must stay the same at feature level 1.
 	t.addIf(b.GetFeatureLevel() > max(a.GetFeatureLevel(), featurelevel.First), "feature level %d", b.GetFeatureLevel())
+}
+
+// serviceCA describes new keys that sign for services, and changed settings of their certificates.
+func (t *changeText) serviceCA(a, b *modelv1.Cluster) {
+	was, is := a.GetServiceCa(), b.GetServiceCa()
+	if root := serviceca.NewestRoot(is); !proto.Equal(root, serviceca.NewestRoot(was)) {
+		t.addIf(true, "root for services with SHA-256 %x", sha256.Sum256(root.GetPublic()))
+		t.addIf(is.GetDistrustedAt() != was.GetDistrustedAt(), "services trust no former key")
+	}
+	t.addIf(!proto.Equal(a.GetSpec().GetServiceCerts(), b.GetSpec().GetServiceCerts()), "other settings for the certificates of services")
 }
 
 // backups describes a changed schedule for backups, and the result of an attempt.
@@ -165,7 +178,7 @@ func (t *changeText) service(a, b *modelv1.Service) {
 	}
 }
 
-// files adds the secrets and configs that a service got or lost with a new template.
+// files adds the identity, the secrets and the configs that a service got or lost with a new template.
 func (t *changeText) files(a, b *modelv1.TaskTemplate) {
 	add := func(text, otherVersion string, refs, others []*modelv1.FileReference) {
 		for i, r := range refs {
@@ -180,6 +193,8 @@ func (t *changeText) files(a, b *modelv1.TaskTemplate) {
 			t.addIf(change != "", "%s %s", change, r.GetName())
 		}
 	}
+	t.addIf(a.GetIdentity() == nil && b.GetIdentity() != nil, "with an identity")
+	t.addIf(a.GetIdentity() != nil && b.GetIdentity() == nil, "without an identity")
 	add("without secret", "", a.GetSecrets(), b.GetSecrets())
 	add("without config", "", a.GetConfigs(), b.GetConfigs())
 	add("with secret", "with another version of secret", b.GetSecrets(), a.GetSecrets())

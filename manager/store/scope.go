@@ -7,6 +7,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/teamspec"
 	logv1 "github.com/skep-project/skep/proto/skep/log/v1"
@@ -89,12 +90,12 @@ func clusterForTeams(c *modelv1.Cluster) *modelv1.Cluster {
 	return &modelv1.Cluster{
 		Meta: c.GetMeta(), Id: c.GetId(), History: c.GetHistory(), HistoryIndex: c.GetHistoryIndex(), HistoryAt: c.GetHistoryAt(),
 		FeatureLevel: c.GetFeatureLevel(), Fips: c.GetFips(), LongestLease: c.GetLongestLease(), FormerLeases: c.GetFormerLeases(),
-		ImageTrust: c.GetImageTrust(),
-		Root:       &modelv1.RootCA{Certificates: c.GetRoot().GetCertificates()},
+		ImageTrust: c.GetImageTrust(), ServiceCa: serviceca.Public(c.GetServiceCa()),
+		Root: &modelv1.RootCA{Certificates: c.GetRoot().GetCertificates()},
 		Spec: &modelv1.ClusterSpec{
 			Name: spec.GetName(), HeartbeatPeriod: spec.GetHeartbeatPeriod(), Lease: spec.GetLease(), TaskHistory: spec.GetTaskHistory(), Networks: spec.GetNetworks(),
 			ExclusiveGrace: spec.GetExclusiveGrace(), ContainerDefaults: spec.GetContainerDefaults(), DrainDeadline: spec.GetDrainDeadline(),
-			DefaultUserns: spec.GetDefaultUserns(),
+			DefaultUserns: spec.GetDefaultUserns(), ServiceCerts: spec.GetServiceCerts(),
 		},
 	}
 }

@@ -159,6 +159,13 @@ func (m *Manager) Explain(ctx context.Context, q *controlv1.ExplainRequest, _ ..
 	})
 }
 
+// ListServiceCertificates implements the Control service.
+func (m *Manager) ListServiceCertificates(ctx context.Context, _ *controlv1.ListServiceCertificatesRequest, _ ...grpc.CallOption) (*controlv1.ListServiceCertificatesResponse, error) {
+	return call(ctx, m, "ListServiceCertificates", func(s *Swarm) *controlv1.ListServiceCertificatesResponse {
+		return &controlv1.ListServiceCertificatesResponse{Certificates: s.Certificates}
+	})
+}
+
 // CheckNodeNetwork implements the Control service. A node has links to the managers, and no task reaches another.
 func (m *Manager) CheckNodeNetwork(ctx context.Context, q *controlv1.CheckNodeNetworkRequest, _ ...grpc.CallOption) (*controlv1.CheckNodeNetworkResponse, error) {
 	return call(ctx, m, "CheckNodeNetwork", func(s *Swarm) *controlv1.CheckNodeNetworkResponse {

@@ -45,6 +45,8 @@ type Swarm struct {
 	Checks   []*controlv1.SwarmCheck
 	Accounts []*modelv1.User
 	Tokens   []*modelv1.JoinToken
+	// Certificates are the answer of ListServiceCertificates.
+	Certificates []*controlv1.ServiceCertificateView
 	// RootRotation is the rotation of the root CA that is in progress, or nil.
 	RootRotation *controlv1.RotationView
 	// Grants are the roles of the user in teams, the highest first. Without any, the user is an admin.

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/id"
@@ -47,8 +50,16 @@ func (eb *eventBuilder) swarm(old, c *modelv1.Cluster) {
 		eb.add(eb.swarmEntry(), "update", "", map[string]string{"imagetrust": strings.Join(changes, ", ")})
 	}
 	eb.root(old.GetRoot(), c.GetRoot())
+	eb.serviceCA(old.GetServiceCa(), c.GetServiceCa())
 	eb.condemnation(old.GetCondemnation(), c)
 	eb.backups(old.GetBackups(), c.GetBackups())
+}
+
+// serviceCA adds a rotation of the keys that sign for services.
+func (eb *eventBuilder) serviceCA(was, is *modelv1.ServiceCA) {
+	if was != nil && !proto.Equal(serviceca.NewestRoot(was), serviceca.NewestRoot(is)) {
+		eb.add(eb.swarmEntry(), "service-ca-rotated", "", map[string]string{"now": strconv.FormatBool(was.GetDistrustedAt() != is.GetDistrustedAt())})
+	}
 }
 
 // backups adds the result of a scheduled backup.
@@ -161,6 +172,11 @@ func settings(old, now *modelv1.ClusterSpec) map[string]string {
 	addChange(out, "defaultnetwork", clusterspec.DefaultNetwork(old), clusterspec.DefaultNetwork(now))
 	addChange(out, "containerdefaults", decimal(uint64(clusterspec.ContainerDefaults(old))), decimal(uint64(clusterspec.ContainerDefaults(now))))
 	addChange(out, "defaultuserns", containerspec.UsernsName(old.GetDefaultUserns()), containerspec.UsernsName(now.GetDefaultUserns()))
+	had, has := old.GetServiceCerts(), now.GetServiceCerts()
+	addChange(out, "trustdomain", had.GetTrustDomain(), has.GetTrustDomain())
+	addChange(out, "tokenissuer", had.GetTokenIssuer(), has.GetTokenIssuer())
+	length("servicecertexpiry", had.GetExpiry(), has.GetExpiry())
+	length("servicecertreserve", had.GetReserve(), has.GetReserve())
 	addLabelChanges(out, old.GetLabels(), now.GetLabels())
 	return out
 }

@@ -68,12 +68,12 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	case svc != nil:
 		resp.Object = "service " + svc.GetSpec().GetName()
 		tasks := e.currentTasks(svc)
-		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), nodesWithNetworks(snap, tasks))
+		s.askNodes(ctx, e, unsettledTasks(snap, idOf(svc.GetId())), tasks, nodesWithNetworks(snap, tasks))
 		e.service(svc, tasks)
 		s.explainCommits(ctx, e)
 	case t != nil:
 		resp.Object = "task " + display.TaskName(snap, t)
-		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, nodesWithNetworks(snap, []*store.Task{t}))
+		s.askNodes(ctx, e, []*controlv1.TaskView{display.Task(snap, t)}, []*store.Task{t}, nodesWithNetworks(snap, []*store.Task{t}))
 		e.task(t)
 		s.explainCommits(ctx, e)
 	case snap.IsForTeams():
@@ -83,7 +83,7 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 		resp.Object = "node " + display.NodeName(n)
 		manager := s.cfg.ManagerStatus(snap, idOf(n.GetId()))
 		if lookup.IsReady(n) && manager.GetReachability() != controlv1.ManagerStatus_REACHABILITY_UNREACHABLE { // else it would not answer
-			s.askNodes(ctx, e, nil, []id.ID{idOf(n.GetId())})
+			s.askNodes(ctx, e, nil, nil, []id.ID{idOf(n.GetId())})
 		}
 		e.node(n, manager)
 	}
@@ -91,12 +91,15 @@ func (s *Server) Explain(ctx context.Context, msg *controlv1.ExplainRequest) (*c
 	return resp, nil
 }
 
-// askNodes asks the nodes of tasks for their image pulls, and others for the faults of their networks. Without
+// askNodes asks the nodes of tasks for their image pulls and certificates, and others for the faults of their networks. Without
 // the quorum, a manager reaches no nodes and would wait until its timeout.
-func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, connected []id.ID) {
+func (s *Server) askNodes(ctx context.Context, e *explainer, pulling []*controlv1.TaskView, current []*store.Task, connected []id.ID) {
 	if s.cfg.Group.Contact() == nil {
 		e.pulls = s.cfg.Nodes.Pulls(ctx, pulling)
+		var asked sync.WaitGroup
+		asked.Go(func() { e.certificates = s.cfg.Nodes.Certificates(ctx, e.snap, current) })
 		e.faults, e.silent = s.networkFaults(ctx, connected)
+		asked.Wait()
 	}
 }
 
@@ -176,6 +179,8 @@ type explainer struct {
 	faults  map[id.ID][]string // of the container networks, by node
 	silent  map[id.ID]string   // errors of the nodes that did not answer
 	found   []finding
+
+	certificates nodes.Certificates
 	// names counts the nodes with a name. It is created on first use.
 	names map[string]int
 }

@@ -110,6 +110,8 @@ func (e *explainer) reason(t *store.Task) reason {
 		return reason{rank: rankWaiting, text: fmt.Sprintf("its last task has been stopping on %s for %s", node, e.duration(t.DesiredAt)), command: "ctl explain " + e.nodeRef(t.Node)}
 	case t.Held() && t.Observed == taskstate.Ready:
 		return e.prepared(t)
+	case e.certificateFault(t).text != "":
+		return e.certificateFault(t)
 	case t.Observed < taskstate.Running:
 		return e.starting(t)
 	}

@@ -99,9 +99,10 @@ func cleanSpec(spec *modelv1.IssuerSpec) (*modelv1.IssuerSpec, error) {
 	return spec, f.Err("issuer " + faults.Truncate(spec.GetName()))
 }
 
-// firstKeys fetches the keys for new settings, so that an admin learns at once that they do not work. It returns nil if spec has keys.
+// firstKeys fetches the keys for new settings, so that an admin learns at once that they do not work. It returns nil if spec has keys,
+// or is that of the swarm itself.
 func (s *Server) firstKeys(ctx context.Context, spec *modelv1.IssuerSpec) (*modelv1.FetchedKeys, error) {
-	if len(spec.GetKeys()) > 0 {
+	if len(spec.GetKeys()) > 0 || isOwn(s.cfg.DB.Snapshot().Cluster(), spec) {
 		return nil, nil
 	}
 	keys, err := s.fetchKeys(ctx, spec)

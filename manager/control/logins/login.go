@@ -71,7 +71,7 @@ func (s *Server) Login(ctx context.Context, msg *controlv1.LoginRequest) (*contr
 	if err != nil {
 		return nil, rpc.Errorf(errdefs.ErrInvalidArgument, "login: %v", err)
 	}
-	issuer, who, err := s.verify(ctx, msg.GetToken(), key.SHA256)
+	who, err := s.verify(ctx, msg.GetToken(), key.SHA256)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func (s *Server) Login(ctx context.Context, msg *controlv1.LoginRequest) (*contr
 	ctx = rpc.WithCaller(ctx, rpc.Caller{ // for the audit trail
 		Kind: rpc.User, User: ca.LoginName(who.Label(), x), UserIdentity: ca.UserIdentity{User: x}, Address: caller.Address, ForwardedBy: caller.ForwardedBy, Method: caller.Method,
 	})
-	if _, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error { return s.putLogin(ctx, tx, x, issuer, who, key) }); err != nil {
+	if _, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error { return s.putLogin(ctx, tx, x, who, key) }); err != nil {
 		return nil, err
 	}
 	issued, err := s.sign(ctx, x, key, msg.GetCsr())
@@ -108,18 +108,29 @@ func refuseToken(why error, hint string) error {
 
 const showClaimsHint = `"ctl login --show-claims ADDRESS" prints the claims of a new token, and "ctl issuer inspect --pretty ISSUER" shows an admin what the swarm expects`
 
-// verify returns the issuer and the content of a token. It fetches the keys of the issuer if the stored ones cannot decide.
-func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (issuer id.ID, who *login.Identity, err error) {
+// A verifiedToken is the content of a token with its issuer.
+type verifiedToken struct {
+	*login.Identity
+	issuer    id.ID
+	keysSince *int64
+}
+
+// verify fetches the keys of the issuer if the stored ones cannot decide.
+func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (*verifiedToken, error) {
 	token, err := login.Parse(text)
 	if err != nil {
-		return issuer, nil, refuseToken(err, "send the ID token as the provider has issued it")
+		return nil, refuseToken(err, "send the ID token as the provider has issued it")
 	}
 	for fetched := false; ; fetched = true {
 		snap := s.cfg.DB.Snapshot()
 		cluster := idOf(snap.Cluster().GetId())
 		i, err := token.FindIssuer(snap.Issuers(), cluster, key)
 		if err != nil {
-			return issuer, nil, refuseToken(err, showClaimsHint)
+			return nil, refuseToken(err, showClaimsHint)
+		}
+		since := keysSince(snap.Cluster(), i.GetSpec())
+		if i, err = withOwnKeys(snap.Cluster(), i); err != nil {
+			return nil, err
 		}
 		who, err := token.Verify(i, cluster, key, time.Now())
 		if olderThan(i.GetFetched(), maxKeyAge) {
@@ -127,37 +138,37 @@ func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (issuer
 		}
 		switch {
 		case err == nil:
-			return idOf(i.GetId()), who, nil
-		case !errors.Is(err, login.ErrUnknownKey):
-			return issuer, nil, refuseToken(err, showClaimsHint)
+			return &verifiedToken{who, idOf(i.GetId()), since}, nil
+		case since != nil || !errors.Is(err, login.ErrUnknownKey):
+			return nil, refuseToken(err, showClaimsHint)
 		case i.GetFetched() == nil:
-			return issuer, nil, refuseToken(err, "an admin can store its current keys: ctl issuer update --keys FILE "+i.GetSpec().GetName())
+			return nil, refuseToken(err, "an admin can store its current keys: ctl issuer update --keys FILE "+i.GetSpec().GetName())
 		case fetched:
-			return issuer, nil, refuseToken(err, "if the key is new, try again in a minute")
+			return nil, refuseToken(err, "if the key is new, try again in a minute")
 		}
 		if err := s.fetchForLogin(ctx, i); err != nil {
-			return issuer, nil, err
+			return nil, err
 		}
 	}
 }
 
 // putLogin writes the user x for a verified token, unless an earlier attempt has.
-func (s *Server) putLogin(ctx context.Context, tx *store.Tx, x, issuer id.ID, who *login.Identity, key ca.PublicKey) error {
+func (s *Server) putLogin(ctx context.Context, tx *store.Tx, x id.ID, who *verifiedToken, key ca.PublicKey) error {
 	if err := checkLoginsOpen(tx.Snapshot); err != nil {
 		return err
 	}
 	if u := tx.User(x); u != nil {
 		return s.repeatLogin(ctx, tx, u, key)
 	}
-	i := tx.Issuer(issuer)
-	u, err := login.Match(i, who)
+	i := tx.Issuer(who.issuer)
+	u, err := login.Match(i, who.Identity)
 	if err != nil {
 		return refuseToken(err, showClaimsHint)
 	}
-	if err := cmp.Or(markToken(tx, i, u.GetLogin(), who), checkLoginLimits(tx.Snapshot, i, u.GetLogin())); err != nil {
+	if err := cmp.Or(markToken(tx, i, u.GetLogin(), who.Identity), checkLoginLimits(tx.Snapshot, i, u.GetLogin())); err != nil {
 		return err
 	}
-	if !s.perSubject.Allow(issuer.String() + who.Subject) {
+	if !s.perSubject.Allow(who.issuer.String() + who.Subject) {
 		return errBusy("too many logins with this subject")
 	}
 	ttl := login.Lifetime(i.GetSpec())
@@ -165,6 +176,7 @@ func (s *Server) putLogin(ctx context.Context, tx *store.Tx, x, issuer id.ID, wh
 	if err := s.cfg.RecordCertificate(ctx, tx, u, key); err != nil {
 		return err
 	}
+	u.Login.ServiceKeysSince = who.keysSince
 	u.Login.EndsAt = time.Unix(0, u.GetCurrent().GetIssuedAt()).Add(ttl).Truncate(time.Second).UnixNano()
 	tx.Expect(store.KindCluster, tx.Cluster().GetId(), tx.Cluster().GetMeta().GetVersion()) // its root and its compromised managers
 	return errors.Join(tx.PutUser(u), tx.Claim(store.ClaimUserName, u.GetName(), x))

@@ -86,14 +86,15 @@ func (s *Server) address(snap *store.Snapshot) *controlv1.LoginAddress {
 	return a
 }
 
-// EndExpiredLogins deletes the logins that have ended or whose root was dropped, and the marks of expired tokens. It uses the clock, as
-// certificates and tokens do.
+// EndExpiredLogins deletes the logins that have ended or whose root or key for tokens was dropped, and the marks of expired tokens.
+// It uses the clock, as certificates and tokens do.
 func (s *Server) EndExpiredLogins(ctx context.Context) error {
 	for more := true; more; {
 		_, err := s.cfg.DB.Update(ctx, nil, func(tx *store.Tx) error {
 			now, trusted := time.Now(), store.TrustedIssuers(tx.Cluster().GetRoot())
 			ended, err := tx.EndLogins(func(u *modelv1.User) bool {
-				return now.UnixNano() > min(u.GetLogin().GetEndsAt(), u.GetCurrent().GetNotAfter()) || !trusted[string(u.GetCurrent().GetIssuer())]
+				return now.UnixNano() > min(u.GetLogin().GetEndsAt(), u.GetCurrent().GetNotAfter()) || !trusted[string(u.GetCurrent().GetIssuer())] ||
+					hasLostItsKey(tx.Cluster(), u.GetLogin())
 			})
 			if err != nil {
 				return err

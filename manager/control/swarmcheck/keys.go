@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/rpc"
 	"github.com/skep-project/skep/internal/shell"
@@ -110,4 +111,12 @@ func backup(snap *store.Snapshot) weaknesses {
 		detail += "; the daemon of a manager needs --backup-command"
 	}
 	return weakness(wholeSwarm, detail, command)
+}
+
+// minServiceCALife is the time that a company gets to issue the next CA for the services.
+const minServiceCALife = 60 * 24 * time.Hour
+
+func serviceCAExpiry(snap *store.Snapshot) weaknesses {
+	end, exists := serviceca.End(snap.Cluster().GetServiceCa())
+	return weakIf(exists && end.Sub(snap.Now()) < minServiceCALife, "the CA of the services ends on "+end.UTC().Format(time.DateOnly), "ctl swarm service-ca --rotate --ca-cert FILE --ca-key FILE")
 }

@@ -52,6 +52,7 @@ var checks = []struct {
 	{"image-trust", medium, "a service can get any image from any registry", imageTrust},
 	{"untrusted-images", medium, "these services run images that the rules do not trust", untrustedImages},
 	{"address-check", medium, "a compromised node can use the address of any container", addressCheck},
+	{"service-ca-expiry", medium, "the certificates of all services end with their CA", serviceCAExpiry},
 	{"old-root", low, "every former manager and every old backup has the key that signs certificates", oldRoot},
 	{"default-userns", low, "new services get the users of the host", ifNodesHaveUserns(defaultUserns)},
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // serviceSettings are those of the service of each team. TEAM stands for its name.
-const serviceSettings = `template {secrets {name: "TEAM_key"} configs {name: "TEAM_conf"}
+const serviceSettings = `template {identity {} secrets {name: "TEAM_key"} configs {name: "TEAM_conf"}
 	container {image: "TEAM" mounts {type: MOUNT_TYPE_VOLUME source: "TEAM_data" target: "/data"}}}`
 
 const (
@@ -39,8 +39,9 @@ var openMethods = map[string]string{
 	"TryChanges": `changes {create_service {` + createWeb + `}} | changes {update_service {` + updateWeb + `}} | changes {remove_service {ref: "shop_web"}} |
 		changes {create_network {spec {name: "shop_new"}}} | changes {create_file {kind: FILE_KIND_SECRET spec {name: "shop_new"}}}`,
 	"ListServices": "", "GetService": `ref: "shop_web"`, "WatchService": `ref: "shop_web"`, "Explain": `ref: "shop_web"`, "ListTasks": "templates: true",
-	"CheckImages":  `image: "alpine" | service: "shop_web"`,
-	"ResolveImage": `image: "alpine"`, "ReadServiceLogs": `refs: "shop_web"`, "WatchStats": "nodes: true", "ListProcesses": `ref: "shop_web"`,
+	"ListServiceCertificates": ` | ref: "shop_web"`,
+	"CheckImages":             `image: "alpine" | service: "shop_web"`,
+	"ResolveImage":            `image: "alpine"`, "ReadServiceLogs": `refs: "shop_web"`, "WatchStats": "nodes: true", "ListProcesses": `ref: "shop_web"`,
 	"Exec": `start {ref: "shop_web" command: "sh"}`, "CopyFrom": `ref: "shop_web" path: "/a"`, "CopyTo": `start {ref: "shop_web" path: "/a"}`,
 	"CreateNetwork": `spec {name: "shop_new"}`, "ListNetworks": "", "GetNetwork": `ref: "front"`, "RemoveNetwork": `ref: "shop_idle"`,
 	"CreateSecret": `spec {name: "shop_new"} data: "a"`, "ListSecrets": "", "GetSecret": `ref: "shop_key"`, "UpdateSecret": `ref: "shop_key" version: KEY_VERSION`,

@@ -13,6 +13,7 @@ import (
 	dispatchv1 "github.com/skep-project/skep/proto/skep/dispatch/v1"
 	localv1 "github.com/skep-project/skep/proto/skep/local/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
+	workloadv1 "github.com/skep-project/skep/proto/skep/workload/v1"
 )
 
 // A NodeScope limits the requests to agents to the tasks and volumes in a snapshot with the scope of teams.
@@ -36,6 +37,9 @@ var nodeRequests = map[dispatchv1.StreamKind]func(NodeScope, proto.Message) bool
 	dispatchv1.StreamKind_STREAM_KIND_READ_LOGS: when(func(s NodeScope, r *localv1.ReadLogsRequest) bool {
 		return !slices.ContainsFunc(r.GetTasks(), func(p *localv1.LogPosition) bool { return s.hidesTask(p.GetTask()) }) &&
 			!slices.ContainsFunc(r.GetServices(), func(name string) bool { return !s.InScope(name) })
+	}),
+	dispatchv1.StreamKind_STREAM_KIND_LIST_CERTIFICATES: when(func(s NodeScope, r *workloadv1.ListCertificatesRequest) bool {
+		return !slices.ContainsFunc(r.GetTasks(), s.hidesTask)
 	}),
 	// Filter limits the answers of these.
 	dispatchv1.StreamKind_STREAM_KIND_LIST_VOLUMES: func(NodeScope, proto.Message) bool { return true },

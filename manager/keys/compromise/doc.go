@@ -4,8 +4,8 @@
 //
 //  1. Membership removes the compromised managers from the raft group.
 //  2. Package datakey replaces the data key.
-//  3. One entry, which the compromised managers cannot decrypt, has the next unlock key and
-//     the next root CA. Package rootca rotates the root.
+//  3. One entry, which the compromised managers cannot decrypt, has the next unlock key, the next CA of
+//     the services and the next root CA. Package rootca rotates the root.
 //  4. When no node trusts the old root, the package creates new default join tokens.
 //
 // Until the last step there are no join tokens and no logins. A node that joins with a token trusts the

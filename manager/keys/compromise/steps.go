@@ -4,13 +4,16 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skep-project/skep/ca"
+	"github.com/skep-project/skep/ca/serviceca"
 	"github.com/skep-project/skep/internal/id"
 	"github.com/skep-project/skep/internal/sealed"
 	"github.com/skep-project/skep/manager/keys"
+	"github.com/skep-project/skep/manager/keys/servicekeys"
 	"github.com/skep-project/skep/manager/store"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
@@ -113,7 +116,7 @@ func removeNodes(tx *store.Tx) error {
 	return tx.PutCluster(c)
 }
 
-// replace creates an unlock key and the next root. It returns the change that writes both in
+// replace creates an unlock key, the next root and the next CA of the services. It returns the change that writes all in
 // one entry, which the compromised managers cannot decrypt.
 func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change func(*store.Tx) error, err error) {
 	condemnation := seen.GetCondemnation()
@@ -123,7 +126,16 @@ func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change 
 		return nil, fmt.Errorf("rotate the root: %w", err)
 	}
 	unlock := sealed.NewUnlockKey()
+	forServices, err := serviceca.NewKeys(time.Now())
+	if err != nil {
+		return nil, err
+	}
 	return func(tx *store.Tx) error {
+		if c := tx.Cluster(); c.GetServiceCa() != nil && c.GetCondemnation().GetStep() == stepDataKey {
+			if err := servicekeys.Rotate(tx, forServices, true); err != nil {
+				return err
+			}
+		}
 		c, at := proto.CloneOf(tx.Cluster()), tx.Base().Now().UnixNano()
 		x := c.GetCondemnation()
 		if x.GetStep() == stepDataKey {

@@ -3400,7 +3400,9 @@ type ServiceView struct {
 	// Only with a slot for each node: the number of nodes that get no task now, in addition to desired or completions.
 	LeftOut uint64 `protobuf:"varint,10,opt,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`
 	// The image of template, and then the other images that tasks have. Empty: the swarm has no rules for images.
-	Images        []*ImageVerdict `protobuf:"bytes,11,rep,name=images,proto3" json:"images,omitempty"`
+	Images []*ImageVerdict `protobuf:"bytes,11,rep,name=images,proto3" json:"images,omitempty"`
+	// Absent: template has no identity.
+	Identity      *v1.ServiceNames `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3508,6 +3510,13 @@ func (x *ServiceView) GetLeftOut() uint64 {
 func (x *ServiceView) GetImages() []*ImageVerdict {
 	if x != nil {
 		return x.Images
+	}
+	return nil
+}
+
+func (x *ServiceView) GetIdentity() *v1.ServiceNames {
+	if x != nil {
+		return x.Identity
 	}
 	return nil
 }
@@ -9183,7 +9192,7 @@ var File_skep_control_v1_control_proto protoreflect.FileDescriptor
 
 const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
+	"\x1dskep/control/v1/control.proto\x12\x0fskep.control.v1\x1a\x13skep/ca/v1/ca.proto\x1a\x1dskep/control/v1/balance.proto\x1a\x1askep/control/v1/copy.proto\x1a\x1askep/control/v1/exec.proto\x1a\x1dskep/control/v1/explain.proto\x1a\x1bskep/control/v1/image.proto\x1a!skep/control/v1/image_trust.proto\x1a\x1bskep/control/v1/login.proto\x1a\x1askep/control/v1/logs.proto\x1a\x1cskep/control/v1/report.proto\x1a\x1eskep/control/v1/rotation.proto\x1a&skep/control/v1/service_identity.proto\x1a\x1bskep/control/v1/stats.proto\x1a!skep/control/v1/swarm_check.proto\x1a\x1askep/control/v1/team.proto\x1a\x19skep/control/v1/top.proto\x1a\x1cskep/control/v1/volume.proto\x1a\x19skep/local/v1/local.proto\x1a\x19skep/model/v1/model.proto\x1a skep/model/v1/node_failure.proto\x1a\x18skep/model/v1/pull.proto\x1a$skep/model/v1/service_identity.proto\x1a\x15skep/rpc/v1/rpc.proto\"\x10\n" +
 	"\x0eGetRootRequest\"@\n" +
 	"\x0fGetRootResponse\x12-\n" +
 	"\x04root\x18\x01 \x01(\v2\x19.skep.control.v1.RootViewR\x04root\"\xc8\x02\n" +
@@ -9438,7 +9447,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\"C\n" +
 	"\x15CreateServiceResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\xe0\x03\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x99\x04\n" +
 	"\vServiceView\x120\n" +
 	"\aservice\x18\x01 \x01(\v2\x16.skep.model.v1.ServiceR\aservice\x127\n" +
 	"\btemplate\x18\x02 \x01(\v2\x1b.skep.model.v1.TaskTemplateR\btemplate\x12H\n" +
@@ -9451,7 +9460,8 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\bnext_run\x18\t \x01(\x03R\anextRun\x12\x19\n" +
 	"\bleft_out\x18\n" +
 	" \x01(\x04R\aleftOut\x125\n" +
-	"\x06images\x18\v \x03(\v2\x1d.skep.control.v1.ImageVerdictR\x06images\"b\n" +
+	"\x06images\x18\v \x03(\v2\x1d.skep.control.v1.ImageVerdictR\x06images\x127\n" +
+	"\bidentity\x18\f \x01(\v2\x1b.skep.model.v1.ServiceNamesR\bidentity\"b\n" +
 	"\x0eNetworkSummary\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -9863,7 +9873,7 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x1eRESERVATION_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RESERVATION_ACTION_TAKE\x10\x01\x12\x1d\n" +
 	"\x19RESERVATION_ACTION_EXTEND\x10\x02\x12\x1e\n" +
-	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\x97_\n" +
+	"\x1aRESERVATION_ACTION_RELEASE\x10\x032\xdba\n" +
 	"\aControl\x12~\n" +
 	"\n" +
 	"GetCluster\x12\".skep.control.v1.GetClusterRequest\x1a#.skep.control.v1.GetClusterResponse\"'\xa2\xbb\x18#\n" +
@@ -9964,7 +9974,11 @@ const file_skep_control_v1_control_proto_rawDesc = "" +
 	"\x10UpdateImageTrust\x12(.skep.control.v1.UpdateImageTrustRequest\x1a).skep.control.v1.UpdateImageTrustResponse\"(\xa2\xbb\x18$\n" +
 	"\x01\x05\x10\x01(\x032\x1bchange the rules for images\x12u\n" +
 	"\vCheckImages\x12#.skep.control.v1.CheckImagesRequest\x1a$.skep.control.v1.CheckImagesResponse\"\x1b\xa2\xbb\x18\x17\n" +
-	"\x01\x05\x10\x01(\x022\fcheck imagesH\x01\x12\x83\x01\n" +
+	"\x01\x05\x10\x01(\x022\fcheck imagesH\x01\x12\x90\x01\n" +
+	"\x0fRotateServiceCA\x12'.skep.control.v1.RotateServiceCARequest\x1a(.skep.control.v1.RotateServiceCAResponse\"*\xa2\xbb\x18&\n" +
+	"\x01\x05\x10\x01(\x052\x1drotate the CA of the services\x12\xae\x01\n" +
+	"\x17ListServiceCertificates\x12/.skep.control.v1.ListServiceCertificatesRequest\x1a0.skep.control.v1.ListServiceCertificatesResponse\"0\xa2\xbb\x18,\n" +
+	"\x01\x05\x18\x01(\x012!list the certificates of servicesH\x01\x12\x83\x01\n" +
 	"\n" +
 	"CheckSwarm\x12\".skep.control.v1.CheckSwarmRequest\x1a#.skep.control.v1.CheckSwarmResponse\",\xa2\xbb\x18(\n" +
 	"\x01\x05\x18\x01(\x032\x1fcheck the security of the swarm\x12m\n" +
@@ -10099,265 +10113,270 @@ func file_skep_control_v1_control_proto_rawDescGZIP() []byte {
 var file_skep_control_v1_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_skep_control_v1_control_proto_msgTypes = make([]protoimpl.MessageInfo, 149)
 var file_skep_control_v1_control_proto_goTypes = []any{
-	(ReservationAction)(0),               // 0: skep.control.v1.ReservationAction
-	(ManagerStatus_Reachability)(0),      // 1: skep.control.v1.ManagerStatus.Reachability
-	(*GetRootRequest)(nil),               // 2: skep.control.v1.GetRootRequest
-	(*GetRootResponse)(nil),              // 3: skep.control.v1.GetRootResponse
-	(*RootView)(nil),                     // 4: skep.control.v1.RootView
-	(*CondemnNodeRequest)(nil),           // 5: skep.control.v1.CondemnNodeRequest
-	(*CondemnNodeResponse)(nil),          // 6: skep.control.v1.CondemnNodeResponse
-	(*RotationView)(nil),                 // 7: skep.control.v1.RotationView
-	(*RotateRootRequest)(nil),            // 8: skep.control.v1.RotateRootRequest
-	(*RotateRootResponse)(nil),           // 9: skep.control.v1.RotateRootResponse
-	(*AbortRootRotationRequest)(nil),     // 10: skep.control.v1.AbortRootRotationRequest
-	(*AbortRootRotationResponse)(nil),    // 11: skep.control.v1.AbortRootRotationResponse
-	(*WatchRootRequest)(nil),             // 12: skep.control.v1.WatchRootRequest
-	(*WatchRootResponse)(nil),            // 13: skep.control.v1.WatchRootResponse
-	(*GetClusterRequest)(nil),            // 14: skep.control.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),           // 15: skep.control.v1.GetClusterResponse
-	(*FeatureLevelStatus)(nil),           // 16: skep.control.v1.FeatureLevelStatus
-	(*NodeFeatureLevel)(nil),             // 17: skep.control.v1.NodeFeatureLevel
-	(*RaiseFeatureLevelRequest)(nil),     // 18: skep.control.v1.RaiseFeatureLevelRequest
-	(*RaiseFeatureLevelResponse)(nil),    // 19: skep.control.v1.RaiseFeatureLevelResponse
-	(*UpdateClusterRequest)(nil),         // 20: skep.control.v1.UpdateClusterRequest
-	(*UpdateClusterResponse)(nil),        // 21: skep.control.v1.UpdateClusterResponse
-	(*GetJoinTokenRequest)(nil),          // 22: skep.control.v1.GetJoinTokenRequest
-	(*GetJoinTokenResponse)(nil),         // 23: skep.control.v1.GetJoinTokenResponse
-	(*RotateJoinTokenRequest)(nil),       // 24: skep.control.v1.RotateJoinTokenRequest
-	(*RotateJoinTokenResponse)(nil),      // 25: skep.control.v1.RotateJoinTokenResponse
-	(*NodeView)(nil),                     // 26: skep.control.v1.NodeView
-	(*ManagerStatus)(nil),                // 27: skep.control.v1.ManagerStatus
-	(*ListNodesRequest)(nil),             // 28: skep.control.v1.ListNodesRequest
-	(*Page)(nil),                         // 29: skep.control.v1.Page
-	(*Filter)(nil),                       // 30: skep.control.v1.Filter
-	(*ListNodesResponse)(nil),            // 31: skep.control.v1.ListNodesResponse
-	(*ListVolumesRequest)(nil),           // 32: skep.control.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),          // 33: skep.control.v1.ListVolumesResponse
-	(*GetNodeRequest)(nil),               // 34: skep.control.v1.GetNodeRequest
-	(*GetNodeResponse)(nil),              // 35: skep.control.v1.GetNodeResponse
-	(*CheckNodeNetworkRequest)(nil),      // 36: skep.control.v1.CheckNodeNetworkRequest
-	(*CheckNodeNetworkResponse)(nil),     // 37: skep.control.v1.CheckNodeNetworkResponse
-	(*UpdateNodeRequest)(nil),            // 38: skep.control.v1.UpdateNodeRequest
-	(*UpdateNodeResponse)(nil),           // 39: skep.control.v1.UpdateNodeResponse
-	(*PreviewNodeRequest)(nil),           // 40: skep.control.v1.PreviewNodeRequest
-	(*PreviewNodeResponse)(nil),          // 41: skep.control.v1.PreviewNodeResponse
-	(*PreviewServiceRequest)(nil),        // 42: skep.control.v1.PreviewServiceRequest
-	(*PreviewServiceResponse)(nil),       // 43: skep.control.v1.PreviewServiceResponse
-	(*Effect)(nil),                       // 44: skep.control.v1.Effect
-	(*ListNodeFailuresRequest)(nil),      // 45: skep.control.v1.ListNodeFailuresRequest
-	(*ListNodeFailuresResponse)(nil),     // 46: skep.control.v1.ListNodeFailuresResponse
-	(*RemoveNodeRequest)(nil),            // 47: skep.control.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),           // 48: skep.control.v1.RemoveNodeResponse
-	(*CreateServiceRequest)(nil),         // 49: skep.control.v1.CreateServiceRequest
-	(*NetworkRef)(nil),                   // 50: skep.control.v1.NetworkRef
-	(*CreateServiceResponse)(nil),        // 51: skep.control.v1.CreateServiceResponse
-	(*ServiceView)(nil),                  // 52: skep.control.v1.ServiceView
-	(*NetworkSummary)(nil),               // 53: skep.control.v1.NetworkSummary
-	(*ListServicesRequest)(nil),          // 54: skep.control.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),         // 55: skep.control.v1.ListServicesResponse
-	(*GetServiceRequest)(nil),            // 56: skep.control.v1.GetServiceRequest
-	(*GetServiceResponse)(nil),           // 57: skep.control.v1.GetServiceResponse
-	(*UpdateServiceRequest)(nil),         // 58: skep.control.v1.UpdateServiceRequest
-	(*UpdateServiceResponse)(nil),        // 59: skep.control.v1.UpdateServiceResponse
-	(*RemoveServiceRequest)(nil),         // 60: skep.control.v1.RemoveServiceRequest
-	(*RemoveServiceResponse)(nil),        // 61: skep.control.v1.RemoveServiceResponse
-	(*CreateNetworkRequest)(nil),         // 62: skep.control.v1.CreateNetworkRequest
-	(*CreateNetworkResponse)(nil),        // 63: skep.control.v1.CreateNetworkResponse
-	(*ListNetworksRequest)(nil),          // 64: skep.control.v1.ListNetworksRequest
-	(*ListNetworksResponse)(nil),         // 65: skep.control.v1.ListNetworksResponse
-	(*GetNetworkRequest)(nil),            // 66: skep.control.v1.GetNetworkRequest
-	(*GetNetworkResponse)(nil),           // 67: skep.control.v1.GetNetworkResponse
-	(*RemoveNetworkRequest)(nil),         // 68: skep.control.v1.RemoveNetworkRequest
-	(*RemoveNetworkResponse)(nil),        // 69: skep.control.v1.RemoveNetworkResponse
-	(*CreateSecretRequest)(nil),          // 70: skep.control.v1.CreateSecretRequest
-	(*CreateSecretResponse)(nil),         // 71: skep.control.v1.CreateSecretResponse
-	(*ListSecretsRequest)(nil),           // 72: skep.control.v1.ListSecretsRequest
-	(*ListSecretsResponse)(nil),          // 73: skep.control.v1.ListSecretsResponse
-	(*GetSecretRequest)(nil),             // 74: skep.control.v1.GetSecretRequest
-	(*GetSecretResponse)(nil),            // 75: skep.control.v1.GetSecretResponse
-	(*UpdateSecretRequest)(nil),          // 76: skep.control.v1.UpdateSecretRequest
-	(*UpdateSecretResponse)(nil),         // 77: skep.control.v1.UpdateSecretResponse
-	(*RemoveSecretRequest)(nil),          // 78: skep.control.v1.RemoveSecretRequest
-	(*RemoveSecretResponse)(nil),         // 79: skep.control.v1.RemoveSecretResponse
-	(*CreateConfigRequest)(nil),          // 80: skep.control.v1.CreateConfigRequest
-	(*CreateConfigResponse)(nil),         // 81: skep.control.v1.CreateConfigResponse
-	(*ListConfigsRequest)(nil),           // 82: skep.control.v1.ListConfigsRequest
-	(*ListConfigsResponse)(nil),          // 83: skep.control.v1.ListConfigsResponse
-	(*GetConfigRequest)(nil),             // 84: skep.control.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),            // 85: skep.control.v1.GetConfigResponse
-	(*UpdateConfigRequest)(nil),          // 86: skep.control.v1.UpdateConfigRequest
-	(*UpdateConfigResponse)(nil),         // 87: skep.control.v1.UpdateConfigResponse
-	(*RemoveConfigRequest)(nil),          // 88: skep.control.v1.RemoveConfigRequest
-	(*RemoveConfigResponse)(nil),         // 89: skep.control.v1.RemoveConfigResponse
-	(*ResolveImageRequest)(nil),          // 90: skep.control.v1.ResolveImageRequest
-	(*ResolveImageResponse)(nil),         // 91: skep.control.v1.ResolveImageResponse
-	(*TaskView)(nil),                     // 92: skep.control.v1.TaskView
-	(*ListTasksRequest)(nil),             // 93: skep.control.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),            // 94: skep.control.v1.ListTasksResponse
-	(*WatchServiceRequest)(nil),          // 95: skep.control.v1.WatchServiceRequest
-	(*WatchServiceResponse)(nil),         // 96: skep.control.v1.WatchServiceResponse
-	(*WatchEventsRequest)(nil),           // 97: skep.control.v1.WatchEventsRequest
-	(*EventFilter)(nil),                  // 98: skep.control.v1.EventFilter
-	(*WatchEventsResponse)(nil),          // 99: skep.control.v1.WatchEventsResponse
-	(*Event)(nil),                        // 100: skep.control.v1.Event
-	(*IssuedUser)(nil),                   // 101: skep.control.v1.IssuedUser
-	(*LoginResponse)(nil),                // 102: skep.control.v1.LoginResponse
-	(*CreateUserRequest)(nil),            // 103: skep.control.v1.CreateUserRequest
-	(*CreateUserResponse)(nil),           // 104: skep.control.v1.CreateUserResponse
-	(*ListUsersRequest)(nil),             // 105: skep.control.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),            // 106: skep.control.v1.ListUsersResponse
-	(*GetUserRequest)(nil),               // 107: skep.control.v1.GetUserRequest
-	(*GetUserResponse)(nil),              // 108: skep.control.v1.GetUserResponse
-	(*RemoveUserRequest)(nil),            // 109: skep.control.v1.RemoveUserRequest
-	(*RemoveUserResponse)(nil),           // 110: skep.control.v1.RemoveUserResponse
-	(*ReissueUserRequest)(nil),           // 111: skep.control.v1.ReissueUserRequest
-	(*ReissueUserResponse)(nil),          // 112: skep.control.v1.ReissueUserResponse
-	(*RenewUserRequest)(nil),             // 113: skep.control.v1.RenewUserRequest
-	(*RenewUserResponse)(nil),            // 114: skep.control.v1.RenewUserResponse
-	(*FetchUserCertificateRequest)(nil),  // 115: skep.control.v1.FetchUserCertificateRequest
-	(*FetchUserCertificateResponse)(nil), // 116: skep.control.v1.FetchUserCertificateResponse
-	(*ListManagersRequest)(nil),          // 117: skep.control.v1.ListManagersRequest
-	(*ListManagersResponse)(nil),         // 118: skep.control.v1.ListManagersResponse
-	(*CreateTokenRequest)(nil),           // 119: skep.control.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),          // 120: skep.control.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),            // 121: skep.control.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),           // 122: skep.control.v1.ListTokensResponse
-	(*GetTokenRequest)(nil),              // 123: skep.control.v1.GetTokenRequest
-	(*GetTokenResponse)(nil),             // 124: skep.control.v1.GetTokenResponse
-	(*RevokeTokenRequest)(nil),           // 125: skep.control.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),          // 126: skep.control.v1.RevokeTokenResponse
-	(*AcceptNodeRequest)(nil),            // 127: skep.control.v1.AcceptNodeRequest
-	(*AcceptNodeResponse)(nil),           // 128: skep.control.v1.AcceptNodeResponse
-	(*RejectNodeRequest)(nil),            // 129: skep.control.v1.RejectNodeRequest
-	(*RejectNodeResponse)(nil),           // 130: skep.control.v1.RejectNodeResponse
-	(*GetUnlockKeyRequest)(nil),          // 131: skep.control.v1.GetUnlockKeyRequest
-	(*GetUnlockKeyResponse)(nil),         // 132: skep.control.v1.GetUnlockKeyResponse
-	(*RotateUnlockKeyRequest)(nil),       // 133: skep.control.v1.RotateUnlockKeyRequest
-	(*RotateUnlockKeyResponse)(nil),      // 134: skep.control.v1.RotateUnlockKeyResponse
-	(*ReserveUnlockKeyRequest)(nil),      // 135: skep.control.v1.ReserveUnlockKeyRequest
-	(*ReserveUnlockKeyResponse)(nil),     // 136: skep.control.v1.ReserveUnlockKeyResponse
-	(*ReadAuditRequest)(nil),             // 137: skep.control.v1.ReadAuditRequest
-	(*AuditFilter)(nil),                  // 138: skep.control.v1.AuditFilter
-	(*ReadAuditResponse)(nil),            // 139: skep.control.v1.ReadAuditResponse
-	(*AuditHead)(nil),                    // 140: skep.control.v1.AuditHead
-	(*AuditSeal)(nil),                    // 141: skep.control.v1.AuditSeal
-	(*TryChangesRequest)(nil),            // 142: skep.control.v1.TryChangesRequest
-	(*TrialChange)(nil),                  // 143: skep.control.v1.TrialChange
-	(*TrialFile)(nil),                    // 144: skep.control.v1.TrialFile
-	(*TryChangesResponse)(nil),           // 145: skep.control.v1.TryChangesResponse
-	(*TrialRefusal)(nil),                 // 146: skep.control.v1.TrialRefusal
-	nil,                                  // 147: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
-	nil,                                  // 148: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
-	nil,                                  // 149: skep.control.v1.Event.AttributesEntry
-	nil,                                  // 150: skep.control.v1.CreateTokenRequest.LabelsEntry
-	(*v1.RootRotationEnd)(nil),           // 151: skep.model.v1.RootRotationEnd
-	(*v1.Condemnation)(nil),              // 152: skep.model.v1.Condemnation
-	(*v1.CondemnationEnd)(nil),           // 153: skep.model.v1.CondemnationEnd
-	(v1.StragglerPolicy)(0),              // 154: skep.model.v1.StragglerPolicy
-	(v1.RootPhase)(0),                    // 155: skep.model.v1.RootPhase
-	(*v1.RootStraggler)(nil),             // 156: skep.model.v1.RootStraggler
-	(*v1.ExternalCA)(nil),                // 157: skep.model.v1.ExternalCA
-	(*v1.Cluster)(nil),                   // 158: skep.model.v1.Cluster
-	(*v1.ClusterSpec)(nil),               // 159: skep.model.v1.ClusterSpec
-	(v1.Role)(0),                         // 160: skep.model.v1.Role
-	(*v1.Node)(nil),                      // 161: skep.model.v1.Node
-	(v1.Membership)(0),                   // 162: skep.model.v1.Membership
-	(v1.TaskState)(0),                    // 163: skep.model.v1.TaskState
-	(*VolumeView)(nil),                   // 164: skep.control.v1.VolumeView
-	(*v11.CheckNetworkResponse)(nil),     // 165: skep.local.v1.CheckNetworkResponse
-	(v1.Availability)(0),                 // 166: skep.model.v1.Availability
-	(*v1.NodeFailure)(nil),               // 167: skep.model.v1.NodeFailure
-	(*v1.ServiceSpec)(nil),               // 168: skep.model.v1.ServiceSpec
-	(*v1.TaskTemplate)(nil),              // 169: skep.model.v1.TaskTemplate
-	(*v1.RegistryAuth)(nil),              // 170: skep.model.v1.RegistryAuth
-	(*v1.Service)(nil),                   // 171: skep.model.v1.Service
-	(*ImageVerdict)(nil),                 // 172: skep.control.v1.ImageVerdict
-	(*v1.NetworkSpec)(nil),               // 173: skep.model.v1.NetworkSpec
-	(*v1.Network)(nil),                   // 174: skep.model.v1.Network
-	(*v1.FileSpec)(nil),                  // 175: skep.model.v1.FileSpec
-	(*v1.File)(nil),                      // 176: skep.model.v1.File
-	(*FileUser)(nil),                     // 177: skep.control.v1.FileUser
-	(*v1.Task)(nil),                      // 178: skep.model.v1.Task
-	(*v1.PullProgress)(nil),              // 179: skep.model.v1.PullProgress
-	(*v1.User)(nil),                      // 180: skep.model.v1.User
-	(*v12.ManagerList)(nil),              // 181: skep.ca.v1.ManagerList
-	(v1.UserRole)(0),                     // 182: skep.model.v1.UserRole
-	(*v1.Grant)(nil),                     // 183: skep.model.v1.Grant
-	(*v1.JoinToken)(nil),                 // 184: skep.model.v1.JoinToken
-	(v1.FileKind)(0),                     // 185: skep.model.v1.FileKind
-	(*BalanceServicesRequest)(nil),       // 186: skep.control.v1.BalanceServicesRequest
-	(*ExplainRequest)(nil),               // 187: skep.control.v1.ExplainRequest
-	(*RotateSecretRequest)(nil),          // 188: skep.control.v1.RotateSecretRequest
-	(*CreateVolumeRequest)(nil),          // 189: skep.control.v1.CreateVolumeRequest
-	(*GetVolumeRequest)(nil),             // 190: skep.control.v1.GetVolumeRequest
-	(*RemoveVolumeRequest)(nil),          // 191: skep.control.v1.RemoveVolumeRequest
-	(*MoveVolumeRequest)(nil),            // 192: skep.control.v1.MoveVolumeRequest
-	(*UnpinVolumeRequest)(nil),           // 193: skep.control.v1.UnpinVolumeRequest
-	(*RotateConfigRequest)(nil),          // 194: skep.control.v1.RotateConfigRequest
-	(*UpdateImageTrustRequest)(nil),      // 195: skep.control.v1.UpdateImageTrustRequest
-	(*CheckImagesRequest)(nil),           // 196: skep.control.v1.CheckImagesRequest
-	(*CheckSwarmRequest)(nil),            // 197: skep.control.v1.CheckSwarmRequest
-	(*ExecRequest)(nil),                  // 198: skep.control.v1.ExecRequest
-	(*CopyFromRequest)(nil),              // 199: skep.control.v1.CopyFromRequest
-	(*CopyToRequest)(nil),                // 200: skep.control.v1.CopyToRequest
-	(*LoadImageRequest)(nil),             // 201: skep.control.v1.LoadImageRequest
-	(*ReadNodeReportRequest)(nil),        // 202: skep.control.v1.ReadNodeReportRequest
-	(*ListProcessesRequest)(nil),         // 203: skep.control.v1.ListProcessesRequest
-	(*WatchStatsRequest)(nil),            // 204: skep.control.v1.WatchStatsRequest
-	(*ReadServiceLogsRequest)(nil),       // 205: skep.control.v1.ReadServiceLogsRequest
-	(*CreateTeamRequest)(nil),            // 206: skep.control.v1.CreateTeamRequest
-	(*UpdateTeamRequest)(nil),            // 207: skep.control.v1.UpdateTeamRequest
-	(*ListTeamsRequest)(nil),             // 208: skep.control.v1.ListTeamsRequest
-	(*GetTeamRequest)(nil),               // 209: skep.control.v1.GetTeamRequest
-	(*RemoveTeamRequest)(nil),            // 210: skep.control.v1.RemoveTeamRequest
-	(*GetRootChainRequest)(nil),          // 211: skep.control.v1.GetRootChainRequest
-	(*GetLoginRequest)(nil),              // 212: skep.control.v1.GetLoginRequest
-	(*LoginRequest)(nil),                 // 213: skep.control.v1.LoginRequest
-	(*LogoutRequest)(nil),                // 214: skep.control.v1.LogoutRequest
-	(*EndLoginsRequest)(nil),             // 215: skep.control.v1.EndLoginsRequest
-	(*CreateIssuerRequest)(nil),          // 216: skep.control.v1.CreateIssuerRequest
-	(*UpdateIssuerRequest)(nil),          // 217: skep.control.v1.UpdateIssuerRequest
-	(*ListIssuersRequest)(nil),           // 218: skep.control.v1.ListIssuersRequest
-	(*GetIssuerRequest)(nil),             // 219: skep.control.v1.GetIssuerRequest
-	(*RemoveIssuerRequest)(nil),          // 220: skep.control.v1.RemoveIssuerRequest
-	(*AddLoginRuleRequest)(nil),          // 221: skep.control.v1.AddLoginRuleRequest
-	(*RemoveLoginRuleRequest)(nil),       // 222: skep.control.v1.RemoveLoginRuleRequest
-	(*BalanceServicesResponse)(nil),      // 223: skep.control.v1.BalanceServicesResponse
-	(*ExplainResponse)(nil),              // 224: skep.control.v1.ExplainResponse
-	(*RotateSecretResponse)(nil),         // 225: skep.control.v1.RotateSecretResponse
-	(*CreateVolumeResponse)(nil),         // 226: skep.control.v1.CreateVolumeResponse
-	(*GetVolumeResponse)(nil),            // 227: skep.control.v1.GetVolumeResponse
-	(*RemoveVolumeResponse)(nil),         // 228: skep.control.v1.RemoveVolumeResponse
-	(*MoveVolumeResponse)(nil),           // 229: skep.control.v1.MoveVolumeResponse
-	(*UnpinVolumeResponse)(nil),          // 230: skep.control.v1.UnpinVolumeResponse
-	(*RotateConfigResponse)(nil),         // 231: skep.control.v1.RotateConfigResponse
-	(*UpdateImageTrustResponse)(nil),     // 232: skep.control.v1.UpdateImageTrustResponse
-	(*CheckImagesResponse)(nil),          // 233: skep.control.v1.CheckImagesResponse
-	(*CheckSwarmResponse)(nil),           // 234: skep.control.v1.CheckSwarmResponse
-	(*ExecResponse)(nil),                 // 235: skep.control.v1.ExecResponse
-	(*CopyFromResponse)(nil),             // 236: skep.control.v1.CopyFromResponse
-	(*CopyToResponse)(nil),               // 237: skep.control.v1.CopyToResponse
-	(*LoadImageResponse)(nil),            // 238: skep.control.v1.LoadImageResponse
-	(*ReadNodeReportResponse)(nil),       // 239: skep.control.v1.ReadNodeReportResponse
-	(*ListProcessesResponse)(nil),        // 240: skep.control.v1.ListProcessesResponse
-	(*WatchStatsResponse)(nil),           // 241: skep.control.v1.WatchStatsResponse
-	(*ReadServiceLogsResponse)(nil),      // 242: skep.control.v1.ReadServiceLogsResponse
-	(*CreateTeamResponse)(nil),           // 243: skep.control.v1.CreateTeamResponse
-	(*UpdateTeamResponse)(nil),           // 244: skep.control.v1.UpdateTeamResponse
-	(*ListTeamsResponse)(nil),            // 245: skep.control.v1.ListTeamsResponse
-	(*GetTeamResponse)(nil),              // 246: skep.control.v1.GetTeamResponse
-	(*RemoveTeamResponse)(nil),           // 247: skep.control.v1.RemoveTeamResponse
-	(*GetRootChainResponse)(nil),         // 248: skep.control.v1.GetRootChainResponse
-	(*GetLoginResponse)(nil),             // 249: skep.control.v1.GetLoginResponse
-	(*LogoutResponse)(nil),               // 250: skep.control.v1.LogoutResponse
-	(*EndLoginsResponse)(nil),            // 251: skep.control.v1.EndLoginsResponse
-	(*CreateIssuerResponse)(nil),         // 252: skep.control.v1.CreateIssuerResponse
-	(*UpdateIssuerResponse)(nil),         // 253: skep.control.v1.UpdateIssuerResponse
-	(*ListIssuersResponse)(nil),          // 254: skep.control.v1.ListIssuersResponse
-	(*GetIssuerResponse)(nil),            // 255: skep.control.v1.GetIssuerResponse
-	(*RemoveIssuerResponse)(nil),         // 256: skep.control.v1.RemoveIssuerResponse
-	(*AddLoginRuleResponse)(nil),         // 257: skep.control.v1.AddLoginRuleResponse
-	(*RemoveLoginRuleResponse)(nil),      // 258: skep.control.v1.RemoveLoginRuleResponse
+	(ReservationAction)(0),                  // 0: skep.control.v1.ReservationAction
+	(ManagerStatus_Reachability)(0),         // 1: skep.control.v1.ManagerStatus.Reachability
+	(*GetRootRequest)(nil),                  // 2: skep.control.v1.GetRootRequest
+	(*GetRootResponse)(nil),                 // 3: skep.control.v1.GetRootResponse
+	(*RootView)(nil),                        // 4: skep.control.v1.RootView
+	(*CondemnNodeRequest)(nil),              // 5: skep.control.v1.CondemnNodeRequest
+	(*CondemnNodeResponse)(nil),             // 6: skep.control.v1.CondemnNodeResponse
+	(*RotationView)(nil),                    // 7: skep.control.v1.RotationView
+	(*RotateRootRequest)(nil),               // 8: skep.control.v1.RotateRootRequest
+	(*RotateRootResponse)(nil),              // 9: skep.control.v1.RotateRootResponse
+	(*AbortRootRotationRequest)(nil),        // 10: skep.control.v1.AbortRootRotationRequest
+	(*AbortRootRotationResponse)(nil),       // 11: skep.control.v1.AbortRootRotationResponse
+	(*WatchRootRequest)(nil),                // 12: skep.control.v1.WatchRootRequest
+	(*WatchRootResponse)(nil),               // 13: skep.control.v1.WatchRootResponse
+	(*GetClusterRequest)(nil),               // 14: skep.control.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),              // 15: skep.control.v1.GetClusterResponse
+	(*FeatureLevelStatus)(nil),              // 16: skep.control.v1.FeatureLevelStatus
+	(*NodeFeatureLevel)(nil),                // 17: skep.control.v1.NodeFeatureLevel
+	(*RaiseFeatureLevelRequest)(nil),        // 18: skep.control.v1.RaiseFeatureLevelRequest
+	(*RaiseFeatureLevelResponse)(nil),       // 19: skep.control.v1.RaiseFeatureLevelResponse
+	(*UpdateClusterRequest)(nil),            // 20: skep.control.v1.UpdateClusterRequest
+	(*UpdateClusterResponse)(nil),           // 21: skep.control.v1.UpdateClusterResponse
+	(*GetJoinTokenRequest)(nil),             // 22: skep.control.v1.GetJoinTokenRequest
+	(*GetJoinTokenResponse)(nil),            // 23: skep.control.v1.GetJoinTokenResponse
+	(*RotateJoinTokenRequest)(nil),          // 24: skep.control.v1.RotateJoinTokenRequest
+	(*RotateJoinTokenResponse)(nil),         // 25: skep.control.v1.RotateJoinTokenResponse
+	(*NodeView)(nil),                        // 26: skep.control.v1.NodeView
+	(*ManagerStatus)(nil),                   // 27: skep.control.v1.ManagerStatus
+	(*ListNodesRequest)(nil),                // 28: skep.control.v1.ListNodesRequest
+	(*Page)(nil),                            // 29: skep.control.v1.Page
+	(*Filter)(nil),                          // 30: skep.control.v1.Filter
+	(*ListNodesResponse)(nil),               // 31: skep.control.v1.ListNodesResponse
+	(*ListVolumesRequest)(nil),              // 32: skep.control.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),             // 33: skep.control.v1.ListVolumesResponse
+	(*GetNodeRequest)(nil),                  // 34: skep.control.v1.GetNodeRequest
+	(*GetNodeResponse)(nil),                 // 35: skep.control.v1.GetNodeResponse
+	(*CheckNodeNetworkRequest)(nil),         // 36: skep.control.v1.CheckNodeNetworkRequest
+	(*CheckNodeNetworkResponse)(nil),        // 37: skep.control.v1.CheckNodeNetworkResponse
+	(*UpdateNodeRequest)(nil),               // 38: skep.control.v1.UpdateNodeRequest
+	(*UpdateNodeResponse)(nil),              // 39: skep.control.v1.UpdateNodeResponse
+	(*PreviewNodeRequest)(nil),              // 40: skep.control.v1.PreviewNodeRequest
+	(*PreviewNodeResponse)(nil),             // 41: skep.control.v1.PreviewNodeResponse
+	(*PreviewServiceRequest)(nil),           // 42: skep.control.v1.PreviewServiceRequest
+	(*PreviewServiceResponse)(nil),          // 43: skep.control.v1.PreviewServiceResponse
+	(*Effect)(nil),                          // 44: skep.control.v1.Effect
+	(*ListNodeFailuresRequest)(nil),         // 45: skep.control.v1.ListNodeFailuresRequest
+	(*ListNodeFailuresResponse)(nil),        // 46: skep.control.v1.ListNodeFailuresResponse
+	(*RemoveNodeRequest)(nil),               // 47: skep.control.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),              // 48: skep.control.v1.RemoveNodeResponse
+	(*CreateServiceRequest)(nil),            // 49: skep.control.v1.CreateServiceRequest
+	(*NetworkRef)(nil),                      // 50: skep.control.v1.NetworkRef
+	(*CreateServiceResponse)(nil),           // 51: skep.control.v1.CreateServiceResponse
+	(*ServiceView)(nil),                     // 52: skep.control.v1.ServiceView
+	(*NetworkSummary)(nil),                  // 53: skep.control.v1.NetworkSummary
+	(*ListServicesRequest)(nil),             // 54: skep.control.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),            // 55: skep.control.v1.ListServicesResponse
+	(*GetServiceRequest)(nil),               // 56: skep.control.v1.GetServiceRequest
+	(*GetServiceResponse)(nil),              // 57: skep.control.v1.GetServiceResponse
+	(*UpdateServiceRequest)(nil),            // 58: skep.control.v1.UpdateServiceRequest
+	(*UpdateServiceResponse)(nil),           // 59: skep.control.v1.UpdateServiceResponse
+	(*RemoveServiceRequest)(nil),            // 60: skep.control.v1.RemoveServiceRequest
+	(*RemoveServiceResponse)(nil),           // 61: skep.control.v1.RemoveServiceResponse
+	(*CreateNetworkRequest)(nil),            // 62: skep.control.v1.CreateNetworkRequest
+	(*CreateNetworkResponse)(nil),           // 63: skep.control.v1.CreateNetworkResponse
+	(*ListNetworksRequest)(nil),             // 64: skep.control.v1.ListNetworksRequest
+	(*ListNetworksResponse)(nil),            // 65: skep.control.v1.ListNetworksResponse
+	(*GetNetworkRequest)(nil),               // 66: skep.control.v1.GetNetworkRequest
+	(*GetNetworkResponse)(nil),              // 67: skep.control.v1.GetNetworkResponse
+	(*RemoveNetworkRequest)(nil),            // 68: skep.control.v1.RemoveNetworkRequest
+	(*RemoveNetworkResponse)(nil),           // 69: skep.control.v1.RemoveNetworkResponse
+	(*CreateSecretRequest)(nil),             // 70: skep.control.v1.CreateSecretRequest
+	(*CreateSecretResponse)(nil),            // 71: skep.control.v1.CreateSecretResponse
+	(*ListSecretsRequest)(nil),              // 72: skep.control.v1.ListSecretsRequest
+	(*ListSecretsResponse)(nil),             // 73: skep.control.v1.ListSecretsResponse
+	(*GetSecretRequest)(nil),                // 74: skep.control.v1.GetSecretRequest
+	(*GetSecretResponse)(nil),               // 75: skep.control.v1.GetSecretResponse
+	(*UpdateSecretRequest)(nil),             // 76: skep.control.v1.UpdateSecretRequest
+	(*UpdateSecretResponse)(nil),            // 77: skep.control.v1.UpdateSecretResponse
+	(*RemoveSecretRequest)(nil),             // 78: skep.control.v1.RemoveSecretRequest
+	(*RemoveSecretResponse)(nil),            // 79: skep.control.v1.RemoveSecretResponse
+	(*CreateConfigRequest)(nil),             // 80: skep.control.v1.CreateConfigRequest
+	(*CreateConfigResponse)(nil),            // 81: skep.control.v1.CreateConfigResponse
+	(*ListConfigsRequest)(nil),              // 82: skep.control.v1.ListConfigsRequest
+	(*ListConfigsResponse)(nil),             // 83: skep.control.v1.ListConfigsResponse
+	(*GetConfigRequest)(nil),                // 84: skep.control.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),               // 85: skep.control.v1.GetConfigResponse
+	(*UpdateConfigRequest)(nil),             // 86: skep.control.v1.UpdateConfigRequest
+	(*UpdateConfigResponse)(nil),            // 87: skep.control.v1.UpdateConfigResponse
+	(*RemoveConfigRequest)(nil),             // 88: skep.control.v1.RemoveConfigRequest
+	(*RemoveConfigResponse)(nil),            // 89: skep.control.v1.RemoveConfigResponse
+	(*ResolveImageRequest)(nil),             // 90: skep.control.v1.ResolveImageRequest
+	(*ResolveImageResponse)(nil),            // 91: skep.control.v1.ResolveImageResponse
+	(*TaskView)(nil),                        // 92: skep.control.v1.TaskView
+	(*ListTasksRequest)(nil),                // 93: skep.control.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),               // 94: skep.control.v1.ListTasksResponse
+	(*WatchServiceRequest)(nil),             // 95: skep.control.v1.WatchServiceRequest
+	(*WatchServiceResponse)(nil),            // 96: skep.control.v1.WatchServiceResponse
+	(*WatchEventsRequest)(nil),              // 97: skep.control.v1.WatchEventsRequest
+	(*EventFilter)(nil),                     // 98: skep.control.v1.EventFilter
+	(*WatchEventsResponse)(nil),             // 99: skep.control.v1.WatchEventsResponse
+	(*Event)(nil),                           // 100: skep.control.v1.Event
+	(*IssuedUser)(nil),                      // 101: skep.control.v1.IssuedUser
+	(*LoginResponse)(nil),                   // 102: skep.control.v1.LoginResponse
+	(*CreateUserRequest)(nil),               // 103: skep.control.v1.CreateUserRequest
+	(*CreateUserResponse)(nil),              // 104: skep.control.v1.CreateUserResponse
+	(*ListUsersRequest)(nil),                // 105: skep.control.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),               // 106: skep.control.v1.ListUsersResponse
+	(*GetUserRequest)(nil),                  // 107: skep.control.v1.GetUserRequest
+	(*GetUserResponse)(nil),                 // 108: skep.control.v1.GetUserResponse
+	(*RemoveUserRequest)(nil),               // 109: skep.control.v1.RemoveUserRequest
+	(*RemoveUserResponse)(nil),              // 110: skep.control.v1.RemoveUserResponse
+	(*ReissueUserRequest)(nil),              // 111: skep.control.v1.ReissueUserRequest
+	(*ReissueUserResponse)(nil),             // 112: skep.control.v1.ReissueUserResponse
+	(*RenewUserRequest)(nil),                // 113: skep.control.v1.RenewUserRequest
+	(*RenewUserResponse)(nil),               // 114: skep.control.v1.RenewUserResponse
+	(*FetchUserCertificateRequest)(nil),     // 115: skep.control.v1.FetchUserCertificateRequest
+	(*FetchUserCertificateResponse)(nil),    // 116: skep.control.v1.FetchUserCertificateResponse
+	(*ListManagersRequest)(nil),             // 117: skep.control.v1.ListManagersRequest
+	(*ListManagersResponse)(nil),            // 118: skep.control.v1.ListManagersResponse
+	(*CreateTokenRequest)(nil),              // 119: skep.control.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),             // 120: skep.control.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),               // 121: skep.control.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),              // 122: skep.control.v1.ListTokensResponse
+	(*GetTokenRequest)(nil),                 // 123: skep.control.v1.GetTokenRequest
+	(*GetTokenResponse)(nil),                // 124: skep.control.v1.GetTokenResponse
+	(*RevokeTokenRequest)(nil),              // 125: skep.control.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),             // 126: skep.control.v1.RevokeTokenResponse
+	(*AcceptNodeRequest)(nil),               // 127: skep.control.v1.AcceptNodeRequest
+	(*AcceptNodeResponse)(nil),              // 128: skep.control.v1.AcceptNodeResponse
+	(*RejectNodeRequest)(nil),               // 129: skep.control.v1.RejectNodeRequest
+	(*RejectNodeResponse)(nil),              // 130: skep.control.v1.RejectNodeResponse
+	(*GetUnlockKeyRequest)(nil),             // 131: skep.control.v1.GetUnlockKeyRequest
+	(*GetUnlockKeyResponse)(nil),            // 132: skep.control.v1.GetUnlockKeyResponse
+	(*RotateUnlockKeyRequest)(nil),          // 133: skep.control.v1.RotateUnlockKeyRequest
+	(*RotateUnlockKeyResponse)(nil),         // 134: skep.control.v1.RotateUnlockKeyResponse
+	(*ReserveUnlockKeyRequest)(nil),         // 135: skep.control.v1.ReserveUnlockKeyRequest
+	(*ReserveUnlockKeyResponse)(nil),        // 136: skep.control.v1.ReserveUnlockKeyResponse
+	(*ReadAuditRequest)(nil),                // 137: skep.control.v1.ReadAuditRequest
+	(*AuditFilter)(nil),                     // 138: skep.control.v1.AuditFilter
+	(*ReadAuditResponse)(nil),               // 139: skep.control.v1.ReadAuditResponse
+	(*AuditHead)(nil),                       // 140: skep.control.v1.AuditHead
+	(*AuditSeal)(nil),                       // 141: skep.control.v1.AuditSeal
+	(*TryChangesRequest)(nil),               // 142: skep.control.v1.TryChangesRequest
+	(*TrialChange)(nil),                     // 143: skep.control.v1.TrialChange
+	(*TrialFile)(nil),                       // 144: skep.control.v1.TrialFile
+	(*TryChangesResponse)(nil),              // 145: skep.control.v1.TryChangesResponse
+	(*TrialRefusal)(nil),                    // 146: skep.control.v1.TrialRefusal
+	nil,                                     // 147: skep.control.v1.CheckNodeNetworkResponse.NodeNamesEntry
+	nil,                                     // 148: skep.control.v1.UpdateNodeRequest.LabelsAddEntry
+	nil,                                     // 149: skep.control.v1.Event.AttributesEntry
+	nil,                                     // 150: skep.control.v1.CreateTokenRequest.LabelsEntry
+	(*v1.RootRotationEnd)(nil),              // 151: skep.model.v1.RootRotationEnd
+	(*v1.Condemnation)(nil),                 // 152: skep.model.v1.Condemnation
+	(*v1.CondemnationEnd)(nil),              // 153: skep.model.v1.CondemnationEnd
+	(v1.StragglerPolicy)(0),                 // 154: skep.model.v1.StragglerPolicy
+	(v1.RootPhase)(0),                       // 155: skep.model.v1.RootPhase
+	(*v1.RootStraggler)(nil),                // 156: skep.model.v1.RootStraggler
+	(*v1.ExternalCA)(nil),                   // 157: skep.model.v1.ExternalCA
+	(*v1.Cluster)(nil),                      // 158: skep.model.v1.Cluster
+	(*v1.ClusterSpec)(nil),                  // 159: skep.model.v1.ClusterSpec
+	(v1.Role)(0),                            // 160: skep.model.v1.Role
+	(*v1.Node)(nil),                         // 161: skep.model.v1.Node
+	(v1.Membership)(0),                      // 162: skep.model.v1.Membership
+	(v1.TaskState)(0),                       // 163: skep.model.v1.TaskState
+	(*VolumeView)(nil),                      // 164: skep.control.v1.VolumeView
+	(*v11.CheckNetworkResponse)(nil),        // 165: skep.local.v1.CheckNetworkResponse
+	(v1.Availability)(0),                    // 166: skep.model.v1.Availability
+	(*v1.NodeFailure)(nil),                  // 167: skep.model.v1.NodeFailure
+	(*v1.ServiceSpec)(nil),                  // 168: skep.model.v1.ServiceSpec
+	(*v1.TaskTemplate)(nil),                 // 169: skep.model.v1.TaskTemplate
+	(*v1.RegistryAuth)(nil),                 // 170: skep.model.v1.RegistryAuth
+	(*v1.Service)(nil),                      // 171: skep.model.v1.Service
+	(*ImageVerdict)(nil),                    // 172: skep.control.v1.ImageVerdict
+	(*v1.ServiceNames)(nil),                 // 173: skep.model.v1.ServiceNames
+	(*v1.NetworkSpec)(nil),                  // 174: skep.model.v1.NetworkSpec
+	(*v1.Network)(nil),                      // 175: skep.model.v1.Network
+	(*v1.FileSpec)(nil),                     // 176: skep.model.v1.FileSpec
+	(*v1.File)(nil),                         // 177: skep.model.v1.File
+	(*FileUser)(nil),                        // 178: skep.control.v1.FileUser
+	(*v1.Task)(nil),                         // 179: skep.model.v1.Task
+	(*v1.PullProgress)(nil),                 // 180: skep.model.v1.PullProgress
+	(*v1.User)(nil),                         // 181: skep.model.v1.User
+	(*v12.ManagerList)(nil),                 // 182: skep.ca.v1.ManagerList
+	(v1.UserRole)(0),                        // 183: skep.model.v1.UserRole
+	(*v1.Grant)(nil),                        // 184: skep.model.v1.Grant
+	(*v1.JoinToken)(nil),                    // 185: skep.model.v1.JoinToken
+	(v1.FileKind)(0),                        // 186: skep.model.v1.FileKind
+	(*BalanceServicesRequest)(nil),          // 187: skep.control.v1.BalanceServicesRequest
+	(*ExplainRequest)(nil),                  // 188: skep.control.v1.ExplainRequest
+	(*RotateSecretRequest)(nil),             // 189: skep.control.v1.RotateSecretRequest
+	(*CreateVolumeRequest)(nil),             // 190: skep.control.v1.CreateVolumeRequest
+	(*GetVolumeRequest)(nil),                // 191: skep.control.v1.GetVolumeRequest
+	(*RemoveVolumeRequest)(nil),             // 192: skep.control.v1.RemoveVolumeRequest
+	(*MoveVolumeRequest)(nil),               // 193: skep.control.v1.MoveVolumeRequest
+	(*UnpinVolumeRequest)(nil),              // 194: skep.control.v1.UnpinVolumeRequest
+	(*RotateConfigRequest)(nil),             // 195: skep.control.v1.RotateConfigRequest
+	(*UpdateImageTrustRequest)(nil),         // 196: skep.control.v1.UpdateImageTrustRequest
+	(*CheckImagesRequest)(nil),              // 197: skep.control.v1.CheckImagesRequest
+	(*RotateServiceCARequest)(nil),          // 198: skep.control.v1.RotateServiceCARequest
+	(*ListServiceCertificatesRequest)(nil),  // 199: skep.control.v1.ListServiceCertificatesRequest
+	(*CheckSwarmRequest)(nil),               // 200: skep.control.v1.CheckSwarmRequest
+	(*ExecRequest)(nil),                     // 201: skep.control.v1.ExecRequest
+	(*CopyFromRequest)(nil),                 // 202: skep.control.v1.CopyFromRequest
+	(*CopyToRequest)(nil),                   // 203: skep.control.v1.CopyToRequest
+	(*LoadImageRequest)(nil),                // 204: skep.control.v1.LoadImageRequest
+	(*ReadNodeReportRequest)(nil),           // 205: skep.control.v1.ReadNodeReportRequest
+	(*ListProcessesRequest)(nil),            // 206: skep.control.v1.ListProcessesRequest
+	(*WatchStatsRequest)(nil),               // 207: skep.control.v1.WatchStatsRequest
+	(*ReadServiceLogsRequest)(nil),          // 208: skep.control.v1.ReadServiceLogsRequest
+	(*CreateTeamRequest)(nil),               // 209: skep.control.v1.CreateTeamRequest
+	(*UpdateTeamRequest)(nil),               // 210: skep.control.v1.UpdateTeamRequest
+	(*ListTeamsRequest)(nil),                // 211: skep.control.v1.ListTeamsRequest
+	(*GetTeamRequest)(nil),                  // 212: skep.control.v1.GetTeamRequest
+	(*RemoveTeamRequest)(nil),               // 213: skep.control.v1.RemoveTeamRequest
+	(*GetRootChainRequest)(nil),             // 214: skep.control.v1.GetRootChainRequest
+	(*GetLoginRequest)(nil),                 // 215: skep.control.v1.GetLoginRequest
+	(*LoginRequest)(nil),                    // 216: skep.control.v1.LoginRequest
+	(*LogoutRequest)(nil),                   // 217: skep.control.v1.LogoutRequest
+	(*EndLoginsRequest)(nil),                // 218: skep.control.v1.EndLoginsRequest
+	(*CreateIssuerRequest)(nil),             // 219: skep.control.v1.CreateIssuerRequest
+	(*UpdateIssuerRequest)(nil),             // 220: skep.control.v1.UpdateIssuerRequest
+	(*ListIssuersRequest)(nil),              // 221: skep.control.v1.ListIssuersRequest
+	(*GetIssuerRequest)(nil),                // 222: skep.control.v1.GetIssuerRequest
+	(*RemoveIssuerRequest)(nil),             // 223: skep.control.v1.RemoveIssuerRequest
+	(*AddLoginRuleRequest)(nil),             // 224: skep.control.v1.AddLoginRuleRequest
+	(*RemoveLoginRuleRequest)(nil),          // 225: skep.control.v1.RemoveLoginRuleRequest
+	(*BalanceServicesResponse)(nil),         // 226: skep.control.v1.BalanceServicesResponse
+	(*ExplainResponse)(nil),                 // 227: skep.control.v1.ExplainResponse
+	(*RotateSecretResponse)(nil),            // 228: skep.control.v1.RotateSecretResponse
+	(*CreateVolumeResponse)(nil),            // 229: skep.control.v1.CreateVolumeResponse
+	(*GetVolumeResponse)(nil),               // 230: skep.control.v1.GetVolumeResponse
+	(*RemoveVolumeResponse)(nil),            // 231: skep.control.v1.RemoveVolumeResponse
+	(*MoveVolumeResponse)(nil),              // 232: skep.control.v1.MoveVolumeResponse
+	(*UnpinVolumeResponse)(nil),             // 233: skep.control.v1.UnpinVolumeResponse
+	(*RotateConfigResponse)(nil),            // 234: skep.control.v1.RotateConfigResponse
+	(*UpdateImageTrustResponse)(nil),        // 235: skep.control.v1.UpdateImageTrustResponse
+	(*CheckImagesResponse)(nil),             // 236: skep.control.v1.CheckImagesResponse
+	(*RotateServiceCAResponse)(nil),         // 237: skep.control.v1.RotateServiceCAResponse
+	(*ListServiceCertificatesResponse)(nil), // 238: skep.control.v1.ListServiceCertificatesResponse
+	(*CheckSwarmResponse)(nil),              // 239: skep.control.v1.CheckSwarmResponse
+	(*ExecResponse)(nil),                    // 240: skep.control.v1.ExecResponse
+	(*CopyFromResponse)(nil),                // 241: skep.control.v1.CopyFromResponse
+	(*CopyToResponse)(nil),                  // 242: skep.control.v1.CopyToResponse
+	(*LoadImageResponse)(nil),               // 243: skep.control.v1.LoadImageResponse
+	(*ReadNodeReportResponse)(nil),          // 244: skep.control.v1.ReadNodeReportResponse
+	(*ListProcessesResponse)(nil),           // 245: skep.control.v1.ListProcessesResponse
+	(*WatchStatsResponse)(nil),              // 246: skep.control.v1.WatchStatsResponse
+	(*ReadServiceLogsResponse)(nil),         // 247: skep.control.v1.ReadServiceLogsResponse
+	(*CreateTeamResponse)(nil),              // 248: skep.control.v1.CreateTeamResponse
+	(*UpdateTeamResponse)(nil),              // 249: skep.control.v1.UpdateTeamResponse
+	(*ListTeamsResponse)(nil),               // 250: skep.control.v1.ListTeamsResponse
+	(*GetTeamResponse)(nil),                 // 251: skep.control.v1.GetTeamResponse
+	(*RemoveTeamResponse)(nil),              // 252: skep.control.v1.RemoveTeamResponse
+	(*GetRootChainResponse)(nil),            // 253: skep.control.v1.GetRootChainResponse
+	(*GetLoginResponse)(nil),                // 254: skep.control.v1.GetLoginResponse
+	(*LogoutResponse)(nil),                  // 255: skep.control.v1.LogoutResponse
+	(*EndLoginsResponse)(nil),               // 256: skep.control.v1.EndLoginsResponse
+	(*CreateIssuerResponse)(nil),            // 257: skep.control.v1.CreateIssuerResponse
+	(*UpdateIssuerResponse)(nil),            // 258: skep.control.v1.UpdateIssuerResponse
+	(*ListIssuersResponse)(nil),             // 259: skep.control.v1.ListIssuersResponse
+	(*GetIssuerResponse)(nil),               // 260: skep.control.v1.GetIssuerResponse
+	(*RemoveIssuerResponse)(nil),            // 261: skep.control.v1.RemoveIssuerResponse
+	(*AddLoginRuleResponse)(nil),            // 262: skep.control.v1.AddLoginRuleResponse
+	(*RemoveLoginRuleResponse)(nil),         // 263: skep.control.v1.RemoveLoginRuleResponse
 }
 var file_skep_control_v1_control_proto_depIdxs = []int32{
 	4,   // 0: skep.control.v1.GetRootResponse.root:type_name -> skep.control.v1.RootView
@@ -10418,280 +10437,285 @@ var file_skep_control_v1_control_proto_depIdxs = []int32{
 	169, // 55: skep.control.v1.ServiceView.previous_template:type_name -> skep.model.v1.TaskTemplate
 	53,  // 56: skep.control.v1.ServiceView.networks:type_name -> skep.control.v1.NetworkSummary
 	172, // 57: skep.control.v1.ServiceView.images:type_name -> skep.control.v1.ImageVerdict
-	30,  // 58: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 59: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
-	52,  // 60: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
-	52,  // 61: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	168, // 62: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
-	169, // 63: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
-	170, // 64: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	50,  // 65: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
-	173, // 66: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
-	30,  // 67: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 68: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
-	174, // 69: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
-	174, // 70: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
-	175, // 71: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 72: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 73: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
-	176, // 74: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
-	177, // 75: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
-	176, // 76: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
-	177, // 77: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
-	175, // 78: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
-	175, // 79: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	30,  // 80: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 81: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
-	176, // 82: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
-	177, // 83: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
-	176, // 84: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
-	177, // 85: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
-	175, // 86: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
-	170, // 87: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
-	178, // 88: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
-	179, // 89: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
-	169, // 90: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
-	30,  // 91: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
-	29,  // 92: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
-	92,  // 93: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
-	52,  // 94: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
-	92,  // 95: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
-	98,  // 96: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
-	100, // 97: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
-	149, // 98: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
-	180, // 99: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
-	181, // 100: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
-	101, // 101: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
-	182, // 102: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
-	183, // 103: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
-	101, // 104: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	29,  // 105: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
-	180, // 106: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
-	180, // 107: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
-	101, // 108: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 109: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
-	101, // 110: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
-	181, // 111: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
-	160, // 112: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
-	150, // 113: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
-	184, // 114: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	29,  // 115: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
-	184, // 116: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
-	184, // 117: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
-	0,   // 118: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
-	138, // 119: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
-	140, // 120: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
-	141, // 121: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
-	143, // 122: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
-	62,  // 123: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
-	144, // 124: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
-	49,  // 125: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
-	58,  // 126: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
-	60,  // 127: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
-	185, // 128: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
-	175, // 129: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
-	146, // 130: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
-	14,  // 131: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
-	20,  // 132: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
-	18,  // 133: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
-	22,  // 134: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
-	24,  // 135: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
-	28,  // 136: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
-	34,  // 137: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
-	36,  // 138: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
-	38,  // 139: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
-	40,  // 140: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
-	45,  // 141: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
-	47,  // 142: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
-	49,  // 143: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
-	54,  // 144: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
-	56,  // 145: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
-	58,  // 146: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
-	42,  // 147: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
-	142, // 148: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
-	60,  // 149: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
-	186, // 150: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
-	187, // 151: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
-	62,  // 152: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
-	64,  // 153: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
-	66,  // 154: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
-	68,  // 155: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
-	70,  // 156: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
-	72,  // 157: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
-	74,  // 158: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
-	76,  // 159: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
-	188, // 160: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
-	78,  // 161: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
-	189, // 162: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
-	32,  // 163: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
-	190, // 164: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
-	191, // 165: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
-	192, // 166: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
-	193, // 167: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
-	80,  // 168: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
-	82,  // 169: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
-	84,  // 170: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
-	86,  // 171: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
-	194, // 172: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
-	88,  // 173: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
-	90,  // 174: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
-	195, // 175: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
-	196, // 176: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
-	197, // 177: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
-	93,  // 178: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
-	198, // 179: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
-	199, // 180: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
-	200, // 181: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
-	201, // 182: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
-	202, // 183: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
-	203, // 184: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
-	204, // 185: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
-	95,  // 186: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
-	205, // 187: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
-	103, // 188: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
-	105, // 189: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
-	107, // 190: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
-	109, // 191: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
-	111, // 192: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
-	113, // 193: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
-	115, // 194: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
-	117, // 195: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
-	119, // 196: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
-	121, // 197: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
-	123, // 198: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
-	125, // 199: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
-	127, // 200: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
-	129, // 201: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
-	97,  // 202: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
-	131, // 203: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
-	133, // 204: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
-	135, // 205: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
-	137, // 206: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
-	2,   // 207: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
-	8,   // 208: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
-	10,  // 209: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
-	5,   // 210: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
-	12,  // 211: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
-	206, // 212: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
-	207, // 213: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
-	208, // 214: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
-	209, // 215: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
-	210, // 216: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
-	211, // 217: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
-	212, // 218: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
-	213, // 219: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
-	214, // 220: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
-	215, // 221: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
-	216, // 222: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
-	217, // 223: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
-	218, // 224: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
-	219, // 225: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
-	220, // 226: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
-	221, // 227: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
-	222, // 228: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
-	15,  // 229: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
-	21,  // 230: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
-	19,  // 231: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
-	23,  // 232: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
-	25,  // 233: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
-	31,  // 234: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
-	35,  // 235: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
-	37,  // 236: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
-	39,  // 237: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
-	41,  // 238: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
-	46,  // 239: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
-	48,  // 240: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
-	51,  // 241: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
-	55,  // 242: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
-	57,  // 243: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
-	59,  // 244: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
-	43,  // 245: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
-	145, // 246: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
-	61,  // 247: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
-	223, // 248: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
-	224, // 249: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
-	63,  // 250: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
-	65,  // 251: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
-	67,  // 252: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
-	69,  // 253: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
-	71,  // 254: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
-	73,  // 255: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
-	75,  // 256: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
-	77,  // 257: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
-	225, // 258: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
-	79,  // 259: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
-	226, // 260: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
-	33,  // 261: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
-	227, // 262: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
-	228, // 263: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
-	229, // 264: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
-	230, // 265: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
-	81,  // 266: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
-	83,  // 267: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
-	85,  // 268: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
-	87,  // 269: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
-	231, // 270: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
-	89,  // 271: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
-	91,  // 272: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
-	232, // 273: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
-	233, // 274: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
-	234, // 275: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
-	94,  // 276: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
-	235, // 277: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
-	236, // 278: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
-	237, // 279: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
-	238, // 280: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
-	239, // 281: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
-	240, // 282: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
-	241, // 283: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
-	96,  // 284: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
-	242, // 285: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
-	104, // 286: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
-	106, // 287: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
-	108, // 288: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
-	110, // 289: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
-	112, // 290: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
-	114, // 291: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
-	116, // 292: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
-	118, // 293: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
-	120, // 294: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
-	122, // 295: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
-	124, // 296: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
-	126, // 297: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
-	128, // 298: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
-	130, // 299: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
-	99,  // 300: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
-	132, // 301: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
-	134, // 302: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
-	136, // 303: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
-	139, // 304: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
-	3,   // 305: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
-	9,   // 306: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
-	11,  // 307: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
-	6,   // 308: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
-	13,  // 309: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
-	243, // 310: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
-	244, // 311: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
-	245, // 312: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
-	246, // 313: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
-	247, // 314: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
-	248, // 315: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
-	249, // 316: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
-	102, // 317: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
-	250, // 318: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
-	251, // 319: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
-	252, // 320: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
-	253, // 321: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
-	254, // 322: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
-	255, // 323: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
-	256, // 324: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
-	257, // 325: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
-	258, // 326: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
-	229, // [229:327] is the sub-list for method output_type
-	131, // [131:229] is the sub-list for method input_type
-	131, // [131:131] is the sub-list for extension type_name
-	131, // [131:131] is the sub-list for extension extendee
-	0,   // [0:131] is the sub-list for field type_name
+	173, // 58: skep.control.v1.ServiceView.identity:type_name -> skep.model.v1.ServiceNames
+	30,  // 59: skep.control.v1.ListServicesRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 60: skep.control.v1.ListServicesRequest.page:type_name -> skep.control.v1.Page
+	52,  // 61: skep.control.v1.ListServicesResponse.services:type_name -> skep.control.v1.ServiceView
+	52,  // 62: skep.control.v1.GetServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	168, // 63: skep.control.v1.UpdateServiceRequest.spec:type_name -> skep.model.v1.ServiceSpec
+	169, // 64: skep.control.v1.UpdateServiceRequest.template:type_name -> skep.model.v1.TaskTemplate
+	170, // 65: skep.control.v1.UpdateServiceRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	50,  // 66: skep.control.v1.UpdateServiceRequest.networks_add:type_name -> skep.control.v1.NetworkRef
+	174, // 67: skep.control.v1.CreateNetworkRequest.spec:type_name -> skep.model.v1.NetworkSpec
+	30,  // 68: skep.control.v1.ListNetworksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 69: skep.control.v1.ListNetworksRequest.page:type_name -> skep.control.v1.Page
+	175, // 70: skep.control.v1.ListNetworksResponse.networks:type_name -> skep.model.v1.Network
+	175, // 71: skep.control.v1.GetNetworkResponse.network:type_name -> skep.model.v1.Network
+	176, // 72: skep.control.v1.CreateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 73: skep.control.v1.ListSecretsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 74: skep.control.v1.ListSecretsRequest.page:type_name -> skep.control.v1.Page
+	177, // 75: skep.control.v1.ListSecretsResponse.secrets:type_name -> skep.model.v1.File
+	178, // 76: skep.control.v1.ListSecretsResponse.users:type_name -> skep.control.v1.FileUser
+	177, // 77: skep.control.v1.GetSecretResponse.secret:type_name -> skep.model.v1.File
+	178, // 78: skep.control.v1.GetSecretResponse.users:type_name -> skep.control.v1.FileUser
+	176, // 79: skep.control.v1.UpdateSecretRequest.spec:type_name -> skep.model.v1.FileSpec
+	176, // 80: skep.control.v1.CreateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	30,  // 81: skep.control.v1.ListConfigsRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 82: skep.control.v1.ListConfigsRequest.page:type_name -> skep.control.v1.Page
+	177, // 83: skep.control.v1.ListConfigsResponse.configs:type_name -> skep.model.v1.File
+	178, // 84: skep.control.v1.ListConfigsResponse.users:type_name -> skep.control.v1.FileUser
+	177, // 85: skep.control.v1.GetConfigResponse.config:type_name -> skep.model.v1.File
+	178, // 86: skep.control.v1.GetConfigResponse.users:type_name -> skep.control.v1.FileUser
+	176, // 87: skep.control.v1.UpdateConfigRequest.spec:type_name -> skep.model.v1.FileSpec
+	170, // 88: skep.control.v1.ResolveImageRequest.registry_auth:type_name -> skep.model.v1.RegistryAuth
+	179, // 89: skep.control.v1.TaskView.task:type_name -> skep.model.v1.Task
+	180, // 90: skep.control.v1.TaskView.pull:type_name -> skep.model.v1.PullProgress
+	169, // 91: skep.control.v1.TaskView.template:type_name -> skep.model.v1.TaskTemplate
+	30,  // 92: skep.control.v1.ListTasksRequest.filter:type_name -> skep.control.v1.Filter
+	29,  // 93: skep.control.v1.ListTasksRequest.page:type_name -> skep.control.v1.Page
+	92,  // 94: skep.control.v1.ListTasksResponse.tasks:type_name -> skep.control.v1.TaskView
+	52,  // 95: skep.control.v1.WatchServiceResponse.service:type_name -> skep.control.v1.ServiceView
+	92,  // 96: skep.control.v1.WatchServiceResponse.tasks:type_name -> skep.control.v1.TaskView
+	98,  // 97: skep.control.v1.WatchEventsRequest.filter:type_name -> skep.control.v1.EventFilter
+	100, // 98: skep.control.v1.WatchEventsResponse.events:type_name -> skep.control.v1.Event
+	149, // 99: skep.control.v1.Event.attributes:type_name -> skep.control.v1.Event.AttributesEntry
+	181, // 100: skep.control.v1.IssuedUser.user:type_name -> skep.model.v1.User
+	182, // 101: skep.control.v1.IssuedUser.managers:type_name -> skep.ca.v1.ManagerList
+	101, // 102: skep.control.v1.LoginResponse.issued:type_name -> skep.control.v1.IssuedUser
+	183, // 103: skep.control.v1.CreateUserRequest.role:type_name -> skep.model.v1.UserRole
+	184, // 104: skep.control.v1.CreateUserRequest.grants:type_name -> skep.model.v1.Grant
+	101, // 105: skep.control.v1.CreateUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	29,  // 106: skep.control.v1.ListUsersRequest.page:type_name -> skep.control.v1.Page
+	181, // 107: skep.control.v1.ListUsersResponse.users:type_name -> skep.model.v1.User
+	181, // 108: skep.control.v1.GetUserResponse.user:type_name -> skep.model.v1.User
+	101, // 109: skep.control.v1.ReissueUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 110: skep.control.v1.RenewUserResponse.issued:type_name -> skep.control.v1.IssuedUser
+	101, // 111: skep.control.v1.FetchUserCertificateResponse.issued:type_name -> skep.control.v1.IssuedUser
+	182, // 112: skep.control.v1.ListManagersResponse.managers:type_name -> skep.ca.v1.ManagerList
+	160, // 113: skep.control.v1.CreateTokenRequest.role:type_name -> skep.model.v1.Role
+	150, // 114: skep.control.v1.CreateTokenRequest.labels:type_name -> skep.control.v1.CreateTokenRequest.LabelsEntry
+	185, // 115: skep.control.v1.CreateTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	29,  // 116: skep.control.v1.ListTokensRequest.page:type_name -> skep.control.v1.Page
+	185, // 117: skep.control.v1.ListTokensResponse.tokens:type_name -> skep.model.v1.JoinToken
+	185, // 118: skep.control.v1.GetTokenResponse.token:type_name -> skep.model.v1.JoinToken
+	0,   // 119: skep.control.v1.ReserveUnlockKeyRequest.action:type_name -> skep.control.v1.ReservationAction
+	138, // 120: skep.control.v1.ReadAuditRequest.filter:type_name -> skep.control.v1.AuditFilter
+	140, // 121: skep.control.v1.ReadAuditResponse.head:type_name -> skep.control.v1.AuditHead
+	141, // 122: skep.control.v1.ReadAuditResponse.seal:type_name -> skep.control.v1.AuditSeal
+	143, // 123: skep.control.v1.TryChangesRequest.changes:type_name -> skep.control.v1.TrialChange
+	62,  // 124: skep.control.v1.TrialChange.create_network:type_name -> skep.control.v1.CreateNetworkRequest
+	144, // 125: skep.control.v1.TrialChange.create_file:type_name -> skep.control.v1.TrialFile
+	49,  // 126: skep.control.v1.TrialChange.create_service:type_name -> skep.control.v1.CreateServiceRequest
+	58,  // 127: skep.control.v1.TrialChange.update_service:type_name -> skep.control.v1.UpdateServiceRequest
+	60,  // 128: skep.control.v1.TrialChange.remove_service:type_name -> skep.control.v1.RemoveServiceRequest
+	186, // 129: skep.control.v1.TrialFile.kind:type_name -> skep.model.v1.FileKind
+	176, // 130: skep.control.v1.TrialFile.spec:type_name -> skep.model.v1.FileSpec
+	146, // 131: skep.control.v1.TryChangesResponse.refusals:type_name -> skep.control.v1.TrialRefusal
+	14,  // 132: skep.control.v1.Control.GetCluster:input_type -> skep.control.v1.GetClusterRequest
+	20,  // 133: skep.control.v1.Control.UpdateCluster:input_type -> skep.control.v1.UpdateClusterRequest
+	18,  // 134: skep.control.v1.Control.RaiseFeatureLevel:input_type -> skep.control.v1.RaiseFeatureLevelRequest
+	22,  // 135: skep.control.v1.Control.GetJoinToken:input_type -> skep.control.v1.GetJoinTokenRequest
+	24,  // 136: skep.control.v1.Control.RotateJoinToken:input_type -> skep.control.v1.RotateJoinTokenRequest
+	28,  // 137: skep.control.v1.Control.ListNodes:input_type -> skep.control.v1.ListNodesRequest
+	34,  // 138: skep.control.v1.Control.GetNode:input_type -> skep.control.v1.GetNodeRequest
+	36,  // 139: skep.control.v1.Control.CheckNodeNetwork:input_type -> skep.control.v1.CheckNodeNetworkRequest
+	38,  // 140: skep.control.v1.Control.UpdateNode:input_type -> skep.control.v1.UpdateNodeRequest
+	40,  // 141: skep.control.v1.Control.PreviewNode:input_type -> skep.control.v1.PreviewNodeRequest
+	45,  // 142: skep.control.v1.Control.ListNodeFailures:input_type -> skep.control.v1.ListNodeFailuresRequest
+	47,  // 143: skep.control.v1.Control.RemoveNode:input_type -> skep.control.v1.RemoveNodeRequest
+	49,  // 144: skep.control.v1.Control.CreateService:input_type -> skep.control.v1.CreateServiceRequest
+	54,  // 145: skep.control.v1.Control.ListServices:input_type -> skep.control.v1.ListServicesRequest
+	56,  // 146: skep.control.v1.Control.GetService:input_type -> skep.control.v1.GetServiceRequest
+	58,  // 147: skep.control.v1.Control.UpdateService:input_type -> skep.control.v1.UpdateServiceRequest
+	42,  // 148: skep.control.v1.Control.PreviewService:input_type -> skep.control.v1.PreviewServiceRequest
+	142, // 149: skep.control.v1.Control.TryChanges:input_type -> skep.control.v1.TryChangesRequest
+	60,  // 150: skep.control.v1.Control.RemoveService:input_type -> skep.control.v1.RemoveServiceRequest
+	187, // 151: skep.control.v1.Control.BalanceServices:input_type -> skep.control.v1.BalanceServicesRequest
+	188, // 152: skep.control.v1.Control.Explain:input_type -> skep.control.v1.ExplainRequest
+	62,  // 153: skep.control.v1.Control.CreateNetwork:input_type -> skep.control.v1.CreateNetworkRequest
+	64,  // 154: skep.control.v1.Control.ListNetworks:input_type -> skep.control.v1.ListNetworksRequest
+	66,  // 155: skep.control.v1.Control.GetNetwork:input_type -> skep.control.v1.GetNetworkRequest
+	68,  // 156: skep.control.v1.Control.RemoveNetwork:input_type -> skep.control.v1.RemoveNetworkRequest
+	70,  // 157: skep.control.v1.Control.CreateSecret:input_type -> skep.control.v1.CreateSecretRequest
+	72,  // 158: skep.control.v1.Control.ListSecrets:input_type -> skep.control.v1.ListSecretsRequest
+	74,  // 159: skep.control.v1.Control.GetSecret:input_type -> skep.control.v1.GetSecretRequest
+	76,  // 160: skep.control.v1.Control.UpdateSecret:input_type -> skep.control.v1.UpdateSecretRequest
+	189, // 161: skep.control.v1.Control.RotateSecret:input_type -> skep.control.v1.RotateSecretRequest
+	78,  // 162: skep.control.v1.Control.RemoveSecret:input_type -> skep.control.v1.RemoveSecretRequest
+	190, // 163: skep.control.v1.Control.CreateVolume:input_type -> skep.control.v1.CreateVolumeRequest
+	32,  // 164: skep.control.v1.Control.ListVolumes:input_type -> skep.control.v1.ListVolumesRequest
+	191, // 165: skep.control.v1.Control.GetVolume:input_type -> skep.control.v1.GetVolumeRequest
+	192, // 166: skep.control.v1.Control.RemoveVolume:input_type -> skep.control.v1.RemoveVolumeRequest
+	193, // 167: skep.control.v1.Control.MoveVolume:input_type -> skep.control.v1.MoveVolumeRequest
+	194, // 168: skep.control.v1.Control.UnpinVolume:input_type -> skep.control.v1.UnpinVolumeRequest
+	80,  // 169: skep.control.v1.Control.CreateConfig:input_type -> skep.control.v1.CreateConfigRequest
+	82,  // 170: skep.control.v1.Control.ListConfigs:input_type -> skep.control.v1.ListConfigsRequest
+	84,  // 171: skep.control.v1.Control.GetConfig:input_type -> skep.control.v1.GetConfigRequest
+	86,  // 172: skep.control.v1.Control.UpdateConfig:input_type -> skep.control.v1.UpdateConfigRequest
+	195, // 173: skep.control.v1.Control.RotateConfig:input_type -> skep.control.v1.RotateConfigRequest
+	88,  // 174: skep.control.v1.Control.RemoveConfig:input_type -> skep.control.v1.RemoveConfigRequest
+	90,  // 175: skep.control.v1.Control.ResolveImage:input_type -> skep.control.v1.ResolveImageRequest
+	196, // 176: skep.control.v1.Control.UpdateImageTrust:input_type -> skep.control.v1.UpdateImageTrustRequest
+	197, // 177: skep.control.v1.Control.CheckImages:input_type -> skep.control.v1.CheckImagesRequest
+	198, // 178: skep.control.v1.Control.RotateServiceCA:input_type -> skep.control.v1.RotateServiceCARequest
+	199, // 179: skep.control.v1.Control.ListServiceCertificates:input_type -> skep.control.v1.ListServiceCertificatesRequest
+	200, // 180: skep.control.v1.Control.CheckSwarm:input_type -> skep.control.v1.CheckSwarmRequest
+	93,  // 181: skep.control.v1.Control.ListTasks:input_type -> skep.control.v1.ListTasksRequest
+	201, // 182: skep.control.v1.Control.Exec:input_type -> skep.control.v1.ExecRequest
+	202, // 183: skep.control.v1.Control.CopyFrom:input_type -> skep.control.v1.CopyFromRequest
+	203, // 184: skep.control.v1.Control.CopyTo:input_type -> skep.control.v1.CopyToRequest
+	204, // 185: skep.control.v1.Control.LoadImage:input_type -> skep.control.v1.LoadImageRequest
+	205, // 186: skep.control.v1.Control.ReadNodeReport:input_type -> skep.control.v1.ReadNodeReportRequest
+	206, // 187: skep.control.v1.Control.ListProcesses:input_type -> skep.control.v1.ListProcessesRequest
+	207, // 188: skep.control.v1.Control.WatchStats:input_type -> skep.control.v1.WatchStatsRequest
+	95,  // 189: skep.control.v1.Control.WatchService:input_type -> skep.control.v1.WatchServiceRequest
+	208, // 190: skep.control.v1.Control.ReadServiceLogs:input_type -> skep.control.v1.ReadServiceLogsRequest
+	103, // 191: skep.control.v1.Control.CreateUser:input_type -> skep.control.v1.CreateUserRequest
+	105, // 192: skep.control.v1.Control.ListUsers:input_type -> skep.control.v1.ListUsersRequest
+	107, // 193: skep.control.v1.Control.GetUser:input_type -> skep.control.v1.GetUserRequest
+	109, // 194: skep.control.v1.Control.RemoveUser:input_type -> skep.control.v1.RemoveUserRequest
+	111, // 195: skep.control.v1.Control.ReissueUser:input_type -> skep.control.v1.ReissueUserRequest
+	113, // 196: skep.control.v1.Control.RenewUser:input_type -> skep.control.v1.RenewUserRequest
+	115, // 197: skep.control.v1.Control.FetchUserCertificate:input_type -> skep.control.v1.FetchUserCertificateRequest
+	117, // 198: skep.control.v1.Control.ListManagers:input_type -> skep.control.v1.ListManagersRequest
+	119, // 199: skep.control.v1.Control.CreateToken:input_type -> skep.control.v1.CreateTokenRequest
+	121, // 200: skep.control.v1.Control.ListTokens:input_type -> skep.control.v1.ListTokensRequest
+	123, // 201: skep.control.v1.Control.GetToken:input_type -> skep.control.v1.GetTokenRequest
+	125, // 202: skep.control.v1.Control.RevokeToken:input_type -> skep.control.v1.RevokeTokenRequest
+	127, // 203: skep.control.v1.Control.AcceptNode:input_type -> skep.control.v1.AcceptNodeRequest
+	129, // 204: skep.control.v1.Control.RejectNode:input_type -> skep.control.v1.RejectNodeRequest
+	97,  // 205: skep.control.v1.Control.WatchEvents:input_type -> skep.control.v1.WatchEventsRequest
+	131, // 206: skep.control.v1.Control.GetUnlockKey:input_type -> skep.control.v1.GetUnlockKeyRequest
+	133, // 207: skep.control.v1.Control.RotateUnlockKey:input_type -> skep.control.v1.RotateUnlockKeyRequest
+	135, // 208: skep.control.v1.Control.ReserveUnlockKey:input_type -> skep.control.v1.ReserveUnlockKeyRequest
+	137, // 209: skep.control.v1.Control.ReadAudit:input_type -> skep.control.v1.ReadAuditRequest
+	2,   // 210: skep.control.v1.Control.GetRoot:input_type -> skep.control.v1.GetRootRequest
+	8,   // 211: skep.control.v1.Control.RotateRoot:input_type -> skep.control.v1.RotateRootRequest
+	10,  // 212: skep.control.v1.Control.AbortRootRotation:input_type -> skep.control.v1.AbortRootRotationRequest
+	5,   // 213: skep.control.v1.Control.CondemnNode:input_type -> skep.control.v1.CondemnNodeRequest
+	12,  // 214: skep.control.v1.Control.WatchRoot:input_type -> skep.control.v1.WatchRootRequest
+	209, // 215: skep.control.v1.Control.CreateTeam:input_type -> skep.control.v1.CreateTeamRequest
+	210, // 216: skep.control.v1.Control.UpdateTeam:input_type -> skep.control.v1.UpdateTeamRequest
+	211, // 217: skep.control.v1.Control.ListTeams:input_type -> skep.control.v1.ListTeamsRequest
+	212, // 218: skep.control.v1.Control.GetTeam:input_type -> skep.control.v1.GetTeamRequest
+	213, // 219: skep.control.v1.Control.RemoveTeam:input_type -> skep.control.v1.RemoveTeamRequest
+	214, // 220: skep.control.v1.Control.GetRootChain:input_type -> skep.control.v1.GetRootChainRequest
+	215, // 221: skep.control.v1.Control.GetLogin:input_type -> skep.control.v1.GetLoginRequest
+	216, // 222: skep.control.v1.Control.Login:input_type -> skep.control.v1.LoginRequest
+	217, // 223: skep.control.v1.Control.Logout:input_type -> skep.control.v1.LogoutRequest
+	218, // 224: skep.control.v1.Control.EndLogins:input_type -> skep.control.v1.EndLoginsRequest
+	219, // 225: skep.control.v1.Control.CreateIssuer:input_type -> skep.control.v1.CreateIssuerRequest
+	220, // 226: skep.control.v1.Control.UpdateIssuer:input_type -> skep.control.v1.UpdateIssuerRequest
+	221, // 227: skep.control.v1.Control.ListIssuers:input_type -> skep.control.v1.ListIssuersRequest
+	222, // 228: skep.control.v1.Control.GetIssuer:input_type -> skep.control.v1.GetIssuerRequest
+	223, // 229: skep.control.v1.Control.RemoveIssuer:input_type -> skep.control.v1.RemoveIssuerRequest
+	224, // 230: skep.control.v1.Control.AddLoginRule:input_type -> skep.control.v1.AddLoginRuleRequest
+	225, // 231: skep.control.v1.Control.RemoveLoginRule:input_type -> skep.control.v1.RemoveLoginRuleRequest
+	15,  // 232: skep.control.v1.Control.GetCluster:output_type -> skep.control.v1.GetClusterResponse
+	21,  // 233: skep.control.v1.Control.UpdateCluster:output_type -> skep.control.v1.UpdateClusterResponse
+	19,  // 234: skep.control.v1.Control.RaiseFeatureLevel:output_type -> skep.control.v1.RaiseFeatureLevelResponse
+	23,  // 235: skep.control.v1.Control.GetJoinToken:output_type -> skep.control.v1.GetJoinTokenResponse
+	25,  // 236: skep.control.v1.Control.RotateJoinToken:output_type -> skep.control.v1.RotateJoinTokenResponse
+	31,  // 237: skep.control.v1.Control.ListNodes:output_type -> skep.control.v1.ListNodesResponse
+	35,  // 238: skep.control.v1.Control.GetNode:output_type -> skep.control.v1.GetNodeResponse
+	37,  // 239: skep.control.v1.Control.CheckNodeNetwork:output_type -> skep.control.v1.CheckNodeNetworkResponse
+	39,  // 240: skep.control.v1.Control.UpdateNode:output_type -> skep.control.v1.UpdateNodeResponse
+	41,  // 241: skep.control.v1.Control.PreviewNode:output_type -> skep.control.v1.PreviewNodeResponse
+	46,  // 242: skep.control.v1.Control.ListNodeFailures:output_type -> skep.control.v1.ListNodeFailuresResponse
+	48,  // 243: skep.control.v1.Control.RemoveNode:output_type -> skep.control.v1.RemoveNodeResponse
+	51,  // 244: skep.control.v1.Control.CreateService:output_type -> skep.control.v1.CreateServiceResponse
+	55,  // 245: skep.control.v1.Control.ListServices:output_type -> skep.control.v1.ListServicesResponse
+	57,  // 246: skep.control.v1.Control.GetService:output_type -> skep.control.v1.GetServiceResponse
+	59,  // 247: skep.control.v1.Control.UpdateService:output_type -> skep.control.v1.UpdateServiceResponse
+	43,  // 248: skep.control.v1.Control.PreviewService:output_type -> skep.control.v1.PreviewServiceResponse
+	145, // 249: skep.control.v1.Control.TryChanges:output_type -> skep.control.v1.TryChangesResponse
+	61,  // 250: skep.control.v1.Control.RemoveService:output_type -> skep.control.v1.RemoveServiceResponse
+	226, // 251: skep.control.v1.Control.BalanceServices:output_type -> skep.control.v1.BalanceServicesResponse
+	227, // 252: skep.control.v1.Control.Explain:output_type -> skep.control.v1.ExplainResponse
+	63,  // 253: skep.control.v1.Control.CreateNetwork:output_type -> skep.control.v1.CreateNetworkResponse
+	65,  // 254: skep.control.v1.Control.ListNetworks:output_type -> skep.control.v1.ListNetworksResponse
+	67,  // 255: skep.control.v1.Control.GetNetwork:output_type -> skep.control.v1.GetNetworkResponse
+	69,  // 256: skep.control.v1.Control.RemoveNetwork:output_type -> skep.control.v1.RemoveNetworkResponse
+	71,  // 257: skep.control.v1.Control.CreateSecret:output_type -> skep.control.v1.CreateSecretResponse
+	73,  // 258: skep.control.v1.Control.ListSecrets:output_type -> skep.control.v1.ListSecretsResponse
+	75,  // 259: skep.control.v1.Control.GetSecret:output_type -> skep.control.v1.GetSecretResponse
+	77,  // 260: skep.control.v1.Control.UpdateSecret:output_type -> skep.control.v1.UpdateSecretResponse
+	228, // 261: skep.control.v1.Control.RotateSecret:output_type -> skep.control.v1.RotateSecretResponse
+	79,  // 262: skep.control.v1.Control.RemoveSecret:output_type -> skep.control.v1.RemoveSecretResponse
+	229, // 263: skep.control.v1.Control.CreateVolume:output_type -> skep.control.v1.CreateVolumeResponse
+	33,  // 264: skep.control.v1.Control.ListVolumes:output_type -> skep.control.v1.ListVolumesResponse
+	230, // 265: skep.control.v1.Control.GetVolume:output_type -> skep.control.v1.GetVolumeResponse
+	231, // 266: skep.control.v1.Control.RemoveVolume:output_type -> skep.control.v1.RemoveVolumeResponse
+	232, // 267: skep.control.v1.Control.MoveVolume:output_type -> skep.control.v1.MoveVolumeResponse
+	233, // 268: skep.control.v1.Control.UnpinVolume:output_type -> skep.control.v1.UnpinVolumeResponse
+	81,  // 269: skep.control.v1.Control.CreateConfig:output_type -> skep.control.v1.CreateConfigResponse
+	83,  // 270: skep.control.v1.Control.ListConfigs:output_type -> skep.control.v1.ListConfigsResponse
+	85,  // 271: skep.control.v1.Control.GetConfig:output_type -> skep.control.v1.GetConfigResponse
+	87,  // 272: skep.control.v1.Control.UpdateConfig:output_type -> skep.control.v1.UpdateConfigResponse
+	234, // 273: skep.control.v1.Control.RotateConfig:output_type -> skep.control.v1.RotateConfigResponse
+	89,  // 274: skep.control.v1.Control.RemoveConfig:output_type -> skep.control.v1.RemoveConfigResponse
+	91,  // 275: skep.control.v1.Control.ResolveImage:output_type -> skep.control.v1.ResolveImageResponse
+	235, // 276: skep.control.v1.Control.UpdateImageTrust:output_type -> skep.control.v1.UpdateImageTrustResponse
+	236, // 277: skep.control.v1.Control.CheckImages:output_type -> skep.control.v1.CheckImagesResponse
+	237, // 278: skep.control.v1.Control.RotateServiceCA:output_type -> skep.control.v1.RotateServiceCAResponse
+	238, // 279: skep.control.v1.Control.ListServiceCertificates:output_type -> skep.control.v1.ListServiceCertificatesResponse
+	239, // 280: skep.control.v1.Control.CheckSwarm:output_type -> skep.control.v1.CheckSwarmResponse
+	94,  // 281: skep.control.v1.Control.ListTasks:output_type -> skep.control.v1.ListTasksResponse
+	240, // 282: skep.control.v1.Control.Exec:output_type -> skep.control.v1.ExecResponse
+	241, // 283: skep.control.v1.Control.CopyFrom:output_type -> skep.control.v1.CopyFromResponse
+	242, // 284: skep.control.v1.Control.CopyTo:output_type -> skep.control.v1.CopyToResponse
+	243, // 285: skep.control.v1.Control.LoadImage:output_type -> skep.control.v1.LoadImageResponse
+	244, // 286: skep.control.v1.Control.ReadNodeReport:output_type -> skep.control.v1.ReadNodeReportResponse
+	245, // 287: skep.control.v1.Control.ListProcesses:output_type -> skep.control.v1.ListProcessesResponse
+	246, // 288: skep.control.v1.Control.WatchStats:output_type -> skep.control.v1.WatchStatsResponse
+	96,  // 289: skep.control.v1.Control.WatchService:output_type -> skep.control.v1.WatchServiceResponse
+	247, // 290: skep.control.v1.Control.ReadServiceLogs:output_type -> skep.control.v1.ReadServiceLogsResponse
+	104, // 291: skep.control.v1.Control.CreateUser:output_type -> skep.control.v1.CreateUserResponse
+	106, // 292: skep.control.v1.Control.ListUsers:output_type -> skep.control.v1.ListUsersResponse
+	108, // 293: skep.control.v1.Control.GetUser:output_type -> skep.control.v1.GetUserResponse
+	110, // 294: skep.control.v1.Control.RemoveUser:output_type -> skep.control.v1.RemoveUserResponse
+	112, // 295: skep.control.v1.Control.ReissueUser:output_type -> skep.control.v1.ReissueUserResponse
+	114, // 296: skep.control.v1.Control.RenewUser:output_type -> skep.control.v1.RenewUserResponse
+	116, // 297: skep.control.v1.Control.FetchUserCertificate:output_type -> skep.control.v1.FetchUserCertificateResponse
+	118, // 298: skep.control.v1.Control.ListManagers:output_type -> skep.control.v1.ListManagersResponse
+	120, // 299: skep.control.v1.Control.CreateToken:output_type -> skep.control.v1.CreateTokenResponse
+	122, // 300: skep.control.v1.Control.ListTokens:output_type -> skep.control.v1.ListTokensResponse
+	124, // 301: skep.control.v1.Control.GetToken:output_type -> skep.control.v1.GetTokenResponse
+	126, // 302: skep.control.v1.Control.RevokeToken:output_type -> skep.control.v1.RevokeTokenResponse
+	128, // 303: skep.control.v1.Control.AcceptNode:output_type -> skep.control.v1.AcceptNodeResponse
+	130, // 304: skep.control.v1.Control.RejectNode:output_type -> skep.control.v1.RejectNodeResponse
+	99,  // 305: skep.control.v1.Control.WatchEvents:output_type -> skep.control.v1.WatchEventsResponse
+	132, // 306: skep.control.v1.Control.GetUnlockKey:output_type -> skep.control.v1.GetUnlockKeyResponse
+	134, // 307: skep.control.v1.Control.RotateUnlockKey:output_type -> skep.control.v1.RotateUnlockKeyResponse
+	136, // 308: skep.control.v1.Control.ReserveUnlockKey:output_type -> skep.control.v1.ReserveUnlockKeyResponse
+	139, // 309: skep.control.v1.Control.ReadAudit:output_type -> skep.control.v1.ReadAuditResponse
+	3,   // 310: skep.control.v1.Control.GetRoot:output_type -> skep.control.v1.GetRootResponse
+	9,   // 311: skep.control.v1.Control.RotateRoot:output_type -> skep.control.v1.RotateRootResponse
+	11,  // 312: skep.control.v1.Control.AbortRootRotation:output_type -> skep.control.v1.AbortRootRotationResponse
+	6,   // 313: skep.control.v1.Control.CondemnNode:output_type -> skep.control.v1.CondemnNodeResponse
+	13,  // 314: skep.control.v1.Control.WatchRoot:output_type -> skep.control.v1.WatchRootResponse
+	248, // 315: skep.control.v1.Control.CreateTeam:output_type -> skep.control.v1.CreateTeamResponse
+	249, // 316: skep.control.v1.Control.UpdateTeam:output_type -> skep.control.v1.UpdateTeamResponse
+	250, // 317: skep.control.v1.Control.ListTeams:output_type -> skep.control.v1.ListTeamsResponse
+	251, // 318: skep.control.v1.Control.GetTeam:output_type -> skep.control.v1.GetTeamResponse
+	252, // 319: skep.control.v1.Control.RemoveTeam:output_type -> skep.control.v1.RemoveTeamResponse
+	253, // 320: skep.control.v1.Control.GetRootChain:output_type -> skep.control.v1.GetRootChainResponse
+	254, // 321: skep.control.v1.Control.GetLogin:output_type -> skep.control.v1.GetLoginResponse
+	102, // 322: skep.control.v1.Control.Login:output_type -> skep.control.v1.LoginResponse
+	255, // 323: skep.control.v1.Control.Logout:output_type -> skep.control.v1.LogoutResponse
+	256, // 324: skep.control.v1.Control.EndLogins:output_type -> skep.control.v1.EndLoginsResponse
+	257, // 325: skep.control.v1.Control.CreateIssuer:output_type -> skep.control.v1.CreateIssuerResponse
+	258, // 326: skep.control.v1.Control.UpdateIssuer:output_type -> skep.control.v1.UpdateIssuerResponse
+	259, // 327: skep.control.v1.Control.ListIssuers:output_type -> skep.control.v1.ListIssuersResponse
+	260, // 328: skep.control.v1.Control.GetIssuer:output_type -> skep.control.v1.GetIssuerResponse
+	261, // 329: skep.control.v1.Control.RemoveIssuer:output_type -> skep.control.v1.RemoveIssuerResponse
+	262, // 330: skep.control.v1.Control.AddLoginRule:output_type -> skep.control.v1.AddLoginRuleResponse
+	263, // 331: skep.control.v1.Control.RemoveLoginRule:output_type -> skep.control.v1.RemoveLoginRuleResponse
+	232, // [232:332] is the sub-list for method output_type
+	132, // [132:232] is the sub-list for method input_type
+	132, // [132:132] is the sub-list for extension type_name
+	132, // [132:132] is the sub-list for extension extendee
+	0,   // [0:132] is the sub-list for field type_name
 }
 
 func init() { file_skep_control_v1_control_proto_init() }
@@ -10709,6 +10733,7 @@ func file_skep_control_v1_control_proto_init() {
 	file_skep_control_v1_logs_proto_init()
 	file_skep_control_v1_report_proto_init()
 	file_skep_control_v1_rotation_proto_init()
+	file_skep_control_v1_service_identity_proto_init()
 	file_skep_control_v1_stats_proto_init()
 	file_skep_control_v1_swarm_check_proto_init()
 	file_skep_control_v1_team_proto_init()

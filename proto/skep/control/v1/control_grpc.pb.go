@@ -27,104 +27,106 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Control_GetCluster_FullMethodName           = "/skep.control.v1.Control/GetCluster"
-	Control_UpdateCluster_FullMethodName        = "/skep.control.v1.Control/UpdateCluster"
-	Control_RaiseFeatureLevel_FullMethodName    = "/skep.control.v1.Control/RaiseFeatureLevel"
-	Control_GetJoinToken_FullMethodName         = "/skep.control.v1.Control/GetJoinToken"
-	Control_RotateJoinToken_FullMethodName      = "/skep.control.v1.Control/RotateJoinToken"
-	Control_ListNodes_FullMethodName            = "/skep.control.v1.Control/ListNodes"
-	Control_GetNode_FullMethodName              = "/skep.control.v1.Control/GetNode"
-	Control_CheckNodeNetwork_FullMethodName     = "/skep.control.v1.Control/CheckNodeNetwork"
-	Control_UpdateNode_FullMethodName           = "/skep.control.v1.Control/UpdateNode"
-	Control_PreviewNode_FullMethodName          = "/skep.control.v1.Control/PreviewNode"
-	Control_ListNodeFailures_FullMethodName     = "/skep.control.v1.Control/ListNodeFailures"
-	Control_RemoveNode_FullMethodName           = "/skep.control.v1.Control/RemoveNode"
-	Control_CreateService_FullMethodName        = "/skep.control.v1.Control/CreateService"
-	Control_ListServices_FullMethodName         = "/skep.control.v1.Control/ListServices"
-	Control_GetService_FullMethodName           = "/skep.control.v1.Control/GetService"
-	Control_UpdateService_FullMethodName        = "/skep.control.v1.Control/UpdateService"
-	Control_PreviewService_FullMethodName       = "/skep.control.v1.Control/PreviewService"
-	Control_TryChanges_FullMethodName           = "/skep.control.v1.Control/TryChanges"
-	Control_RemoveService_FullMethodName        = "/skep.control.v1.Control/RemoveService"
-	Control_BalanceServices_FullMethodName      = "/skep.control.v1.Control/BalanceServices"
-	Control_Explain_FullMethodName              = "/skep.control.v1.Control/Explain"
-	Control_CreateNetwork_FullMethodName        = "/skep.control.v1.Control/CreateNetwork"
-	Control_ListNetworks_FullMethodName         = "/skep.control.v1.Control/ListNetworks"
-	Control_GetNetwork_FullMethodName           = "/skep.control.v1.Control/GetNetwork"
-	Control_RemoveNetwork_FullMethodName        = "/skep.control.v1.Control/RemoveNetwork"
-	Control_CreateSecret_FullMethodName         = "/skep.control.v1.Control/CreateSecret"
-	Control_ListSecrets_FullMethodName          = "/skep.control.v1.Control/ListSecrets"
-	Control_GetSecret_FullMethodName            = "/skep.control.v1.Control/GetSecret"
-	Control_UpdateSecret_FullMethodName         = "/skep.control.v1.Control/UpdateSecret"
-	Control_RotateSecret_FullMethodName         = "/skep.control.v1.Control/RotateSecret"
-	Control_RemoveSecret_FullMethodName         = "/skep.control.v1.Control/RemoveSecret"
-	Control_CreateVolume_FullMethodName         = "/skep.control.v1.Control/CreateVolume"
-	Control_ListVolumes_FullMethodName          = "/skep.control.v1.Control/ListVolumes"
-	Control_GetVolume_FullMethodName            = "/skep.control.v1.Control/GetVolume"
-	Control_RemoveVolume_FullMethodName         = "/skep.control.v1.Control/RemoveVolume"
-	Control_MoveVolume_FullMethodName           = "/skep.control.v1.Control/MoveVolume"
-	Control_UnpinVolume_FullMethodName          = "/skep.control.v1.Control/UnpinVolume"
-	Control_CreateConfig_FullMethodName         = "/skep.control.v1.Control/CreateConfig"
-	Control_ListConfigs_FullMethodName          = "/skep.control.v1.Control/ListConfigs"
-	Control_GetConfig_FullMethodName            = "/skep.control.v1.Control/GetConfig"
-	Control_UpdateConfig_FullMethodName         = "/skep.control.v1.Control/UpdateConfig"
-	Control_RotateConfig_FullMethodName         = "/skep.control.v1.Control/RotateConfig"
-	Control_RemoveConfig_FullMethodName         = "/skep.control.v1.Control/RemoveConfig"
-	Control_ResolveImage_FullMethodName         = "/skep.control.v1.Control/ResolveImage"
-	Control_UpdateImageTrust_FullMethodName     = "/skep.control.v1.Control/UpdateImageTrust"
-	Control_CheckImages_FullMethodName          = "/skep.control.v1.Control/CheckImages"
-	Control_CheckSwarm_FullMethodName           = "/skep.control.v1.Control/CheckSwarm"
-	Control_ListTasks_FullMethodName            = "/skep.control.v1.Control/ListTasks"
-	Control_Exec_FullMethodName                 = "/skep.control.v1.Control/Exec"
-	Control_CopyFrom_FullMethodName             = "/skep.control.v1.Control/CopyFrom"
-	Control_CopyTo_FullMethodName               = "/skep.control.v1.Control/CopyTo"
-	Control_LoadImage_FullMethodName            = "/skep.control.v1.Control/LoadImage"
-	Control_ReadNodeReport_FullMethodName       = "/skep.control.v1.Control/ReadNodeReport"
-	Control_ListProcesses_FullMethodName        = "/skep.control.v1.Control/ListProcesses"
-	Control_WatchStats_FullMethodName           = "/skep.control.v1.Control/WatchStats"
-	Control_WatchService_FullMethodName         = "/skep.control.v1.Control/WatchService"
-	Control_ReadServiceLogs_FullMethodName      = "/skep.control.v1.Control/ReadServiceLogs"
-	Control_CreateUser_FullMethodName           = "/skep.control.v1.Control/CreateUser"
-	Control_ListUsers_FullMethodName            = "/skep.control.v1.Control/ListUsers"
-	Control_GetUser_FullMethodName              = "/skep.control.v1.Control/GetUser"
-	Control_RemoveUser_FullMethodName           = "/skep.control.v1.Control/RemoveUser"
-	Control_ReissueUser_FullMethodName          = "/skep.control.v1.Control/ReissueUser"
-	Control_RenewUser_FullMethodName            = "/skep.control.v1.Control/RenewUser"
-	Control_FetchUserCertificate_FullMethodName = "/skep.control.v1.Control/FetchUserCertificate"
-	Control_ListManagers_FullMethodName         = "/skep.control.v1.Control/ListManagers"
-	Control_CreateToken_FullMethodName          = "/skep.control.v1.Control/CreateToken"
-	Control_ListTokens_FullMethodName           = "/skep.control.v1.Control/ListTokens"
-	Control_GetToken_FullMethodName             = "/skep.control.v1.Control/GetToken"
-	Control_RevokeToken_FullMethodName          = "/skep.control.v1.Control/RevokeToken"
-	Control_AcceptNode_FullMethodName           = "/skep.control.v1.Control/AcceptNode"
-	Control_RejectNode_FullMethodName           = "/skep.control.v1.Control/RejectNode"
-	Control_WatchEvents_FullMethodName          = "/skep.control.v1.Control/WatchEvents"
-	Control_GetUnlockKey_FullMethodName         = "/skep.control.v1.Control/GetUnlockKey"
-	Control_RotateUnlockKey_FullMethodName      = "/skep.control.v1.Control/RotateUnlockKey"
-	Control_ReserveUnlockKey_FullMethodName     = "/skep.control.v1.Control/ReserveUnlockKey"
-	Control_ReadAudit_FullMethodName            = "/skep.control.v1.Control/ReadAudit"
-	Control_GetRoot_FullMethodName              = "/skep.control.v1.Control/GetRoot"
-	Control_RotateRoot_FullMethodName           = "/skep.control.v1.Control/RotateRoot"
-	Control_AbortRootRotation_FullMethodName    = "/skep.control.v1.Control/AbortRootRotation"
-	Control_CondemnNode_FullMethodName          = "/skep.control.v1.Control/CondemnNode"
-	Control_WatchRoot_FullMethodName            = "/skep.control.v1.Control/WatchRoot"
-	Control_CreateTeam_FullMethodName           = "/skep.control.v1.Control/CreateTeam"
-	Control_UpdateTeam_FullMethodName           = "/skep.control.v1.Control/UpdateTeam"
-	Control_ListTeams_FullMethodName            = "/skep.control.v1.Control/ListTeams"
-	Control_GetTeam_FullMethodName              = "/skep.control.v1.Control/GetTeam"
-	Control_RemoveTeam_FullMethodName           = "/skep.control.v1.Control/RemoveTeam"
-	Control_GetRootChain_FullMethodName         = "/skep.control.v1.Control/GetRootChain"
-	Control_GetLogin_FullMethodName             = "/skep.control.v1.Control/GetLogin"
-	Control_Login_FullMethodName                = "/skep.control.v1.Control/Login"
-	Control_Logout_FullMethodName               = "/skep.control.v1.Control/Logout"
-	Control_EndLogins_FullMethodName            = "/skep.control.v1.Control/EndLogins"
-	Control_CreateIssuer_FullMethodName         = "/skep.control.v1.Control/CreateIssuer"
-	Control_UpdateIssuer_FullMethodName         = "/skep.control.v1.Control/UpdateIssuer"
-	Control_ListIssuers_FullMethodName          = "/skep.control.v1.Control/ListIssuers"
-	Control_GetIssuer_FullMethodName            = "/skep.control.v1.Control/GetIssuer"
-	Control_RemoveIssuer_FullMethodName         = "/skep.control.v1.Control/RemoveIssuer"
-	Control_AddLoginRule_FullMethodName         = "/skep.control.v1.Control/AddLoginRule"
-	Control_RemoveLoginRule_FullMethodName      = "/skep.control.v1.Control/RemoveLoginRule"
+	Control_GetCluster_FullMethodName              = "/skep.control.v1.Control/GetCluster"
+	Control_UpdateCluster_FullMethodName           = "/skep.control.v1.Control/UpdateCluster"
+	Control_RaiseFeatureLevel_FullMethodName       = "/skep.control.v1.Control/RaiseFeatureLevel"
+	Control_GetJoinToken_FullMethodName            = "/skep.control.v1.Control/GetJoinToken"
+	Control_RotateJoinToken_FullMethodName         = "/skep.control.v1.Control/RotateJoinToken"
+	Control_ListNodes_FullMethodName               = "/skep.control.v1.Control/ListNodes"
+	Control_GetNode_FullMethodName                 = "/skep.control.v1.Control/GetNode"
+	Control_CheckNodeNetwork_FullMethodName        = "/skep.control.v1.Control/CheckNodeNetwork"
+	Control_UpdateNode_FullMethodName              = "/skep.control.v1.Control/UpdateNode"
+	Control_PreviewNode_FullMethodName             = "/skep.control.v1.Control/PreviewNode"
+	Control_ListNodeFailures_FullMethodName        = "/skep.control.v1.Control/ListNodeFailures"
+	Control_RemoveNode_FullMethodName              = "/skep.control.v1.Control/RemoveNode"
+	Control_CreateService_FullMethodName           = "/skep.control.v1.Control/CreateService"
+	Control_ListServices_FullMethodName            = "/skep.control.v1.Control/ListServices"
+	Control_GetService_FullMethodName              = "/skep.control.v1.Control/GetService"
+	Control_UpdateService_FullMethodName           = "/skep.control.v1.Control/UpdateService"
+	Control_PreviewService_FullMethodName          = "/skep.control.v1.Control/PreviewService"
+	Control_TryChanges_FullMethodName              = "/skep.control.v1.Control/TryChanges"
+	Control_RemoveService_FullMethodName           = "/skep.control.v1.Control/RemoveService"
+	Control_BalanceServices_FullMethodName         = "/skep.control.v1.Control/BalanceServices"
+	Control_Explain_FullMethodName                 = "/skep.control.v1.Control/Explain"
+	Control_CreateNetwork_FullMethodName           = "/skep.control.v1.Control/CreateNetwork"
+	Control_ListNetworks_FullMethodName            = "/skep.control.v1.Control/ListNetworks"
+	Control_GetNetwork_FullMethodName              = "/skep.control.v1.Control/GetNetwork"
+	Control_RemoveNetwork_FullMethodName           = "/skep.control.v1.Control/RemoveNetwork"
+	Control_CreateSecret_FullMethodName            = "/skep.control.v1.Control/CreateSecret"
+	Control_ListSecrets_FullMethodName             = "/skep.control.v1.Control/ListSecrets"
+	Control_GetSecret_FullMethodName               = "/skep.control.v1.Control/GetSecret"
+	Control_UpdateSecret_FullMethodName            = "/skep.control.v1.Control/UpdateSecret"
+	Control_RotateSecret_FullMethodName            = "/skep.control.v1.Control/RotateSecret"
+	Control_RemoveSecret_FullMethodName            = "/skep.control.v1.Control/RemoveSecret"
+	Control_CreateVolume_FullMethodName            = "/skep.control.v1.Control/CreateVolume"
+	Control_ListVolumes_FullMethodName             = "/skep.control.v1.Control/ListVolumes"
+	Control_GetVolume_FullMethodName               = "/skep.control.v1.Control/GetVolume"
+	Control_RemoveVolume_FullMethodName            = "/skep.control.v1.Control/RemoveVolume"
+	Control_MoveVolume_FullMethodName              = "/skep.control.v1.Control/MoveVolume"
+	Control_UnpinVolume_FullMethodName             = "/skep.control.v1.Control/UnpinVolume"
+	Control_CreateConfig_FullMethodName            = "/skep.control.v1.Control/CreateConfig"
+	Control_ListConfigs_FullMethodName             = "/skep.control.v1.Control/ListConfigs"
+	Control_GetConfig_FullMethodName               = "/skep.control.v1.Control/GetConfig"
+	Control_UpdateConfig_FullMethodName            = "/skep.control.v1.Control/UpdateConfig"
+	Control_RotateConfig_FullMethodName            = "/skep.control.v1.Control/RotateConfig"
+	Control_RemoveConfig_FullMethodName            = "/skep.control.v1.Control/RemoveConfig"
+	Control_ResolveImage_FullMethodName            = "/skep.control.v1.Control/ResolveImage"
+	Control_UpdateImageTrust_FullMethodName        = "/skep.control.v1.Control/UpdateImageTrust"
+	Control_CheckImages_FullMethodName             = "/skep.control.v1.Control/CheckImages"
+	Control_RotateServiceCA_FullMethodName         = "/skep.control.v1.Control/RotateServiceCA"
+	Control_ListServiceCertificates_FullMethodName = "/skep.control.v1.Control/ListServiceCertificates"
+	Control_CheckSwarm_FullMethodName              = "/skep.control.v1.Control/CheckSwarm"
+	Control_ListTasks_FullMethodName               = "/skep.control.v1.Control/ListTasks"
+	Control_Exec_FullMethodName                    = "/skep.control.v1.Control/Exec"
+	Control_CopyFrom_FullMethodName                = "/skep.control.v1.Control/CopyFrom"
+	Control_CopyTo_FullMethodName                  = "/skep.control.v1.Control/CopyTo"
+	Control_LoadImage_FullMethodName               = "/skep.control.v1.Control/LoadImage"
+	Control_ReadNodeReport_FullMethodName          = "/skep.control.v1.Control/ReadNodeReport"
+	Control_ListProcesses_FullMethodName           = "/skep.control.v1.Control/ListProcesses"
+	Control_WatchStats_FullMethodName              = "/skep.control.v1.Control/WatchStats"
+	Control_WatchService_FullMethodName            = "/skep.control.v1.Control/WatchService"
+	Control_ReadServiceLogs_FullMethodName         = "/skep.control.v1.Control/ReadServiceLogs"
+	Control_CreateUser_FullMethodName              = "/skep.control.v1.Control/CreateUser"
+	Control_ListUsers_FullMethodName               = "/skep.control.v1.Control/ListUsers"
+	Control_GetUser_FullMethodName                 = "/skep.control.v1.Control/GetUser"
+	Control_RemoveUser_FullMethodName              = "/skep.control.v1.Control/RemoveUser"
+	Control_ReissueUser_FullMethodName             = "/skep.control.v1.Control/ReissueUser"
+	Control_RenewUser_FullMethodName               = "/skep.control.v1.Control/RenewUser"
+	Control_FetchUserCertificate_FullMethodName    = "/skep.control.v1.Control/FetchUserCertificate"
+	Control_ListManagers_FullMethodName            = "/skep.control.v1.Control/ListManagers"
+	Control_CreateToken_FullMethodName             = "/skep.control.v1.Control/CreateToken"
+	Control_ListTokens_FullMethodName              = "/skep.control.v1.Control/ListTokens"
+	Control_GetToken_FullMethodName                = "/skep.control.v1.Control/GetToken"
+	Control_RevokeToken_FullMethodName             = "/skep.control.v1.Control/RevokeToken"
+	Control_AcceptNode_FullMethodName              = "/skep.control.v1.Control/AcceptNode"
+	Control_RejectNode_FullMethodName              = "/skep.control.v1.Control/RejectNode"
+	Control_WatchEvents_FullMethodName             = "/skep.control.v1.Control/WatchEvents"
+	Control_GetUnlockKey_FullMethodName            = "/skep.control.v1.Control/GetUnlockKey"
+	Control_RotateUnlockKey_FullMethodName         = "/skep.control.v1.Control/RotateUnlockKey"
+	Control_ReserveUnlockKey_FullMethodName        = "/skep.control.v1.Control/ReserveUnlockKey"
+	Control_ReadAudit_FullMethodName               = "/skep.control.v1.Control/ReadAudit"
+	Control_GetRoot_FullMethodName                 = "/skep.control.v1.Control/GetRoot"
+	Control_RotateRoot_FullMethodName              = "/skep.control.v1.Control/RotateRoot"
+	Control_AbortRootRotation_FullMethodName       = "/skep.control.v1.Control/AbortRootRotation"
+	Control_CondemnNode_FullMethodName             = "/skep.control.v1.Control/CondemnNode"
+	Control_WatchRoot_FullMethodName               = "/skep.control.v1.Control/WatchRoot"
+	Control_CreateTeam_FullMethodName              = "/skep.control.v1.Control/CreateTeam"
+	Control_UpdateTeam_FullMethodName              = "/skep.control.v1.Control/UpdateTeam"
+	Control_ListTeams_FullMethodName               = "/skep.control.v1.Control/ListTeams"
+	Control_GetTeam_FullMethodName                 = "/skep.control.v1.Control/GetTeam"
+	Control_RemoveTeam_FullMethodName              = "/skep.control.v1.Control/RemoveTeam"
+	Control_GetRootChain_FullMethodName            = "/skep.control.v1.Control/GetRootChain"
+	Control_GetLogin_FullMethodName                = "/skep.control.v1.Control/GetLogin"
+	Control_Login_FullMethodName                   = "/skep.control.v1.Control/Login"
+	Control_Logout_FullMethodName                  = "/skep.control.v1.Control/Logout"
+	Control_EndLogins_FullMethodName               = "/skep.control.v1.Control/EndLogins"
+	Control_CreateIssuer_FullMethodName            = "/skep.control.v1.Control/CreateIssuer"
+	Control_UpdateIssuer_FullMethodName            = "/skep.control.v1.Control/UpdateIssuer"
+	Control_ListIssuers_FullMethodName             = "/skep.control.v1.Control/ListIssuers"
+	Control_GetIssuer_FullMethodName               = "/skep.control.v1.Control/GetIssuer"
+	Control_RemoveIssuer_FullMethodName            = "/skep.control.v1.Control/RemoveIssuer"
+	Control_AddLoginRule_FullMethodName            = "/skep.control.v1.Control/AddLoginRule"
+	Control_RemoveLoginRule_FullMethodName         = "/skep.control.v1.Control/RemoveLoginRule"
 )
 
 // ControlClient is the client API for Control service.
@@ -217,6 +219,10 @@ type ControlClient interface {
 	UpdateImageTrust(ctx context.Context, in *UpdateImageTrustRequest, opts ...grpc.CallOption) (*UpdateImageTrustResponse, error)
 	// Asks the registries for the signatures of images, and compares them with the rules.
 	CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (*CheckImagesResponse, error)
+	// Replaces the keys that sign for services, or creates the first ones.
+	RotateServiceCA(ctx context.Context, in *RotateServiceCARequest, opts ...grpc.CallOption) (*RotateServiceCAResponse, error)
+	// Asks the nodes for the certificates of their tasks.
+	ListServiceCertificates(ctx context.Context, in *ListServiceCertificatesRequest, opts ...grpc.CallOption) (*ListServiceCertificatesResponse, error)
 	// Returns where the swarm is weaker than it could be.
 	CheckSwarm(ctx context.Context, in *CheckSwarmRequest, opts ...grpc.CallOption) (*CheckSwarmResponse, error)
 	ListTasks(ctx context.Context, in *ListTasksRequest, opts ...grpc.CallOption) (*ListTasksResponse, error)
@@ -782,6 +788,26 @@ func (c *controlClient) CheckImages(ctx context.Context, in *CheckImagesRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CheckImagesResponse)
 	err := c.cc.Invoke(ctx, Control_CheckImages_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) RotateServiceCA(ctx context.Context, in *RotateServiceCARequest, opts ...grpc.CallOption) (*RotateServiceCAResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RotateServiceCAResponse)
+	err := c.cc.Invoke(ctx, Control_RotateServiceCA_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *controlClient) ListServiceCertificates(ctx context.Context, in *ListServiceCertificatesRequest, opts ...grpc.CallOption) (*ListServiceCertificatesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListServiceCertificatesResponse)
+	err := c.cc.Invoke(ctx, Control_ListServiceCertificates_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -1479,6 +1505,10 @@ type ControlServer interface {
 	UpdateImageTrust(context.Context, *UpdateImageTrustRequest) (*UpdateImageTrustResponse, error)
 	// Asks the registries for the signatures of images, and compares them with the rules.
 	CheckImages(context.Context, *CheckImagesRequest) (*CheckImagesResponse, error)
+	// Replaces the keys that sign for services, or creates the first ones.
+	RotateServiceCA(context.Context, *RotateServiceCARequest) (*RotateServiceCAResponse, error)
+	// Asks the nodes for the certificates of their tasks.
+	ListServiceCertificates(context.Context, *ListServiceCertificatesRequest) (*ListServiceCertificatesResponse, error)
 	// Returns where the swarm is weaker than it could be.
 	CheckSwarm(context.Context, *CheckSwarmRequest) (*CheckSwarmResponse, error)
 	ListTasks(context.Context, *ListTasksRequest) (*ListTasksResponse, error)
@@ -1727,6 +1757,12 @@ func (UnimplementedControlServer) UpdateImageTrust(context.Context, *UpdateImage
 }
 func (UnimplementedControlServer) CheckImages(context.Context, *CheckImagesRequest) (*CheckImagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckImages not implemented")
+}
+func (UnimplementedControlServer) RotateServiceCA(context.Context, *RotateServiceCARequest) (*RotateServiceCAResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RotateServiceCA not implemented")
+}
+func (UnimplementedControlServer) ListServiceCertificates(context.Context, *ListServiceCertificatesRequest) (*ListServiceCertificatesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListServiceCertificates not implemented")
 }
 func (UnimplementedControlServer) CheckSwarm(context.Context, *CheckSwarmRequest) (*CheckSwarmResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckSwarm not implemented")
@@ -2729,6 +2765,42 @@ func _Control_CheckImages_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ControlServer).CheckImages(ctx, req.(*CheckImagesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_RotateServiceCA_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RotateServiceCARequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).RotateServiceCA(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_RotateServiceCA_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).RotateServiceCA(ctx, req.(*RotateServiceCARequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Control_ListServiceCertificates_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListServiceCertificatesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ControlServer).ListServiceCertificates(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Control_ListServiceCertificates_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ControlServer).ListServiceCertificates(ctx, req.(*ListServiceCertificatesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -3770,6 +3842,14 @@ var Control_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CheckImages",
 			Handler:    _Control_CheckImages_Handler,
+		},
+		{
+			MethodName: "RotateServiceCA",
+			Handler:    _Control_RotateServiceCA_Handler,
+		},
+		{
+			MethodName: "ListServiceCertificates",
+			Handler:    _Control_ListServiceCertificates_Handler,
 		},
 		{
 			MethodName: "CheckSwarm",
