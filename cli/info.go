@@ -15,6 +15,7 @@ import (
 	"github.com/skep-project/skep/internal/clusterspec"
 	"github.com/skep-project/skep/internal/containerspec"
 	"github.com/skep-project/skep/internal/featurelevel"
+	"github.com/skep-project/skep/internal/identityspec"
 	"github.com/skep-project/skep/internal/imagetrust"
 	"github.com/skep-project/skep/internal/rpc"
 	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
@@ -199,6 +200,8 @@ type clusterInfo struct {
 	ContainerDefaults uint32 `json:",omitempty"`
 	// ImageTrust is "warn" or "enforce" if the swarm has rules for images.
 	ImageTrust string `json:",omitempty"`
+	// TrustDomain is that of the services with an identity. It is empty below feature level 4.
+	TrustDomain string `json:",omitempty"`
 	// DefaultUserns is "private" if new services get private users.
 	DefaultUserns string `json:",omitempty"`
 	// The network settings are empty below feature level 2. DataPathEncryption is on or off,
@@ -285,6 +288,9 @@ func (s *swarmInfo) setCluster(g *controlv1.GetClusterResponse, now time.Time) {
 	}
 	if trust := g.GetCluster().GetImageTrust(); len(trust.GetRules()) > 0 {
 		s.Cluster.ImageTrust = imagetrust.Mode(trust)
+	}
+	if featurelevel.OfCluster(g.GetCluster()) >= featurelevel.Fourth {
+		s.Cluster.TrustDomain = identityspec.TrustDomain(g.GetCluster())
 	}
 	if mode := g.GetCluster().GetSpec().GetDefaultUserns(); mode == modelv1.Userns_USERNS_PRIVATE {
 		s.Cluster.DefaultUserns = containerspec.UsernsName(mode)

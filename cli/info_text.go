@@ -119,6 +119,7 @@ func (s swarmInfo) clusterText(b *strings.Builder, field func(depth int, name st
 	}
 	field(1, "Default Userns", c.DefaultUserns)
 	field(1, "Image Trust", c.ImageTrust)
+	field(1, "Trust Domain", c.TrustDomain)
 	if c.SubnetSize > 0 {
 		field(1, "Default Network", c.DefaultNetwork)
 		field(1, "Default Address Pool", strings.Join(c.DefaultAddrPool, " "))

@@ -33,3 +33,13 @@ func TestAnUpdateKeepsThePreparationAndAGrowingDelay(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUpdateKeepsTheIdentity(t *testing.T) {
+	t.Parallel()
+	v := &controlv1.ServiceView{Template: &modelv1.TaskTemplate{Identity: &modelv1.ServiceIdentity{Signal: "HUP"}}, Service: &modelv1.Service{Spec: &modelv1.ServiceSpec{Name: "web"}}}
+	sent := storedSpec(v, v.GetTemplate(), false)
+	sent.TaskTemplate.ContainerSpec.Image = "web:2"
+	if got := updateWith(t, v, sent).GetTemplate(); got.GetIdentity().GetSignal() != "HUP" || got.GetContainer().GetImage() != "web:2" {
+		t.Errorf("got %v, want the new image with the same identity", got)
+	}
+}

@@ -77,5 +77,8 @@ func keysText(v *controlv1.IssuerView, now time.Time) string {
 	if v.GetKeysGiven() {
 		return "given"
 	}
+	if v.GetIssuer().GetFetched() == nil {
+		return "of this swarm"
+	}
 	return "fetched " + formatter.FormatDuration(max(0, now.Sub(time.Unix(0, v.GetIssuer().GetFetched().GetAt())))) + " ago"
 }

@@ -58,6 +58,7 @@ func pretty(io *iostreams.Streams, v *controlv1.ServiceView) *formatter.Details 
 	prettyContainer(d, tpl)
 	d.Block("Configs", func(det *formatter.Details) { prettyFiles(det, tpl.GetConfigs()) })
 	d.Block("Secrets", func(det *formatter.Details) { prettyFiles(det, tpl.GetSecrets()) })
+	d.Block("Identity", func(det *formatter.Details) { prettyIdentity(det, v) })
 	d.Block("Log Driver", func(det *formatter.Details) { prettyLogDriver(det, tpl.GetLogDriver()) })
 	d.Block("Resources", func(det *formatter.Details) { prettyResources(det, tpl) })
 	if names := networkNames(v); len(names) > 0 {

@@ -25,7 +25,8 @@ type object struct {
 	Revision      revision
 	Removing      bool `json:",omitempty"`
 	// ImageTrust is absent if the swarm has no rules for images.
-	ImageTrust *imageTrust `json:",omitempty"`
+	ImageTrust *imageTrust    `json:",omitempty"`
+	Identity   *identityNames `json:",omitempty"`
 }
 
 type imageTrust struct {
@@ -50,6 +51,9 @@ func (o object) WithEmptyParts() any {
 	}
 	if o.ImageTrust == nil {
 		o.ImageTrust = &imageTrust{}
+	}
+	if o.Identity == nil {
+		o.Identity = &identityNames{}
 	}
 	if o.PreviousSpec == nil {
 		o.PreviousSpec = &previousSpec{}
@@ -99,6 +103,7 @@ type taskTemplate struct {
 	Placement     placement
 	Networks      []networkAttachment `json:",omitempty"`
 	LogDriver     *logDriver          `json:",omitempty"`
+	Identity      *identityOptions    `json:",omitempty"`
 	ForceUpdate   uint64
 	Runtime       string
 }
@@ -175,6 +180,7 @@ func newObject(v *controlv1.ServiceView) object {
 		Revision:      revision{svc.GetCurrent(), svc.GetPrevious(), svc.GetTarget()},
 		Removing:      svc.GetRemoving(),
 		ImageTrust:    newImageTrust(v),
+		Identity:      newIdentityNames(v.GetIdentity()),
 	}
 	if v.GetPreviousTemplate() != nil {
 		o.PreviousSpec = &previousSpec{newTemplate(svc.GetSpec(), v.GetPreviousTemplate())}
@@ -216,6 +222,7 @@ func newTemplate(s *modelv1.ServiceSpec, t *modelv1.TaskTemplate) taskTemplate {
 		Placement:     placement{Constraints: t.GetPlacement().GetConstraints(), MaxReplicas: t.GetPlacement().GetMaxReplicasPerNode()},
 		Networks:      newNetworks(t),
 		LogDriver:     newLogDriver(t.GetLogDriver()),
+		Identity:      newIdentityOptions(t.GetIdentity()),
 		ForceUpdate:   t.GetForce(),
 		Runtime:       "container",
 	}

@@ -33,6 +33,7 @@ func CreateFlags() []cli.Flag {
 		list("ulimit", "set the resource limit `NAME=SOFT[:HARD]` for the container's processes"),
 		list("device", "give the containers a device that their node offers: `PATH[:PATH[:rwm]]`, or the name of a CDI device, such as nvidia.com/gpu=all"),
 		list("generic-resource", "reserve an amount of a resource that operators define for their nodes: `KIND=NUMBER`"),
+		list("identity-token", "keep a token of the service in /run/identity/tokens/NAME: `name=NAME,audience=AUDIENCE`"),
 	}, unsupportedFlags())
 }
 
@@ -66,6 +67,7 @@ func UpdateFlags() []cli.Flag {
 		{"ulimit", "add or change the resource limit `NAME=SOFT[:HARD]`", "remove the resource limit `NAME`"},
 		{"device", "add or change the device `PATH[:PATH[:rwm]]`, or a CDI device", "remove the device `PATH` of the node, or a CDI device"},
 		{"generic-resource", "add or change the reservation `KIND=NUMBER`", "remove the reservation of `KIND`"},
+		{"identity-token", "add or change the token `name=NAME,audience=AUDIENCE` in /run/identity/tokens", "remove the token `NAME`"},
 	} {
 		flags = append(flags, list(pair.name+"-add", pair.add), list(pair.name+"-rm", pair.rm))
 	}
@@ -122,7 +124,7 @@ func commonFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "no-resolve-image", Usage: "store the image as typed, without the digest that its tag has now"},
 		&cli.BoolFlag{Name: "with-registry-auth", Usage: "send the credentials for the image's registry from the Docker configuration"},
 	}
-	return slices.Concat(flags, jobFlags(), healthFlags(), policyFlags("update", "pause, continue or rollback", "monitored"), policyFlags("rollback", "pause or continue", "running"))
+	return slices.Concat(flags, jobFlags(), healthFlags(), identityFlags(), policyFlags("update", "pause, continue or rollback", "monitored"), policyFlags("rollback", "pause or continue", "running"))
 }
 
 func policyFlags(prefix, actions, wait string) []cli.Flag {

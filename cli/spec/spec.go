@@ -79,6 +79,7 @@ func Create(f Flags, host Host, words []string) (*modelv1.ServiceSpec, *modelv1.
 	tpl.Secrets, tpl.Configs = parseEach(p, "secret", ParseFile), parseEach(p, "config", ParseFile)
 	parseEach(p, "network", ParseNetwork) // only for the faults; Networks returns the values
 	p.setPorts("publish", svc, tpl, p.newPorts("publish", nil))
+	p.identity(tpl, "identity-token")
 	p.common(svc, tpl)
 	return svc, tpl, p.err(svc, tpl)
 }
@@ -114,6 +115,8 @@ func Update(f Flags, host Host, svc *modelv1.ServiceSpec, tpl *modelv1.TaskTempl
 		tpl.Force++
 	}
 	p.updateLists(svc, tpl)
+	p.removeTokens(tpl.GetIdentity())
+	p.identity(tpl, "identity-token-add")
 	parseEach(p, "network-add", ParseNetwork) // only for the faults; Networks returns the values
 	p.common(svc, tpl)
 	if err := p.err(svc, tpl); err != nil {

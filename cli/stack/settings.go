@@ -26,6 +26,9 @@ const hidden = "-"
 // noNewPrivileges is the name of the security option.
 const noNewPrivileges = "security_opt.no-new-privileges"
 
+// identity is the name of the identity, which is a setting also without options.
+const identity = "x-skep.identity"
+
 // names maps fields to their names in a stack file, where these differ. An empty name adds no level.
 var names = map[protoreflect.FullName]string{
 	"skep.model.v1.ServiceSpec.name":           hidden,
@@ -46,6 +49,7 @@ var names = map[protoreflect.FullName]string{
 	"skep.model.v1.TaskTemplate.networks":      hidden, // see networkSettings
 	"skep.model.v1.TaskTemplate.host_ports":    "ports.host",
 	"skep.model.v1.TaskTemplate.log_driver":    "logging",
+	"skep.model.v1.TaskTemplate.identity":      identity,
 	"skep.model.v1.ContainerSpec.command":      "entrypoint",
 	"skep.model.v1.ContainerSpec.args":         "command",
 	"skep.model.v1.ContainerSpec.env":          "environment",
@@ -108,6 +112,9 @@ func (s settings) add(at string, m protoreflect.Message) {
 			s.addList(path, f, v.List())
 		case f.Message() != nil:
 			s.add(path, v.Message())
+			if path == identity {
+				s[path] = "true"
+			}
 		default:
 			s[path] = valueText(f, v)
 		}
@@ -164,6 +171,8 @@ func itemName(m proto.Message) string {
 		return m.GetName() + ":" + m.GetTarget()
 	case *modelv1.Ulimit:
 		return m.GetName()
+	case *modelv1.IdentityToken:
+		return m.GetName()
 	case *modelv1.Device:
 		return m.GetSource()
 	}
@@ -185,7 +194,7 @@ func (s settings) String() string {
 }
 
 // durations lists the fields with nanoseconds.
-var durations = []protoreflect.Name{"delay", "max_delay", "monitor", "window", "interval", "timeout", "start_period", "start_interval", "stop_grace_period", "deadline"}
+var durations = []protoreflect.Name{"delay", "max_delay", "monitor", "window", "interval", "timeout", "start_period", "start_interval", "stop_grace_period", "deadline", "expiry"}
 
 // valueText formats a value as people write it in a stack file. It does not round, because settings with the
 // same text are equal.

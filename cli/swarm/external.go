@@ -61,7 +61,9 @@ func parseExternal(text string) (*modelv1.ExternalCA, error) {
 		case "url":
 			out.Url, err = strings.TrimSuffix(value, "/"), ca.CheckExternalURL(strings.TrimSuffix(value, "/"))
 		case "cacert":
-			out.Trust, err = readCertificates(value)
+			if out.Trust, err = readCertificates(value); err != nil {
+				err = fmt.Errorf("cacert: %w", err)
+			}
 		case "authkey":
 			out.AuthKey, err = readAuthKey(value)
 		case "label":
@@ -83,17 +85,17 @@ func parseExternal(text string) (*modelv1.ExternalCA, error) {
 func readCertificates(path string) (out [][]byte, err error) {
 	text, err := textfile.Read(path, maxPEM)
 	if err != nil {
-		return nil, fmt.Errorf("cacert: %w", err)
+		return nil, err
 	}
 	for {
 		block, rest := pem.Decode(text)
 		switch {
 		case block == nil && len(out) == 0:
-			return nil, fmt.Errorf("cacert=%s: no certificate in PEM format", path)
+			return nil, fmt.Errorf("%s: no certificate in PEM format", path)
 		case block == nil:
 			return out, nil
 		case block.Type != "CERTIFICATE":
-			return nil, fmt.Errorf("cacert=%s: want certificates, got a PEM block of type %q", path, block.Type)
+			return nil, fmt.Errorf("%s: want certificates, got a PEM block of type %q", path, block.Type)
 		}
 		out, text = append(out, block.Bytes), rest
 	}

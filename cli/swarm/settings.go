@@ -119,6 +119,10 @@ var settings = []setting{
 		s.DefaultUserns = containerspec.UsernsModes[text]
 		return want(s.GetDefaultUserns() != modelv1.Userns_USERNS_UNSPECIFIED, "host or private")
 	}},
+	{"trust-domain", "give services with --identity the SPIFFE ID spiffe://`DOMAIN`/service/NAME; it cannot change while a service has one", "CLUSTERID.skep", setTrustDomain},
+	{"service-cert-expiry", "let the certificates of services expire after `TIME`, at least 1m", "1h", setServiceCertExpiry},
+	{"service-cert-reserve", "let nodes keep a second certificate for each task, valid for `TIME`, for a time without managers (off: none)", "24h", setServiceCertReserve},
+	{"token-issuer", "name `URL` as the issuer in the tokens of services", "https://DOMAIN", setTokenIssuer},
 	{"task-history-limit", "keep `NUMBER` tasks for each slot (negative: all)", "5", func(s *modelv1.ClusterSpec, text string) (err error) {
 		s.TaskHistory, err = strconv.ParseInt(text, 10, 32)
 		return want(err == nil && s.GetTaskHistory() != 0, "a whole number from 1 up, or a negative one for all")

@@ -23,7 +23,7 @@ func Command(s *iostreams.Streams) *cli.Command {
 	return &cli.Command{
 		Name:        "swarm",
 		Usage:       "create, join, configure, leave, back up and restore a swarm",
-		Subcommands: []*cli.Command{rootCA(s), check(s), initialise(s), join(s), joinToken(s), leave(s), rotate(s), token.Command(s), update(s), unlock(s), unlockKey(s), backupCommand(s), restore(s)},
+		Subcommands: []*cli.Command{rootCA(s), check(s), initialise(s), join(s), joinToken(s), leave(s), rotate(s), serviceCA(s), token.Command(s), update(s), unlock(s), unlockKey(s), backupCommand(s), restore(s)},
 	}
 }
 

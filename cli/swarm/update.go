@@ -133,6 +133,9 @@ func checkSettingsLevel(ctx context.Context, c *cli.Context, api *conn.Conn, old
 	if old.GetDefaultUserns() != spec.GetDefaultUserns() {
 		return conn.NeedFeatureLevel(ctx, api, "--default-userns", featurelevel.Fourth)
 	}
+	if !proto.Equal(old.GetServiceCerts(), spec.GetServiceCerts()) {
+		return conn.NeedFeatureLevel(ctx, api, "a setting for the certificates of services", featurelevel.Fourth)
+	}
 	if old.GetRootRotation() != spec.GetRootRotation() {
 		return conn.NeedFeatureLevel(ctx, api, "--root-rotation", featurelevel.Fourth)
 	}

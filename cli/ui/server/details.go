@@ -28,6 +28,12 @@ func serviceDetails(ctx context.Context, api controlv1.ControlClient, req view.R
 	}
 	var asking sync.WaitGroup
 	asking.Go(func() { d.Findings = explain(ctx, api, s.ID()) })
+	if s.GetIdentity() != nil {
+		asking.Go(func() {
+			resp, _ := api.ListServiceCertificates(ctx, &controlv1.ListServiceCertificatesRequest{Ref: s.ID()})
+			d.Certificates = resp.GetCertificates()
+		})
+	}
 	if failing := s.In(state.Failing); len(failing) > 0 {
 		slot := failing[max(0, slices.IndexFunc(failing, isFirstFinding))]
 		reader := logs.NewReader([]string{formatter.ID(slot.Failure.GetTask().GetId())}, logs.Query{}, 0, lastOutputLines)

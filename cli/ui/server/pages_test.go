@@ -154,6 +154,22 @@ func TestCommandsSelectTheSwarmOfThePage(t *testing.T) {
 	})
 }
 
+func TestAServiceShowsTheCertificatesOfItsTasksThoseWithAFaultFirst(t *testing.T) {
+	serve(t, func() *uitest.Swarm {
+		s := uitest.Healthy()
+		s.AddService("db", "17", 2).Identity = &modelv1.ServiceNames{SpiffeId: "spiffe://example.test/service/db", DnsNames: []string{"db", "tasks.db"}}
+		s.Certificates = []*controlv1.ServiceCertificateView{
+			{TaskName: "db.1", Certificate: &modelv1.TaskCertificate{State: modelv1.CertificateState_CERTIFICATE_STATE_VALID, NotAfter: uitest.Ago(-40*time.Minute - 30*time.Second)}},
+			{TaskName: "db.2", Certificate: &modelv1.TaskCertificate{State: modelv1.CertificateState_CERTIFICATE_STATE_NONE, Fault: "no <b>manager"}},
+		}
+		return s
+	}, func(s *site) {
+		if page := s.get("/services/db"); !regexp.MustCompile(`(?s)spiffe://example.test/service/db.*db\.2.*None.*no &lt;b&gt;manager.*db\.1.*Valid for 40.min`).MatchString(page) {
+			t.Errorf("the page lacks the certificates:\n%s", page)
+		}
+	})
+}
+
 func TestCommandsContainNoNameThatANodeHasChosen(t *testing.T) {
 	for _, name := range []string{"a; reboot", "--force", "w01", "shop_web", "self"} {
 		serve(t, func() *uitest.Swarm {

@@ -11,6 +11,7 @@ import (
 	"github.com/skep-project/skep/cli/ui/state"
 	"github.com/skep-project/skep/cli/ui/summary"
 	"github.com/skep-project/skep/internal/containerspec"
+	controlv1 "github.com/skep-project/skep/proto/skep/control/v1"
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
@@ -27,12 +28,34 @@ func filled(all []setting) []setting {
 	return state.Where(all, func(s setting) bool { return s.Text != "" })
 }
 
-func blocks(s *state.Swarm, svc *state.Service) []block {
-	return []block{
+func blocks(s *state.Swarm, svc *state.Service, certificates []*controlv1.ServiceCertificateView) []block {
+	all := []block{
 		{"Connections", atMost(connections(s, svc), maxRows)},
 		{"Files and storage", atMost(storage(svc.GetTemplate()), maxRows)},
 		{"How it runs", howItRuns(svc)},
 	}
+	if svc.GetIdentity() != nil {
+		all = append(all, block{"Identity", identity(s, svc.GetIdentity(), certificates)})
+	}
+	return all
+}
+
+// identity returns the names of a service and the certificates of its tasks, those with a fault first.
+func identity(s *state.Swarm, names *modelv1.ServiceNames, certificates []*controlv1.ServiceCertificateView) []setting {
+	var faulty, well []setting
+	for _, v := range certificates {
+		c := v.GetCertificate()
+		row := setting{Name: v.GetTaskName(), Text: formatter.Title(formatter.CertificateState(c)), Note: cut(c.GetFault(), maxOutputLine)}
+		if left := time.Duration(c.GetNotAfter() - s.Now); left > 0 {
+			row.Text += " for " + summary.Age(left)
+		}
+		if c.GetFault() != "" {
+			faulty = append(faulty, row)
+		} else {
+			well = append(well, row)
+		}
+	}
+	return atMost(slices.Concat([]setting{{Name: "SPIFFE ID", Text: names.GetSpiffeId()}, {Name: "DNS names", Text: summary.List(names.GetDnsNames())}}, faulty, well), maxRows)
 }
 
 func connections(s *state.Swarm, svc *state.Service) []setting {

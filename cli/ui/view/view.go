@@ -60,7 +60,8 @@ type Request struct {
 type Details struct {
 	Findings []*controlv1.Finding
 	// LastOutput has the last log lines of the task that has failed.
-	LastOutput []logs.Line
+	LastOutput   []logs.Line
+	Certificates []*controlv1.ServiceCertificateView
 	// Network is the answer about the links of a node, or about two services.
 	Network  *controlv1.CheckNodeNetworkResponse
 	Volumes  []*controlv1.VolumeView

@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -85,6 +87,13 @@ func (l *light) Apply(_ context.Context, a *dispatchv1.Assignments, _ time.Durat
 		delete(l.known, task)
 	}
 	return nil
+}
+
+// tasks returns those that were assigned.
+func (l *light) tasks() []id.ID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.known))
 }
 
 // connect lets the agent send its network states to a router.

@@ -52,6 +52,8 @@ var scenarios = []scenario{
 	{name: "traefik", managers: 3, agents: 100, replicas: 1000, kind: lightAgents, setup: managers, measure: traefik, rows: map[string]target{
 		"a poll": none, "managers' core with a poll every 15 s": none}},
 	{name: "teams", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: teamCost, rows: teamRows},
+	{name: "identity", managers: 1, agents: 100, replicas: 10_000, kind: lightAgents, setup: managers, measure: serviceRenewals, rows: map[string]target{
+		coreOfRenewals: atMost(1), coreAtRest: none, renewalEntries: atMost(0)}},
 	{name: "page", managers: 1, agents: 3, replicas: 10, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
 	{name: "page", managers: 1, agents: 240, replicas: 10_000, kind: lightAgents, setup: managers, slow: true, measure: page, rows: pageRows},
 	{name: "failover", managers: 3, agents: 100, kind: lightAgents, setup: managers, measure: failover, rows: map[string]target{

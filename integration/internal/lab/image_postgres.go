@@ -16,8 +16,9 @@ const (
 const postgresEntrypoint = `#!/bin/sh
 set -e
 if [ "$1" = postgres ] && [ ! -s "$PGDATA/PG_VERSION" ]; then
-	initdb --no-sync --username=postgres --pwfile="$POSTGRES_PASSWORD_FILE" --auth-local=trust --auth-host=trust --encoding=UTF8 --no-locale
-	echo "host all all all scram-sha-256" >>"$PGDATA/pg_hba.conf"
+	[ -n "$POSTGRES_PASSWORD_FILE" ] || [ "$POSTGRES_HOST_AUTH_METHOD" = trust ] || { echo "the password of the superuser is missing" >&2; exit 1; }
+	initdb --no-sync --username=postgres ${POSTGRES_PASSWORD_FILE:+--pwfile="$POSTGRES_PASSWORD_FILE"} --auth-local=trust --auth-host=trust --encoding=UTF8 --no-locale
+	echo "host all all all ${POSTGRES_HOST_AUTH_METHOD:-scram-sha-256}" >>"$PGDATA/pg_hba.conf"
 	echo "listen_addresses = '*'" >>"$PGDATA/postgresql.conf"
 	initdb --sync-only
 fi
