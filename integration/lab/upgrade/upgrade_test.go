@@ -74,12 +74,12 @@ func upgrade(s *swarm) {
 		s.checkNetworks()
 	}
 	s.install(newVersion, "m2")
-	const raiseLevel = "ctl swarm update --feature-level latest"
-	s.awaitAddressCheck("ctl machine upgrade w1;" + raiseLevel + ";")
+	s.awaitAddressCheck("ctl machine upgrade w1;")
 	s.install(newVersion, "w1") // these hosts have no ssh; the suite machine runs that command
 	s.checkWrites("forward-again")
 	s.checkContainers(containers)
 
+	const raiseLevel = "ctl swarm update --feature-level latest"
 	s.awaitAddressCheck(raiseLevel + ";")
 	s.mustRun(s.member("m1"), raiseLevel)
 	s.awaitAddressCheck("")

@@ -47,8 +47,10 @@ func addressCheck(snap *store.Snapshot) (found weaknesses) {
 			found = append(found, weakness(display.NodeName(n), "it runs the older version "+n.GetDescription().GetVersion(), "ctl machine upgrade "+display.NodeRef(n))...)
 		}
 	}
-	detail := fmt.Sprintf("the swarm is at feature level %d", snap.FeatureLevel())
-	return append(found, weakIf(snap.FeatureLevel() < featurelevel.Fourth, detail, "ctl swarm update --feature-level latest")...)
+	if len(found) > 0 { // the level comes last, because it ends the way back
+		return found
+	}
+	return weakIf(snap.FeatureLevel() < featurelevel.Fourth, fmt.Sprintf("the swarm is at feature level %d", snap.FeatureLevel()), "ctl swarm update --feature-level latest")
 }
 
 // dockerSockets leaves out the role discovery, which is made for such sockets. Only the user can edit the file of a daemon
