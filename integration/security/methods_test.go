@@ -119,6 +119,7 @@ var workerMethods = []string{
 	cav1.Authority_Renew_FullMethodName,
 	"/skep.dispatch.v1.Dispatch/Session",
 	"/skep.dispatch.v1.Streams/Connect", // finds no stream that waits for the worker
+	"/skep.workload.v1.Workloads/Sign",  // finds no task of the worker
 	raftv1.Members_Leave_FullMethodName, // succeeds, because a worker is not a raft member
 }
 
