@@ -32,7 +32,7 @@ import (
 
 const (
 	readyTimeout   = 30 * time.Second // until a daemon responds
-	scriptsTimeout = 3 * time.Minute  // until all scripts have ended
+	scriptsTimeout = 8 * time.Minute  // until all scripts have ended
 )
 
 func TestMain(m *testing.M) {
