@@ -83,7 +83,7 @@ func renewalReachesTheProgram(t *testing.T, th *testHost) {
 	managers, keeper := th.withIdentities(settings)
 	for _, exclusive := range []bool{false, true} {
 		tmpl := shell(`trap 'cmp /run/identity/tls.crt /dev/shm/copy && echo reloaded' HUP; trap exit TERM; echo ready; while :; do sleep 0.1; done`)
-		tmpl.Identity, tmpl.Container.Init = settings, !exclusive
+		tmpl.Identity, tmpl.Container.Init, tmpl.Container.Mounts = settings, !exclusive, hostLibraries()
 		spec := th.spec(tmpl)
 		spec.Exclusive = exclusive
 		c := th.runtime.Task(spec)
