@@ -82,7 +82,7 @@ phase = @echo "== $(1)"; mkdir -p $(RESULTS); began=$$SECONDS; name="$(1)"; stat
 # gotest runs "go test" with the flags and packages that follow, and stores the results as $(1).json. The linter has the
 # analyzers of "go vet", which "go test" would otherwise run again. The timeout ends a package that hangs: beside other phases,
 # one can take four times as long as alone.
-gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 20m
+gotest = $(PRODUCT) $(GOTESTSUM) --format pkgname --format-icons text --format-hide-empty-pkg --hide-summary skipped --jsonfile $(RESULTS)/$(1).json -- -vet=off -ldflags=-w -timeout 40m
 
 .PHONY: all build static one-file install deps packages lab-packages runtime test check phases changed test-packages lint cross proto proto-lint proto-current \
 	mod-current unit unit-code unit-machine race race-build verify alerts sim virtualtime cli released security browser lab lab-test quorum wine-test lab-long docs picture man demo stability soak soak-short recovery bench bench-short microbench vm-test deb deb-lint release release-files release-check release-check-root release-check-rebuild release-check-sources release-check-rpm release-check-arm64 fuzz fuzz-short cover clean help
