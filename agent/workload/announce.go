@@ -21,7 +21,7 @@ const (
 	maxCommandOutput = 200
 )
 
-// announce tells the program of a task that it has new files. A container that does not run reads them at its start, or never.
+// announce runs the reload command of a task and sends its signal, after its files have changed. It skips a container that is not running.
 func (t *task) announce(ctx context.Context, s *workloadv1.TaskState) error {
 	ctx, stop := context.WithTimeout(ctx, commandTimeout)
 	defer stop()

@@ -1,7 +1,7 @@
 // Package workload gives containers the certificates and tokens of their services: as files, and by SPIFFE's Workload API. Pass the
 // Keeper of [New] to the runtime, give it each trust bundle, and call its Run.
 //
-// It creates the keys, renews the certificates, and tells the programs. A manager signs; see package manager/workload.
+// It creates the keys, renews the certificates, and signals the containers to reload them. A manager signs; see package manager/workload.
 //
 // Each task has a tmpfs. Its container sees only the directory "shared". The file "state" has what the next daemon needs to
 // continue without a manager, with the reserve.

@@ -10,7 +10,8 @@ import (
 	modelv1 "github.com/skep-project/skep/proto/skep/model/v1"
 )
 
-// The services trust the root of a supplied CA. So whoever has its key can sign for them whenever that root is in their bundle.
+// The trust anchor of a supplied intermediate CA is its root. A stolen intermediate key can therefore issue valid certificates
+// whenever that root is in the trust bundle.
 
 // distrustedCAs returns ServiceCA.distrusted after a rotation.
 func distrustedCAs(old *modelv1.ServiceCA, r Rotation) []*modelv1.ServiceKey {

@@ -1,4 +1,4 @@
-// Package selinux tells whether a host has SELinux, so that Skep can say that it does not confine the containers.
+// Package selinux detects SELinux on a host, for the warning that Skep runs containers without SELinux labels.
 package selinux
 
 import "os"
