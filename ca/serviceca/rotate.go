@@ -1,10 +1,13 @@
 package serviceca
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"slices"
 	"time"
 
@@ -39,12 +42,11 @@ type Rotation struct {
 // Rotate returns the record after a rotation. old is nil for the first keys.
 func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, error) {
 	root, token := proto.CloneOf(next.root), proto.CloneOf(next.token)
-	distrusted := distrustedCAs(old, r)
-	if err := checkRoot(root, distrusted); err != nil {
-		return nil, err
-	}
 	if old == nil || r.Immediate {
-		out := &modelv1.ServiceCA{Roots: []*modelv1.ServiceKey{root}, TokenKeys: []*modelv1.ServiceKey{token}, Number: NextNumber(old, r.At), Distrusted: distrusted}
+		if slices.ContainsFunc(old.GetRoots(), func(k *modelv1.ServiceKey) bool { return haveSameKey(k, root) }) {
+			return nil, errors.New("--now is to end the trust in this key; supply a CA with a new one")
+		}
+		out := &modelv1.ServiceCA{Roots: []*modelv1.ServiceKey{root}, TokenKeys: []*modelv1.ServiceKey{token}, Number: NewNumber()}
 		if old != nil {
 			out.DistrustedAt = r.At.UnixNano()
 		}
@@ -59,13 +61,19 @@ func Rotate(old *modelv1.ServiceCA, next Keys, r Rotation) (*modelv1.ServiceCA, 
 	}
 	out.Roots = succeed(out.GetRoots(), root, r.At.Add(min(maxRootDelay, r.Expiry/6)), max(r.Longest, time.Unix(0, old.GetFormerSettingsUntil()).Sub(r.At)))
 	out.TokenKeys = succeed(out.GetTokenKeys(), token, r.At.Add(tokenKeyDelay), identityspec.FileTokenLife)
-	out.Number = NextNumber(old, r.At)
+	out.Number = NewNumber()
 	return out, nil
 }
 
-// NextNumber returns ServiceCA.number after a change. It follows the clock, so that no number returns after a restore.
-func NextNumber(old *modelv1.ServiceCA, at time.Time) uint64 {
-	return max(old.GetNumber()+1, uint64(max(0, at.UnixNano())))
+// NewNumber returns ServiceCA.number after a change. It is random, so that no number returns after a restore, and small enough for
+// every reader of JSON.
+func NewNumber() uint64 {
+	return 1 + mathrand.Uint64N(1<<52) //nolint:gosec // it is no secret
+}
+
+func haveSameKey(a, b *modelv1.ServiceKey) bool {
+	all, err := x509.ParseCertificates(slices.Concat(a.GetPublic(), b.GetPublic()))
+	return err == nil && len(all) == 2 && bytes.Equal(all[0].RawSubjectPublicKeyInfo, all[1].RawSubjectPublicKeyInfo)
 }
 
 // succeed appends a key that signs from a time. What the last one signs until then is valid for at most life.
@@ -90,7 +98,7 @@ func crossSign(next, last *modelv1.ServiceKey) error {
 	}
 	template := rootTemplate(root.Subject, root.NotBefore, root.NotAfter)
 	template.SubjectKeyId = root.SubjectKeyId
-	cross, err := x509.CreateCertificate(rand.Reader, template, by.cert, root.PublicKey, by.key)
+	cross, err := x509.CreateCertificate(rand.Reader, template, by.root, root.PublicKey, by.key)
 	if err != nil {
 		return fmt.Errorf("certify the next root for services: %w", err)
 	}
@@ -135,7 +143,7 @@ func End(record *modelv1.ServiceCA) (at time.Time, ok bool) {
 	if err != nil {
 		return at, false
 	}
-	return i.notAfter, true
+	return i.root.NotAfter, true
 }
 
 // Trusted returns the keys that verifiers trust at a time.

@@ -232,18 +232,42 @@ func TestAnIntermediateOfACompanySignsUntilItsEnd(t *testing.T) {
 	}
 }
 
-func TestTheRootOfAStolenCAReturnsOnlyWhenThatHasExpired(t *testing.T) {
+func TestTheServicesTrustOnlyTheKeyOfASuppliedCA(t *testing.T) {
 	t.Parallel()
-	longer := func(c *x509.Certificate) { c.NotAfter = start.AddDate(5, 0, 0) }
-	root := companyCA{}.issue("root", longer)
-	stolen := must(Rotate(nil, must(root.issue("stolen", func(*x509.Certificate) {}).given(root)), Rotation{At: start}))
-	renewed := companyCA{must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, root.cert, root.cert, root.key.Public(), root.key)))), root.key}
-	next, later := must(root.issue("next", longer).given(renewed)), rotated(rotated(stolen, start, true), start, true)
-	_, atOnce := Rotate(stolen, next, Rotation{At: start, Immediate: true})
-	_, afterwards := Rotate(later, next, Rotation{At: start.AddDate(0, 11, 0)})
-	_, planned := Rotate(stolen, next, Rotation{At: start})
-	if _, expired := Rotate(later, next, Rotation{At: start.AddDate(0, 13, 0)}); atOnce == nil || afterwards == nil || planned != nil || expired != nil {
-		t.Errorf("with the immediate rotation: %v; after it: %v; without it: %v; after the end of the stolen CA: %v", atOnce, afterwards, planned, expired)
+	same := func(*x509.Certificate) {}
+	root := companyCA{}.issue("root", same)
+	stolen, next := root.issue("swarm", same), root.issue("swarm", same)
+	before := must(Rotate(nil, must(stolen.given(root)), Rotation{At: start}))
+	after := must(Rotate(before, must(next.given(root)), Rotation{At: start, Immediate: true}))
+	for name, tt := range map[string]struct {
+		signer *modelv1.ServiceCA
+		valid  bool
+	}{
+		"the next CA":               {after, true},
+		"the stolen CA":             {before, false},
+		"another CA of the company": {must(Rotate(nil, must(root.issue("other", same).given(root)), Rotation{At: start})), false},
+		"the root of the company":   {must(Rotate(nil, must(root.given()), Rotation{At: start})), false},
+	} {
+		leaf := leafOf(tt.signer, start, time.Hour)
+		if err := verify(leaf, after.GetRoots(), start); (err == nil) != tt.valid {
+			t.Errorf("a certificate of %s: error %v, want valid: %v", name, err, tt.valid)
+		}
+		if err := verify(leaf, []*modelv1.ServiceKey{{Public: root.cert.Raw}}, start); err != nil {
+			t.Errorf("a certificate of %s does not lead to the company's root: %v", name, err)
+		}
+	}
+}
+
+func TestAnImmediateRotationRefusesAKeyThatItEnds(t *testing.T) {
+	t.Parallel()
+	same := func(*x509.Certificate) {}
+	root, other := companyCA{}.issue("root", same), companyCA{}.issue("other", same)
+	team := root.issue("team", same)
+	again := companyCA{must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, team.cert, other.cert, team.key.Public(), other.key)))), team.key}
+	record, keys := must(Rotate(nil, must(team.given(root)), Rotation{At: start})), must(again.given(other))
+	_, planned := Rotate(record, keys, Rotation{At: start})
+	if _, immediate := Rotate(record, keys, Rotation{At: start, Immediate: true}); planned != nil || immediate == nil {
+		t.Errorf("the same key below another root: in a planned rotation: %v; in an immediate one: %v", planned, immediate)
 	}
 }
 

@@ -32,7 +32,7 @@ type Subject struct {
 
 // A Leaf is a signed certificate.
 type Leaf struct {
-	// Chain is in DER, with the leaf first. It leads to Root.
+	// Chain is in DER, with the leaf first. Root verifies the leaf.
 	Chain    [][]byte
 	Root     []byte
 	Serial   *big.Int
@@ -95,38 +95,33 @@ func ParsePublicKey(der []byte) (*ecdsa.PublicKey, error) {
 // An issuer is a parsed root with its private key.
 type issuer struct {
 	stored *modelv1.ServiceKey
-	// cert is that of key. For a root of the swarm, it is root.
-	cert, root *x509.Certificate
-	chain      []*x509.Certificate
-	key        *ecdsa.PrivateKey
-	// notAfter is the earliest end of the certificates between it and its root.
-	notAfter time.Time
+	root   *x509.Certificate
+	key    *ecdsa.PrivateKey
 }
 
-// parseIssuer quotes no private key in its errors.
 func parseIssuer(k *modelv1.ServiceKey) (*issuer, error) {
-	all, err := x509.ParseCertificates(slices.Concat(append(slices.Clone(k.GetChain()), k.GetPublic())...))
-	if err != nil || len(all) != len(k.GetChain())+1 {
+	root, err := x509.ParseCertificate(k.GetPublic())
+	if err != nil {
 		return nil, errors.New("a certificate is damaged")
 	}
-	last := len(all) - 1
-	i, path := &issuer{stored: k, root: all[last], chain: all[:last]}, all[last:]
-	if k.GetGiven() {
-		path = all
+	key, err := parseKeyOf(root, k.GetPrivateKey())
+	return &issuer{k, root, key}, err
+}
+
+// parseKeyOf quotes no private key in its error.
+func parseKeyOf(cert *x509.Certificate, der []byte) (*ecdsa.PrivateKey, error) {
+	parsed, _ := x509.ParsePKCS8PrivateKey(der)
+	if key, ok := parsed.(*ecdsa.PrivateKey); ok && key.PublicKey.Equal(cert.PublicKey) {
+		return key, nil
 	}
-	i.cert, i.notAfter = path[0], slices.MinFunc(path, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
-	parsed, _ := x509.ParsePKCS8PrivateKey(k.GetPrivateKey())
-	if i.key, _ = parsed.(*ecdsa.PrivateKey); i.key == nil || !i.key.PublicKey.Equal(i.cert.PublicKey) {
-		return nil, fmt.Errorf("want the ECDSA key of the first certificate, %q; the root comes last", i.cert.Subject)
-	}
-	return i, nil
+	return nil, fmt.Errorf("want the ECDSA key of the certificate %q", cert.Subject)
 }
 
 // Source: sections 2 and 4 of the X509-SVID standard.
 func (i *issuer) sign(who Subject, key *ecdsa.PublicKey, now time.Time, life time.Duration) (Leaf, error) {
-	notAfter := slices.MinFunc([]time.Time{now.Add(life), i.notAfter}, time.Time.Compare).Truncate(time.Second)
+	notAfter := slices.MinFunc([]time.Time{now.Add(life), i.root.NotAfter}, time.Time.Compare).Truncate(time.Second)
 	if !notAfter.After(now) {
-		return Leaf{}, fmt.Errorf(`the CA for services has expired at %s; supply the next one with "ctl swarm service-ca --rotate"`, i.notAfter.UTC().Format(time.RFC3339))
+		return Leaf{}, fmt.Errorf(`the CA for services has expired at %s; supply the next one with "ctl swarm service-ca --rotate"`, i.root.NotAfter.UTC().Format(time.RFC3339))
 	}
 	uri, err := url.Parse(who.Names.GetSpiffeId())
 	if err != nil {
@@ -137,6 +132,6 @@ func (i *issuer) sign(who Subject, key *ecdsa.PublicKey, now time.Time, life tim
 		SerialNumber: serial, Subject: pkix.Name{CommonName: who.Names.GetCommonName(), OrganizationalUnit: []string{who.Task.String()}},
 		URIs: []*url.URL{uri}, DNSNames: who.Names.GetDnsNames(), NotBefore: now.Add(-backdate), NotAfter: notAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: leafUsages, BasicConstraintsValid: true,
-	}, i.cert, key, i.key)
+	}, i.root, key, i.key)
 	return Leaf{slices.Concat([][]byte{der}, i.stored.GetChain()), i.stored.GetPublic(), serial, notAfter}, err
 }

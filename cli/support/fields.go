@@ -113,5 +113,5 @@ func text(field, value string, mask func(string) string) string {
 
 // isTime reports whether a field with this name contains Unix nanoseconds.
 func isTime(name string) bool {
-	return slices.ContainsFunc([]string{"_at", "_since", "_until", "_not_before", "_not_after", "_next_run"}, func(end string) bool { return strings.HasSuffix("_"+name, end) })
+	return slices.ContainsFunc([]string{"_at", "_since", "_signs_from", "_until", "_not_before", "_not_after", "_next_run"}, func(end string) bool { return strings.HasSuffix("_"+name, end) })
 }

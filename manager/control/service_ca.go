@@ -82,7 +82,7 @@ func applyCertSettings(snap *store.Snapshot, c *modelv1.Cluster) error {
 		return request.RefuseLevel(certificatesNeed, featurelevel.Fourth, has)
 	case c.GetServiceCa() != nil:
 		expiry, reserve := identityspec.Lifetimes(old, nil)
-		c.ServiceCa.Number = serviceca.NextNumber(c.GetServiceCa(), time.Now())
+		c.ServiceCa.Number = serviceca.NewNumber()
 		c.ServiceCa.FormerSettingsUntil = max(c.GetServiceCa().GetFormerSettingsUntil(), time.Now().Add(max(expiry, reserve)).UnixNano())
 	}
 	if err := logins.CheckOwnIssuer(snap, c); err != nil {
@@ -127,5 +127,5 @@ func identityWarnings(snap *store.Snapshot, spec *modelv1.ServiceSpec, old, next
 	}
 	expiry, _ := identityspec.Lifetimes(snap.Cluster().GetSpec().GetServiceCerts(), next)
 	return []string{fmt.Sprintf("service %s: each certificate ends after %s, so its program must read the files in %s again or use the socket there; "+
-		"--identity-opt signal=HUP or --identity-cmd tells it of each renewal", spec.GetName(), display.Duration(expiry), identityspec.Dir)}
+		"--identity-opt signal=HUP or --identity-cmd reports each renewal to it", spec.GetName(), display.Duration(expiry), identityspec.Dir)}
 }

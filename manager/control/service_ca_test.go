@@ -75,7 +75,7 @@ func TestSettingsRenewTheCertificatesAndTheDomainStaysWhileItIsUsed(t *testing.T
 	}{{own, own, true}, {nil, own, false}, {own, own, false}, {&modelv1.ServiceCertSettings{}, nil, true}} {
 		number := w.Snapshot().Cluster().GetServiceCa().GetNumber()
 		err := setCertSettings(w, step.sent)
-		if c := w.Snapshot().Cluster(); err != nil || !proto.Equal(c.GetSpec().GetServiceCerts(), step.want) || (c.GetServiceCa().GetNumber() > number) != step.renews {
+		if c := w.Snapshot().Cluster(); err != nil || !proto.Equal(c.GetSpec().GetServiceCerts(), step.want) || (c.GetServiceCa().GetNumber() != number) != step.renews {
 			t.Errorf("after %v (%v): %v with the number %d", step.sent, err, c.GetSpec().GetServiceCerts(), c.GetServiceCa().GetNumber())
 		}
 	}

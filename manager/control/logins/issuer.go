@@ -102,7 +102,11 @@ func cleanSpec(spec *modelv1.IssuerSpec) (*modelv1.IssuerSpec, error) {
 // firstKeys fetches the keys for new settings, so that an admin learns at once that they do not work. It returns nil if spec has keys,
 // or is that of the swarm itself.
 func (s *Server) firstKeys(ctx context.Context, spec *modelv1.IssuerSpec) (*modelv1.FetchedKeys, error) {
-	if len(spec.GetKeys()) > 0 || isOwn(s.cfg.DB.Snapshot().Cluster(), spec) {
+	switch own, hasKeys := isOwn(s.cfg.DB.Snapshot().Cluster(), spec), len(spec.GetKeys()) > 0; {
+	case own && hasKeys:
+		return nil, rpc.Refuse(rpc.Errorf(errdefs.ErrInvalidArgument, "issuer %s: %s stands for the services of this swarm, whose current keys the managers have", spec.GetName(), spec.GetUrl()),
+			"leave out --keys")
+	case own || hasKeys:
 		return nil, nil
 	}
 	keys, err := s.fetchKeys(ctx, spec)

@@ -111,8 +111,8 @@ const showClaimsHint = `"ctl login --show-claims ADDRESS" prints the claims of a
 // A verifiedToken is the content of a token with its issuer.
 type verifiedToken struct {
 	*login.Identity
-	issuer    id.ID
-	keysSince *int64
+	issuer       id.ID
+	distrustedAt *int64
 }
 
 // verify fetches the keys of the issuer if the stored ones cannot decide.
@@ -128,7 +128,7 @@ func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (*verif
 		if err != nil {
 			return nil, refuseToken(err, showClaimsHint)
 		}
-		since := keysSince(snap.Cluster(), i.GetSpec())
+		distrusted := distrustedAt(snap.Cluster(), i.GetSpec())
 		if i, err = withOwnKeys(snap.Cluster(), i); err != nil {
 			return nil, err
 		}
@@ -138,8 +138,8 @@ func (s *Server) verify(ctx context.Context, text string, key ca.Digest) (*verif
 		}
 		switch {
 		case err == nil:
-			return &verifiedToken{who, idOf(i.GetId()), since}, nil
-		case since != nil || !errors.Is(err, login.ErrUnknownKey):
+			return &verifiedToken{who, idOf(i.GetId()), distrusted}, nil
+		case distrusted != nil || !errors.Is(err, login.ErrUnknownKey):
 			return nil, refuseToken(err, showClaimsHint)
 		case i.GetFetched() == nil:
 			return nil, refuseToken(err, "an admin can store its current keys: ctl issuer update --keys FILE "+i.GetSpec().GetName())
@@ -176,7 +176,7 @@ func (s *Server) putLogin(ctx context.Context, tx *store.Tx, x id.ID, who *verif
 	if err := s.cfg.RecordCertificate(ctx, tx, u, key); err != nil {
 		return err
 	}
-	u.Login.ServiceKeysSince = who.keysSince
+	u.Login.ServiceCaDistrustedAt = who.distrustedAt
 	u.Login.EndsAt = time.Unix(0, u.GetCurrent().GetIssuedAt()).Add(ttl).Truncate(time.Second).UnixNano()
 	tx.Expect(store.KindCluster, tx.Cluster().GetId(), tx.Cluster().GetMeta().GetVersion()) // its root and its compromised managers
 	return errors.Join(tx.PutUser(u), tx.Claim(store.ClaimUserName, u.GetName(), x))

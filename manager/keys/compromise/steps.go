@@ -126,7 +126,7 @@ func (r *Responder) replace(ctx context.Context, seen *modelv1.Cluster) (change 
 		return nil, fmt.Errorf("rotate the root: %w", err)
 	}
 	unlock := sealed.NewUnlockKey()
-	forServices, err := serviceca.NewKeys(time.Now())
+	forServices, err := serviceca.NewKeys(time.Now()) // the first identity can come before the change
 	if err != nil {
 		return nil, err
 	}

@@ -7904,9 +7904,9 @@ type Login struct {
 	// Clock of the leader at which the login ends, in Unix nanoseconds. No renewal moves it.
 	EndsAt int64 `protobuf:"varint,5,opt,name=ends_at,json=endsAt,proto3" json:"ends_at,omitempty"`
 	// Set for a token of a service: ServiceCA.distrusted_at when it was verified. The login ends when that changes.
-	ServiceKeysSince *int64 `protobuf:"varint,6,opt,name=service_keys_since,json=serviceKeysSince,proto3,oneof" json:"service_keys_since,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	ServiceCaDistrustedAt *int64 `protobuf:"varint,6,opt,name=service_ca_distrusted_at,json=serviceCaDistrustedAt,proto3,oneof" json:"service_ca_distrusted_at,omitempty"`
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Login) Reset() {
@@ -7974,9 +7974,9 @@ func (x *Login) GetEndsAt() int64 {
 	return 0
 }
 
-func (x *Login) GetServiceKeysSince() int64 {
-	if x != nil && x.ServiceKeysSince != nil {
-		return *x.ServiceKeysSince
+func (x *Login) GetServiceCaDistrustedAt() int64 {
+	if x != nil && x.ServiceCaDistrustedAt != nil {
+		return *x.ServiceCaDistrustedAt
 	}
 	return 0
 }
@@ -8995,18 +8995,18 @@ const file_skep_model_v1_model_proto_rawDesc = "" +
 	"\n" +
 	"created_by\x18\b \x01(\tR\tcreatedBy\x12,\n" +
 	"\x06grants\x18\x14 \x03(\v2\x14.skep.model.v1.GrantR\x06grants\x12*\n" +
-	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xa7\x02\n" +
+	"\x05login\x18\x15 \x01(\v2\x14.skep.model.v1.LoginR\x05loginJ\x04\b\t\x10\x14\"\xb8\x02\n" +
 	"\x05Login\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x14\n" +
 	"\x05rules\x18\x03 \x03(\fR\x05rules\x128\n" +
 	"\x06claims\x18\x04 \x03(\v2 .skep.model.v1.Login.ClaimsEntryR\x06claims\x12\x17\n" +
-	"\aends_at\x18\x05 \x01(\x03R\x06endsAt\x121\n" +
-	"\x12service_keys_since\x18\x06 \x01(\x03H\x00R\x10serviceKeysSince\x88\x01\x01\x1a9\n" +
+	"\aends_at\x18\x05 \x01(\x03R\x06endsAt\x12<\n" +
+	"\x18service_ca_distrusted_at\x18\x06 \x01(\x03H\x00R\x15serviceCaDistrustedAt\x88\x01\x01\x1a9\n" +
 	"\vClaimsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x15\n" +
-	"\x13_service_keys_since\"H\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x1b\n" +
+	"\x19_service_ca_distrusted_at\"H\n" +
 	"\x05Grant\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12+\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x17.skep.model.v1.UserRoleR\x04role\"\xa2\x05\n" +

@@ -310,16 +310,14 @@ type ServiceCA struct {
 	// Both oldest first. The newest key whose time has come signs.
 	Roots     []*ServiceKey `protobuf:"bytes,1,rep,name=roots,proto3" json:"roots,omitempty"`
 	TokenKeys []*ServiceKey `protobuf:"bytes,2,rep,name=token_keys,json=tokenKeys,proto3" json:"token_keys,omitempty"`
-	// Increases with each rotation and each change of the settings. The nodes then renew their certificates.
+	// A random number that changes with each rotation and each change of the settings. The nodes then renew their certificates.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	// Time of the last rotation that has ended the trust in all former keys at once. 0: there was none.
 	DistrustedAt int64 `protobuf:"varint,4,opt,name=distrusted_at,json=distrustedAt,proto3" json:"distrusted_at,omitempty"`
 	// No certificate that was signed under former settings is valid after this time.
 	FormerSettingsUntil int64 `protobuf:"varint,5,opt,name=former_settings_until,json=formerSettingsUntil,proto3" json:"former_settings_until,omitempty"`
-	// The supplied CAs that such a rotation has ended, with only public and chain. Their roots cannot return before they expire.
-	Distrusted    []*ServiceKey `protobuf:"bytes,6,rep,name=distrusted,proto3" json:"distrusted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ServiceCA) Reset() {
@@ -387,22 +385,15 @@ func (x *ServiceCA) GetFormerSettingsUntil() int64 {
 	return 0
 }
 
-func (x *ServiceCA) GetDistrusted() []*ServiceKey {
-	if x != nil {
-		return x.Distrusted
-	}
-	return nil
-}
-
 // A ServiceKey signs certificates or tokens. Its times are those of the leader's clock.
 type ServiceKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What verifiers trust, in DER: a root certificate, or for tokens a public key in PKIX.
+	// What verifiers trust, in DER: a certificate that the key has signed for itself, or for tokens a public key in PKIX.
 	Public []byte `protobuf:"bytes,1,opt,name=public,proto3" json:"public,omitempty"`
 	// PKCS#8. It never leaves the managers, and the leader deletes it when a newer key signs.
 	PrivateKey []byte `protobuf:"bytes,2,opt,name=private_key,json=privateKey,proto3" json:"private_key,omitempty"`
 	// DER certificates that follow a leaf. For a root of the swarm, they lead to former roots. For a CA of an operator, they lead
-	// from that of private_key to public.
+	// to the root of that CA, which only verifiers outside the swarm trust.
 	Chain [][]byte `protobuf:"bytes,3,rep,name=chain,proto3" json:"chain,omitempty"`
 	// An operator has supplied the CA.
 	Given     bool  `protobuf:"varint,4,opt,name=given,proto3" json:"given,omitempty"`
@@ -728,17 +719,14 @@ const file_skep_model_v1_service_identity_proto_rawDesc = "" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x16\n" +
 	"\x06expiry\x18\x02 \x01(\x03R\x06expiry\x12\x18\n" +
 	"\areserve\x18\x03 \x01(\x03R\areserve\x12!\n" +
-	"\ftoken_issuer\x18\x04 \x01(\tR\vtokenIssuer\"\xa2\x02\n" +
+	"\ftoken_issuer\x18\x04 \x01(\tR\vtokenIssuer\"\xe7\x01\n" +
 	"\tServiceCA\x12/\n" +
 	"\x05roots\x18\x01 \x03(\v2\x19.skep.model.v1.ServiceKeyR\x05roots\x128\n" +
 	"\n" +
 	"token_keys\x18\x02 \x03(\v2\x19.skep.model.v1.ServiceKeyR\ttokenKeys\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12#\n" +
 	"\rdistrusted_at\x18\x04 \x01(\x03R\fdistrustedAt\x122\n" +
-	"\x15former_settings_until\x18\x05 \x01(\x03R\x13formerSettingsUntil\x129\n" +
-	"\n" +
-	"distrusted\x18\x06 \x03(\v2\x19.skep.model.v1.ServiceKeyR\n" +
-	"distrusted\"\xb5\x01\n" +
+	"\x15former_settings_until\x18\x05 \x01(\x03R\x13formerSettingsUntil\"\xb5\x01\n" +
 	"\n" +
 	"ServiceKey\x12\x16\n" +
 	"\x06public\x18\x01 \x01(\fR\x06public\x12\x1f\n" +
@@ -803,15 +791,14 @@ var file_skep_model_v1_service_identity_proto_depIdxs = []int32{
 	2, // 0: skep.model.v1.ServiceIdentity.tokens:type_name -> skep.model.v1.IdentityToken
 	5, // 1: skep.model.v1.ServiceCA.roots:type_name -> skep.model.v1.ServiceKey
 	5, // 2: skep.model.v1.ServiceCA.token_keys:type_name -> skep.model.v1.ServiceKey
-	5, // 3: skep.model.v1.ServiceCA.distrusted:type_name -> skep.model.v1.ServiceKey
-	5, // 4: skep.model.v1.TrustBundle.roots:type_name -> skep.model.v1.ServiceKey
-	5, // 5: skep.model.v1.TrustBundle.token_keys:type_name -> skep.model.v1.ServiceKey
-	0, // 6: skep.model.v1.TaskCertificate.state:type_name -> skep.model.v1.CertificateState
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	5, // 3: skep.model.v1.TrustBundle.roots:type_name -> skep.model.v1.ServiceKey
+	5, // 4: skep.model.v1.TrustBundle.token_keys:type_name -> skep.model.v1.ServiceKey
+	0, // 5: skep.model.v1.TaskCertificate.state:type_name -> skep.model.v1.CertificateState
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skep_model_v1_service_identity_proto_init() }
